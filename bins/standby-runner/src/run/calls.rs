@@ -8,9 +8,12 @@ use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinSet;
 
-use super::node::Node;
-use super::term::Term;
-use super::{feed, gate, jobs, observe, probe};
+use super::checks::probe;
+use super::clients::gate;
+use super::observe;
+use super::primary::{feed, jobs};
+use super::state::node::Node;
+use super::state::term::Term;
 use crate::peer::{Incoming, Stream};
 use crate::protocol::{Answer, Call, Details, READY_TO_TAKE_OVER, Setup};
 

@@ -13,9 +13,11 @@ use standby::{Integrity, Machine, Position, Resignation, SILENCE};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::timeout;
 
-use super::node::{Node, Topic};
-use super::term::{Fence, Term, VerifyRequest};
-use super::{damage, deadline, follow, preflight, service, verify};
+use super::checks::{damage, preflight, verify};
+use super::primary::{deadline, service};
+use super::standby::follow;
+use super::state::node::{Node, Topic};
+use super::state::term::{Fence, Term, VerifyRequest};
 use crate::copy::LocalCopy;
 
 struct Won {

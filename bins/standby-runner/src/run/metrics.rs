@@ -9,7 +9,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 
-use super::node::Node;
+use super::state::node::Node;
 use crate::commands::status::can_lose_machine;
 use crate::protocol::{Details, ServiceState, StandbyDetails};
 

@@ -1,44 +1,20 @@
 //! `run`: the tasks around one [`Node`], from the start to a clean stop.
 
-mod bare;
 mod calls;
-mod closed_files;
-mod damage;
-mod deadline;
-mod entrances;
-mod feed;
-mod follow;
-mod gaps;
-mod gate;
-mod installation;
-mod jobs;
+mod checks;
+mod clients;
+mod host;
 mod lease;
-mod link;
-mod listening;
 mod metrics;
-mod mount_point;
-mod node;
 mod observe;
-mod orders;
-mod owners;
-mod preflight;
-mod probe;
-mod processes;
-mod readiness;
-mod refill;
-mod relay;
-mod service;
-mod start;
-mod syncs;
-mod term;
-mod traffic;
-mod unprotected;
-mod upkeep;
-mod verify;
+mod primary;
+mod standby;
+mod state;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use ::standby::Machine;
 use anyhow::Context;
 use daemon::Start;
 use daemon::drain::Drain;
@@ -46,14 +22,17 @@ use daemon::forward::Forwarded;
 use daemon::lifecycle::Lifecycle;
 use daemon::settings::{Address, Values};
 use runner::api::BoundApi;
-use standby::Machine;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
 use crate::config::Config;
 use crate::copy::LocalCopy;
 use crate::store::Store;
-use node::Node;
+use checks::{damage, owners, preflight, probe, upkeep};
+use clients::gate;
+use host::installation;
+use primary::service;
+use state::node::Node;
 
 /// How long the last sync may take before the shutdown is reported as late.
 const LAST_SYNC: Duration = Duration::from_secs(60);

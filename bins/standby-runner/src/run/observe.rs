@@ -11,8 +11,8 @@ use standby::{Halt, Id, Machine, Record, Report, SILENCE};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::node::{Node, Topic};
-use super::probe;
+use super::checks::probe;
+use super::state::node::{Node, Topic};
 use crate::copy::LocalCopy;
 use crate::peer::{Peer, Purpose, within};
 use crate::protocol::Call;

@@ -1,0 +1,96 @@
+//! What a machine does about damage in its own copy.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mirror::{Damage, RelativePath};
+use standby::Machine;
+use tokio::time::sleep;
+
+use crate::copy::{LocalCopy, OUTVOTED};
+use crate::protocol::Answer;
+use crate::run::state::node::{Node, Topic};
+use crate::run::state::term::Term;
+
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+const LIST_EVERY: Duration = Duration::from_secs(1);
+
+/// Once damage is found in the primary's copy, gives the service to a standby. The next primary repairs it.
+pub(crate) async fn hand_over(node: &Arc<Node>, term: &Term) -> Infallible {
+    node.solved(Topic::Damage);
+    let damage = loop {
+        match term.source.damage() {
+            Some(damage) => break damage.clone(),
+            None => sleep(LOOK_EVERY).await,
+        }
+    };
+
+    let dir = node.copy.path().display();
+    node.problem(
+        Topic::Damage,
+        format!("{damage}: this machine is repaired once a standby has taken over; check the disk of {dir}"),
+    );
+    if let Damage::Outvoted(path, block) = damage {
+        keep_before_refill(node, path, block).await;
+    }
+
+    loop {
+        node.update(Machine::damaged);
+        sleep(LOOK_EVERY).await;
+    }
+}
+
+/// Keeps a file that a comparison has outvoted. The refill itself would do so only if size and mtime are right.
+pub(crate) async fn keep_before_refill(node: &Arc<Node>, path: RelativePath, block: Option<u64>) {
+    // No refill begins while this is held, even if this task is cancelled.
+    let applying = node.copy.applying.clone().lock_owned().await;
+    node.on_disk(move |copy| {
+        let _applying = applying;
+        let _logged = keep_aside(copy, &path, block.as_slice());
+    })
+    .await;
+}
+
+/// Keeps this copy's version of a file, and logs where. Waits for the disk.
+pub(crate) fn keep_aside(copy: &LocalCopy, path: &RelativePath, blocks: &[u64]) -> Answer<()> {
+    let directory = copy.path().join(OUTVOTED);
+    match mirror::keep_aside(&copy.tree, path, blocks, &directory) {
+        Ok(None) => Ok(()),
+        Ok(Some(kept)) => {
+            tracing::warn!(
+                "{path} differs from the other copies: this version is kept as {}",
+                kept.display()
+            );
+            Ok(())
+        }
+        Err(error) => {
+            let why = format!(
+                "its version cannot be kept in {} ({error}): move the files there away, or make room on the disk",
+                directory.display()
+            );
+            tracing::error!("{path} differs from the other copies, and {why}");
+            Err(why)
+        }
+    }
+}
+
+/// `status` names the directory for as long as it has files, also after a restart.
+pub(crate) async fn show_kept_files(node: Arc<Node>) {
+    let directory = node.copy.path().join(OUTVOTED);
+    loop {
+        let listed = directory.clone();
+        let has_files =
+            threads::blocking(move || listed.read_dir().is_ok_and(|mut files| files.next().is_some()));
+        if has_files.await {
+            let advice = "check that the service's own are right, and then delete them";
+            node.problem(
+                Topic::Outvoted,
+                format!("{} has versions of files that a repair has replaced: {advice}", directory.display()),
+            );
+        } else {
+            node.solved(Topic::Outvoted);
+        }
+        sleep(LIST_EVERY).await;
+    }
+}

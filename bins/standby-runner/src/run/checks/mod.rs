@@ -1,0 +1,9 @@
+//! The tasks that look for trouble before a failover meets it: in the disk, the copies and the service.
+
+pub(super) mod damage;
+pub(super) mod owners;
+pub(super) mod preflight;
+pub(super) mod probe;
+pub(super) mod unprotected;
+pub(super) mod upkeep;
+pub(super) mod verify;

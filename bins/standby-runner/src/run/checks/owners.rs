@@ -1,0 +1,53 @@
+//! Tells who owns the files of units on this machine. A service such as PostgreSQL changes to its user by itself, so
+//! its unit does not say, and it fails on a machine where that user has another id.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::fs::MetadataExt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use nix::unistd::{Uid, User};
+
+use crate::copy::DATA;
+use crate::run::state::node::Node;
+
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// The owners of a service's files show near the top of its directories.
+const MOST_ENTRIES: usize = 100;
+const MOST_OWNERS: usize = 32;
+/// systemd gives these ids to dynamic users, and changes the owner of their files at each start.
+const DYNAMIC_IDS: std::ops::RangeInclusive<u32> = 61184..=65519;
+
+pub(crate) async fn keep_looking(node: Arc<Node>) {
+    if !matches!(node.run.service, managed_service::Service::Units(_)) {
+        return;
+    }
+
+    loop {
+        let looker = node.clone();
+        let owners = threads::blocking(move || owners(&looker)).await;
+        *node.owners.lock() = owners;
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
+fn owners(node: &Node) -> BTreeMap<u32, Option<String>> {
+    let layout = &node.run.layout;
+    let data = node.copy.path().join(DATA);
+
+    let mut ids = BTreeSet::new();
+    for top in
+        layout.places().iter().filter_map(|place| layout.in_copy(place)).map(|in_copy| data.join(in_copy))
+    {
+        let entries =
+            top.read_dir().into_iter().flatten().flatten().take(MOST_ENTRIES).map(|entry| entry.metadata());
+        ids.extend(entries.chain([top.metadata()]).flatten().map(|file| file.uid()));
+    }
+
+    let name_of = |id| User::from_uid(Uid::from_raw(id)).ok().flatten().map(|user| user.name);
+    ids.into_iter()
+        .filter(|id| !DYNAMIC_IDS.contains(id))
+        .take(MOST_OWNERS)
+        .map(|id| (id, name_of(id)))
+        .collect()
+}

@@ -1,0 +1,4 @@
+//! The path of a client: from the public port, through the gate, to the service.
+
+pub(super) mod gate;
+mod relay;

@@ -1,0 +1,195 @@
+//! How the runner reaches the service at each of its ports.
+
+use std::io;
+use std::net::IpAddr;
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::Context;
+use daemon::Failure;
+use daemon::settings::Address;
+use managed_service::{ContainerPort, Plan, Started, sockets};
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+use transparent_relay::{Attachment, ClientAddress, Container, Destination, PrivatePort, Rebinding};
+
+use crate::port::{Port, loopback_addresses};
+
+/// One port of the running service.
+#[derive(Clone)]
+pub(crate) struct Entrance {
+    /// As the operator knows it.
+    pub(crate) name: String,
+    /// The number under which the kernel lists the service's socket.
+    number: u16,
+    /// A process in the service's network namespace, if that is not ours.
+    container: Option<i32>,
+    dialer: Dialer,
+}
+
+#[derive(Clone)]
+enum Dialer {
+    Plain(Address),
+    Redirected(Arc<Destination>),
+}
+
+impl Entrance {
+    /// It may block.
+    pub(crate) fn is_listening(&self) -> bool {
+        let listeners = self.container.map_or_else(sockets::listeners, sockets::listeners_beside);
+        listeners.iter().any(|socket| socket.port == self.number)
+    }
+
+    /// Connects for this client, and sends the header.
+    pub(crate) async fn connect(&self, client: IpAddr, header: &str) -> io::Result<TcpStream> {
+        let mut socket = match &self.dialer {
+            Dialer::Plain(address) => TcpStream::connect(address.to_string()).await?,
+            Dialer::Redirected(destination) => destination.connect(client).await?,
+        };
+
+        // While nothing listens, the kernel may pick that very port for our end, which then talks to itself.
+        if socket.local_addr()? == socket.peer_addr()? {
+            socket.set_zero_linger()?;
+            return Err(io::ErrorKind::ConnectionRefused.into());
+        }
+        socket.set_nodelay(true)?;
+        socket.write_all(header.as_bytes()).await?;
+        Ok(socket)
+    }
+}
+
+/// What can be prepared for the ports before the service runs.
+pub(crate) struct Entrances {
+    /// In the order of the ports.
+    prepared: Vec<Prepared>,
+    /// A service may keep one port number at several public addresses.
+    rebound: Vec<Rebound>,
+    client_address: ClientAddress,
+}
+
+enum Prepared {
+    /// With the address that must be free before the service starts.
+    OnHost(Entrance, Address),
+    /// Each run has new containers, so only the published number is known.
+    InContainer(u16),
+}
+
+struct Rebound {
+    public: u16,
+    private: PrivatePort,
+    programs: Rebinding,
+    destination: Arc<Destination>,
+}
+
+impl Entrances {
+    /// Blocks. It fails if this machine cannot do what a port needs, and then leaves nothing behind.
+    pub(crate) fn prepare(
+        ports: &[Port],
+        client_address: ClientAddress,
+        plan: &Plan,
+    ) -> anyhow::Result<Self> {
+        let mut entrances = Self { prepared: Vec::new(), rebound: Vec::new(), client_address };
+        for port in ports {
+            let prepared = entrances.prepare_port(port, plan);
+            let refusal = |error| {
+                Failure::configuration(format!("cannot pass clients to {}: {error}", port.service_name()))
+            };
+            entrances.prepared.push(prepared.map_err(refusal)?);
+        }
+        Ok(entrances)
+    }
+
+    fn prepare_port(&mut self, port: &Port, plan: &Plan) -> io::Result<Prepared> {
+        let public = port.public.port();
+        let (address, dialer) = match &port.service {
+            Some(service) => (service.clone(), self.dialer_for(service)?),
+            None if plan.publishes(public) => return Ok(Prepared::InContainer(public)),
+            None => {
+                let Rebound { private, destination, .. } = self.rebind(public)?;
+                (Address::new("127.0.0.1", private.number()), Dialer::Redirected(destination.clone()))
+            }
+        };
+
+        let entrance =
+            Entrance { name: port.service_name(), number: address.port(), container: None, dialer };
+        Ok(Prepared::OnHost(entrance, address))
+    }
+
+    fn dialer_for(&self, service: &Address) -> io::Result<Dialer> {
+        Ok(match loopback_addresses(service).filter(|_| self.client_address == ClientAddress::Real) {
+            Some(addresses) => Dialer::Redirected(Arc::new(Destination::on_loopback(
+                &addresses,
+                service.port(),
+                self.client_address,
+            )?)),
+            None => Dialer::Plain(service.clone()),
+        })
+    }
+
+    fn rebind(&mut self, public: u16) -> io::Result<&Rebound> {
+        if let Some(index) = self.rebound.iter().position(|rebound| rebound.public == public) {
+            return Ok(&self.rebound[index]);
+        }
+
+        let private = PrivatePort::reserve(public)?;
+        let programs = Rebinding::load(public, &private)?;
+        let destination = Arc::new(Destination::rebound(private.number(), self.client_address)?);
+        Ok(self.rebound.push_mut(Rebound { public, private, programs, destination }))
+    }
+
+    /// For the end of the runner. It blocks.
+    pub(crate) fn remove_routes(&self) {
+        for prepared in &self.prepared {
+            if let Prepared::OnHost(Entrance { dialer: Dialer::Redirected(destination), .. }, _) = prepared {
+                destination.remove_routes();
+            }
+        }
+    }
+
+    /// The addresses of this machine at which the service will listen.
+    pub(crate) fn host_addresses(&self) -> Vec<Address> {
+        let on_host = |prepared: &Prepared| match prepared {
+            Prepared::OnHost(_, address) => Some(address.clone()),
+            Prepared::InContainer(_) => None,
+        };
+        self.prepared.iter().filter_map(on_host).collect()
+    }
+
+    /// Whether this is the port to which a service that keeps its own was moved.
+    pub(crate) fn is_private(&self, number: u16) -> bool {
+        self.rebound.iter().any(|rebound| rebound.private.number() == number)
+    }
+
+    /// Lets the processes of a cgroup bind the kept ports. Call it before each start, as the cgroup may be new.
+    pub(crate) fn attach(&self, cgroup: &Path) -> io::Result<Vec<Attachment>> {
+        self.rebound.iter().map(|rebound| rebound.programs.attach(cgroup)).collect()
+    }
+
+    /// The entrances of a service that has started, in the order of the ports. It blocks.
+    pub(crate) fn open(&self, started: &Started) -> anyhow::Result<Vec<Entrance>> {
+        let open = |prepared: &Prepared| match prepared {
+            Prepared::OnHost(entrance, _) => Ok(entrance.clone()),
+            Prepared::InContainer(public) => {
+                let port = started.ports.iter().find(|port| port.public == *public);
+                let port = port.with_context(|| {
+                    format!("no running container publishes port {public}: check the compose file")
+                })?;
+                self.open_in_container(port)
+                    .with_context(|| format!("cannot reach the container of port {public}"))
+            }
+        };
+        self.prepared.iter().map(open).collect()
+    }
+
+    fn open_in_container(&self, port: &ContainerPort) -> io::Result<Entrance> {
+        let container = Container { pid: port.pid, addresses: &port.addresses, gateway: port.gateway };
+        let destination = Destination::in_container(&container, port.port, self.client_address)?;
+
+        Ok(Entrance {
+            name: format!("port {} of its container", port.port),
+            number: port.port,
+            container: Some(port.pid),
+            dialer: Dialer::Redirected(Arc::new(destination)),
+        })
+    }
+}

@@ -1,0 +1,135 @@
+//! The processes of the running service, and what their paths mean on this machine. All of it may block.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use mirror::{MountInfo, mounts_of};
+
+use crate::mount_name::is_ours;
+
+#[derive(Clone)]
+pub(crate) enum Processes {
+    /// The descendants of a guard.
+    Below(i32),
+    /// Those of units or containers.
+    InCgroup(PathBuf),
+}
+
+impl Processes {
+    pub(crate) fn list(&self) -> Vec<i32> {
+        match self {
+            Self::Below(guard) => supervise::descendants_of(*guard),
+            Self::InCgroup(cgroup) => managed_service::pids_in_cgroup(cgroup),
+        }
+    }
+
+    pub(crate) fn contains(&self, pid: i32) -> bool {
+        match self {
+            Self::Below(guard) => supervise::is_descendant_of(pid, *guard),
+            Self::InCgroup(cgroup) => {
+                let rows = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
+                let mut paths = rows.lines().filter_map(|row| row.strip_prefix("0::")).map(Path::new);
+                paths.any(|path| path.iter().any(|name| Some(name) == cgroup.file_name()))
+            }
+        }
+    }
+}
+
+/// Where a file of a process is.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Location {
+    Mirrored,
+    /// At this path for the runner.
+    Host(PathBuf),
+    /// In the root file system of a container, which is replaced at each start.
+    Container,
+    /// On a file system that only the process has, such as a private tmpfs.
+    Private,
+}
+
+/// The mounts of a process. A container or a sandbox has other paths for the same files than the runner.
+pub(crate) enum View {
+    Same,
+    Other { theirs: Vec<MountInfo>, ours: Vec<MountInfo> },
+}
+
+impl View {
+    pub(crate) fn of(pid: i32) -> Option<Self> {
+        let namespace = |process: &str| fs::read_link(format!("/proc/{process}/ns/mnt")).ok();
+        if namespace(&pid.to_string())? == namespace("self")? {
+            return Some(Self::Same);
+        }
+        Some(Self::Other { theirs: mounts_of(&pid.to_string()).ok()?, ours: mounts_of("self").ok()? })
+    }
+
+    pub(crate) fn locate(&self, path: &Path) -> Location {
+        let Self::Other { theirs, ours } = self else { return Location::Host(path.to_owned()) };
+        let Some(mount) = mount_of(path, theirs) else { return Location::Private };
+        if is_ours(mount) {
+            return Location::Mirrored;
+        }
+
+        let root = Path::new("/");
+        if mount.path == root && mount_of(root, ours).is_some_and(|own_root| own_root.device != mount.device)
+        {
+            return Location::Container;
+        }
+
+        let on_disk = mount.root.join(path.strip_prefix(&mount.path).unwrap_or(path));
+        let showing = ours.iter().filter(|own| own.device == mount.device && on_disk.starts_with(&own.root));
+        match showing.min_by_key(|own| own.root.components().count()) {
+            Some(own) => Location::Host(own.path.join(on_disk.strip_prefix(&own.root).unwrap_or(&on_disk))),
+            None => Location::Private,
+        }
+    }
+}
+
+/// Of several mounts at one path, the last covers the others.
+fn mount_of<'a>(path: &Path, mounts: &'a [MountInfo]) -> Option<&'a MountInfo> {
+    mounts
+        .iter()
+        .filter(|mount| path.starts_with(&mount.path))
+        .max_by_key(|mount| mount.path.components().count())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each row has the name, the device, the directory of the file system and the path.
+    fn mounts(rows: &[[&str; 4]]) -> Vec<MountInfo> {
+        let mount = |[name, device, root, path]: &[&str; 4]| MountInfo {
+            name: name.into(),
+            kind: String::new(),
+            device: (*device).to_owned(),
+            root: root.into(),
+            path: path.into(),
+            is_read_only: false,
+            receives_mounts: false,
+        };
+        rows.iter().map(mount).collect()
+    }
+
+    #[test]
+    fn the_paths_of_a_container_are_translated() {
+        let view = View::Other {
+            ours: mounts(&[
+                ["sda1", "8:1", "/", "/"],
+                ["sdb1", "8:17", "/", "/srv"],
+                ["overlay", "0:9", "/", "/merged"],
+            ]),
+            theirs: mounts(&[
+                ["overlay", "0:9", "/", "/"],
+                ["standby-runner:1:1", "0:7", "/var/db", "/data"],
+                ["sdb1", "8:17", "/uploads", "/data/files"],
+                ["tmpfs", "0:8", "/", "/scratch"],
+            ]),
+        };
+        let locate = |path: &str| view.locate(Path::new(path));
+
+        assert_eq!(locate("/data/table"), Location::Mirrored);
+        assert_eq!(locate("/data/files/a"), Location::Host("/srv/uploads/a".into()));
+        assert_eq!(locate("/app/db"), Location::Container);
+        assert_eq!(locate("/scratch/a"), Location::Private);
+    }
+}

@@ -1,0 +1,10 @@
+//! The tasks of the primary: it runs the service, and sends its changes to the standbys.
+
+pub(super) mod deadline;
+pub(super) mod feed;
+pub(super) mod jobs;
+mod listening;
+mod refill;
+pub(super) mod service;
+mod start;
+mod syncs;

@@ -1,0 +1,146 @@
+//! The other end of a link, as the target of a refill.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mirror::{Checksums, History, Milestone, Point, Reader, RelativePath, Scope, Source, Target};
+use standby::Urgency;
+
+use crate::protocol::{self, Answer, Order, Progress, Reply};
+use crate::replica::unexpected;
+use crate::run::state::link::{BATCH, Link};
+
+/// In what the refills of a standby and of a backup differ. The first three methods are those of [`Target`].
+pub(super) trait Recipient: Send + 'static {
+    fn urgency(&self) -> Urgency;
+    fn falls_behind(&self) -> io::Result<()>;
+    fn ask_witness(&self, path: &RelativePath, blocks: Vec<u64>) -> Vec<Option<u128>>;
+    /// Which orders it knows: see [`protocol::REVISION`].
+    fn revision(&self) -> u32;
+}
+
+pub(super) struct Refilled {
+    pub(super) reader: Reader,
+    pub(super) progress: Progress,
+    pub(super) has_compared_all: bool,
+}
+
+pub(super) async fn refill(
+    link: &Arc<Link>,
+    source: Arc<Source>,
+    recipient: impl Recipient,
+) -> io::Result<Refilled> {
+    *link.refill.lock() = Some(Progress::default());
+    let mut target = Remote { link: link.clone(), recipient, frames: Vec::new(), has_compared_all: false };
+    protocol::put(&mut target.frames, &Order::Refill);
+
+    threads::blocking(move || {
+        let reader = mirror::refill(&source, &mut target)?;
+        target.send_frames()?;
+
+        let progress = target.link.refill.lock().take().unwrap_or_default();
+        Ok(Refilled { reader, progress, has_compared_all: target.has_compared_all })
+    })
+    .await
+}
+
+struct Remote<R> {
+    link: Arc<Link>,
+    recipient: R,
+    frames: Vec<u8>,
+    has_compared_all: bool,
+}
+
+impl<R> Remote<R> {
+    /// Orders are collected, and sent in batches.
+    fn order(&mut self, order: &Order<'_>) -> io::Result<()> {
+        protocol::put(&mut self.frames, order);
+        if self.frames.len() < BATCH { Ok(()) } else { self.send_frames() }
+    }
+
+    fn send_frames(&mut self) -> io::Result<()> {
+        let frames = std::mem::take(&mut self.frames);
+        self.link.refill.lock().get_or_insert_default().sent_bytes += frames.len() as u64;
+        self.link.wait(self.link.frames(frames))
+    }
+
+    /// Returns the first reply to an order.
+    fn call(&mut self, order: &Order<'_>) -> io::Result<Reply> {
+        protocol::put(&mut self.frames, order);
+        self.send_frames()?;
+        self.link.wait(self.link.reply())
+    }
+}
+
+impl<R: Recipient> Target for Remote<R> {
+    fn scan(&mut self, scope: &Scope) -> io::Result<Checksums> {
+        if scope.is_everything() {
+            self.has_compared_all = true;
+            self.send_frames()?;
+            return self.link.scan(&Order::Scan(None));
+        }
+
+        protocol::in_batches(scope).try_for_each(|regions| self.order(&Order::Include(regions)))?;
+        self.send_frames()?;
+        self.link.scan(&Order::ScanIncluded)
+    }
+
+    fn history(&mut self) -> io::Result<Option<History>> {
+        if self.recipient.revision() < 2 {
+            return Ok(None);
+        }
+        let Reply::History(history) = self.call(&Order::History)? else { return Err(unexpected()) };
+        Ok(Some(history))
+    }
+
+    fn changed_since(&mut self, point: Point) -> io::Result<Scope> {
+        let mut scope = Scope::default();
+        let mut reply = self.call(&Order::ChangedSince(point))?;
+        while let Reply::Regions(regions) = reply {
+            scope.extend(regions);
+            reply = self.link.wait(self.link.reply())?;
+        }
+        matches!(reply, Reply::Done).then_some(scope).ok_or_else(unexpected)
+    }
+
+    fn pass(&mut self, milestone: Milestone) -> io::Result<()> {
+        if self.recipient.revision() < 2 { Ok(()) } else { self.order(&Order::Pass(milestone)) }
+    }
+
+    fn send(&mut self, change: Bytes) -> io::Result<()> {
+        self.order(&Order::Change { epoch: 0, change: &change })
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        matches!(self.call(&Order::Flush)?, Reply::Done).then_some(()).ok_or_else(unexpected)
+    }
+
+    fn compared(&mut self, bytes: u64) {
+        self.link.refill.lock().get_or_insert_default().compared_bytes += bytes;
+    }
+
+    fn ask_witness(&mut self, path: &RelativePath, blocks: Vec<u64>) -> Vec<Option<u128>> {
+        self.recipient.ask_witness(path, blocks)
+    }
+
+    fn keep_aside(&mut self, path: &RelativePath, blocks: Vec<u64>) -> io::Result<Answer<()>> {
+        if self.recipient.revision() < 1 {
+            // A backup has nothing to keep. And a runner of 0.3 has to be refilled for the upgrade to go on.
+            return Ok(Ok(()));
+        }
+
+        match self.link.wait(self.link.ask(&Order::Keep { path: path.clone(), blocks }))? {
+            Reply::Kept(answer) => Ok(answer),
+            _ => Err(unexpected()),
+        }
+    }
+
+    fn urgency(&self) -> Urgency {
+        self.recipient.urgency()
+    }
+
+    fn falls_behind(&mut self) -> io::Result<()> {
+        self.recipient.falls_behind()
+    }
+}

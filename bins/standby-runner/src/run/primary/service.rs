@@ -1,0 +1,308 @@
+//! Mounts the files and runs the service, while this machine is the primary.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow};
+use daemon::forward::Forwarded;
+use mirror::Mount;
+use rustix::process::Signal;
+use standby::{Machine, Plan, Resignation, SILENCE};
+use supervise::{Boottime, Status, Why};
+use tokio::net::unix::pipe;
+use tokio::time::{sleep, timeout};
+
+use super::{listening, start, syncs};
+use crate::copy::DATA;
+use crate::mount_name::mount_name;
+use crate::mount_watchdog::MountWatchdog;
+use crate::run::checks::unprotected;
+use crate::run::host::{bare, mount_point};
+use crate::run::state::node::{Node, Topic};
+use crate::run::state::term::{Fence, Service, Term};
+
+/// Units and containers get at least this long to start, and more if `--check-start` is longer.
+const START_TIMEOUT: Duration = Duration::from_secs(600);
+
+fn resigns(plan: &Plan) -> bool {
+    plan.resign.is_some()
+}
+
+fn stops_service(plan: &Plan) -> bool {
+    resigns(plan) || plan.pause
+}
+
+/// Why a run of the service has ended without being asked to.
+enum Failure {
+    Exited(anyhow::Error),
+    Other(anyhow::Error),
+}
+
+/// Returns when the machine has resigned, the service is dead and the mount is gone.
+pub(crate) async fn keep_running(node: &Arc<Node>, term: &Arc<Term>, fence: &Fence) {
+    if node.unless(resigns, node.until(|plan| plan.mount)).await.is_none() {
+        return;
+    }
+    let (watchdog, mount) = match mount(node, term).await {
+        Ok((watchdog, mount)) => (watchdog, Arc::new(mount)),
+        Err(error) => return node.fail(error),
+    };
+
+    tokio::join!(run_until_resignation(node, term, &mount, fence), term.jobs.end_with_term(node));
+
+    // What the service wrote as it stopped spares its successor a recovery, and this copy a refill.
+    if node.plan().mount {
+        let _ = timeout(node.run.timing.expiry, node.replicated(term)).await;
+    }
+    // The watchdog comes first, because it keeps the mount busy.
+    threads::blocking(|| drop((watchdog, mount))).await;
+}
+
+async fn run_until_resignation(node: &Arc<Node>, term: &Term, mount: &Arc<Mount>, fence: &Fence) {
+    while let Some(plan) = node.unless(resigns, node.until(|plan| plan.serve || plan.pause)).await {
+        if !term.is_mounted() {
+            // Nothing watches the mount between two runs.
+            report(node, Failure::Other(until_unmounted(node, term).await));
+        } else if plan.pause {
+            sit_out_pause(node, term).await;
+        } else if let Err(failure) = run_once(node, term, mount, fence).await {
+            report(node, failure);
+        }
+    }
+}
+
+async fn sit_out_pause(node: &Node, term: &Term) {
+    tracing::info!("the service is paused, and its files stay mounted");
+    node.solved(Topic::Service);
+    *term.is_paused.lock() = true;
+
+    tokio::select! {
+        _ = node.until(|plan| resigns(plan) || !plan.pause) => {}
+        error = until_unmounted(node, term) => report(node, Failure::Other(error)),
+    }
+    *term.is_paused.lock() = false;
+}
+
+fn report(node: &Node, failure: Failure) {
+    let (Failure::Exited(error) | Failure::Other(error)) = &failure;
+    node.counters.service_failures.inc();
+    node.problem(Topic::Service, format!("{error:#}"));
+
+    match failure {
+        Failure::Exited(_) => node.update(Machine::service_exited),
+        Failure::Other(_) => node.update(Machine::service_failed),
+    }
+}
+
+async fn mount(node: &Arc<Node>, term: &Arc<Term>) -> anyhow::Result<(Option<MountWatchdog>, Mount)> {
+    let name = mount_name(&node.record().context("the record is unknown")?);
+    let on_sync = syncs::holder(node.clone(), term.clone());
+    let node = node.clone();
+    let term = term.clone();
+
+    threads::blocking(move || {
+        let layout = &node.run.layout;
+        let user = node.config.user.as_ref().filter(|_| !layout.has_directories());
+        let mount = mount_point::mount(term.source.clone(), &layout.mount, &name, user, on_sync)?;
+        mount_point::show_directories(&mount, layout, &node.copy.path().join(DATA))?;
+        term.mount.get_or_init(|| mount.watch());
+        if let Some(error) = mount.watch().blind_because() {
+            tracing::warn!(%error, "cannot watch for writes below the mount: raise the limits in fs.inotify");
+        }
+
+        let watchdog = MountWatchdog::start(&mount).inspect_err(|error| {
+            tracing::warn!(%error, "cannot start the mount's watchdog: if this runner is killed and does not end, run `umount -f`");
+        });
+        Ok((watchdog.ok(), mount))
+    })
+    .await
+}
+
+/// Why the service would not get exactly the group's files. It blocks.
+fn obstacle_in_files(node: &Node, mount: &Mount) -> Option<String> {
+    let layout = &node.run.layout;
+    let data = node.copy.path().join(DATA);
+
+    // An operator may have added a directory during a pause.
+    let not_shown =
+        || mount_point::show_directories(mount, layout, &data).err().map(|error| format!("{error:#}"));
+    layout.mismatch(&data).or_else(not_shown).or_else(|| bare::obstacle(layout))
+}
+
+async fn run_once(node: &Arc<Node>, term: &Term, mount: &Arc<Mount>, fence: &Fence) -> Result<(), Failure> {
+    let Some(free) = node.unless(stops_service, listening::ports_are_free(node)).await else {
+        return Ok(());
+    };
+    free.map_err(Failure::Other)?;
+
+    let inspector = node.clone();
+    let mount = mount.clone();
+    if let Some(obstacle) = threads::blocking(move || obstacle_in_files(&inspector, &mount)).await {
+        return Err(Failure::Other(anyhow!("the service was not started, because {obstacle}")));
+    }
+
+    node.update(Machine::service_starts);
+    let mut deadlines = fence.deadline.subscribe();
+    let (service, reports) = start::start(node, term, fence).await.map_err(Failure::Other)?;
+    let service = Arc::new(service);
+    tracing::info!(pid = service.child.pid(), "the service has started");
+    let rearm = async {
+        while deadlines.changed().await.is_ok() {
+            // If the guard is gone, so is the service.
+            let _ = service.child.rearm(Boottime::BOOT + *deadlines.borrow_and_update());
+        }
+    };
+    let run = async {
+        *term.service.lock() = Some(service.clone());
+        let ended = node.unless(stops_service, until_failure(node, term, &service, reports)).await;
+        *term.service.lock() = None;
+        stop(node, term, &service).await;
+        ended.unwrap_or(Ok(()))
+    };
+    tokio::select! {
+        ended = run => ended,
+        () = rearm => Ok(()),
+    }
+}
+
+async fn until_failure(
+    node: &Arc<Node>,
+    term: &Term,
+    service: &Service,
+    reports: Option<pipe::Receiver>,
+) -> Result<(), Failure> {
+    tokio::select! {
+        ended = until_exit(node, service, reports) => ended,
+        error = until_unhealthy(node, term, service) => Err(Failure::Other(error)),
+        error = until_unmounted(node, term) => Err(Failure::Other(error)),
+        never = watch_start(node, service) => match never {},
+        never = listening::watch(node, service) => match never {},
+        never = unprotected::watch(node, service) => match never {},
+    }
+}
+
+async fn until_exit(
+    node: &Arc<Node>,
+    service: &Service,
+    reports: Option<pipe::Receiver>,
+) -> Result<(), Failure> {
+    let reason = start::follow(node, service, reports).await.map_err(Failure::Other)?;
+    let exit = service.child.wait().await;
+    if exit.why == Why::DeadlineReached {
+        node.update(|machine| machine.resign(Resignation::LeaseLost));
+        return Ok(());
+    }
+
+    Err(Failure::Exited(match (reason, exit.succeeded(Duration::ZERO)) {
+        (Some(reason), _) => anyhow!(reason),
+        (None, Ok(())) => anyhow!("the service exited with code 0: it must stay in the foreground"),
+        (None, Err(how)) => anyhow!("the service {how}: its output is in the runner's log"),
+    }))
+}
+
+async fn until_unhealthy(node: &Node, term: &Term, service: &Service) -> anyhow::Error {
+    let limit = node.health.borrow().start.max(START_TIMEOUT);
+    if timeout(limit, service.until_started()).await.is_err() {
+        return anyhow!(
+            "the service has not started within {} s: find out why, or raise --check-start",
+            limit.as_secs()
+        );
+    }
+
+    let environment = start::environment(node, term);
+    let checked = |passes| service.readiness.checked(passes);
+    runner::health::until_unhealthy(node.health.subscribe(), environment, node.config.user.clone(), checked)
+        .await;
+    anyhow!("the service failed its health check: the runner's log says how")
+}
+
+/// Tells the state machine when the service has begun to work.
+async fn watch_start(node: &Node, service: &Service) -> Infallible {
+    let readiness = &service.readiness;
+    let looked = async {
+        listening::until_listening(service).await;
+        readiness.listens();
+        std::future::pending().await
+    };
+    tokio::select! {
+        () = looked => {}
+        () = readiness.until_working() => {}
+    }
+
+    node.update(Machine::service_works);
+    node.solved(Topic::Service);
+    std::future::pending().await
+}
+
+/// Resigns when the mount is gone or bypassed, and says so.
+async fn until_unmounted(node: &Node, term: &Term) -> anyhow::Error {
+    while term.is_mounted() {
+        sleep(Duration::from_millis(100)).await;
+    }
+    node.update(|machine| machine.resign(Resignation::DiskFailed));
+
+    let places: Vec<String> =
+        node.run.layout.places().iter().map(|place| place.display().to_string()).collect();
+    let mount = places.join(" or ");
+    if term.mount.get().is_some_and(|watch| watch.is_bypassed()) {
+        anyhow!(
+            "a process has written to the bare directory below {mount}, which is in no copy: stop that process"
+        )
+    } else {
+        anyhow!("{mount} was unmounted under the service: stop the runner instead")
+    }
+}
+
+fn is_planned_stop(plan: &Plan) -> bool {
+    match plan.resign {
+        Some(why) => matches!(why, Resignation::Leaving | Resignation::Switchover),
+        None => plan.pause,
+    }
+}
+
+async fn stop(node: &Node, term: &Term, Service { child, traffic, over, .. }: &Service) {
+    let plan = node.plan();
+    if plan.mount && is_planned_stop(&plan) {
+        tokio::join!(traffic.settle_within(node.tuning().request_wait), term.jobs.drain(node));
+    }
+
+    // Nothing that it writes from now on would reach a standby.
+    let is_cut_off = matches!(
+        plan.resign,
+        Some(Resignation::DiskFailed | Resignation::NotEligible | Resignation::Isolated)
+    );
+    let _ = if is_cut_off { child.kill() } else { child.stop() };
+    let grace = if is_cut_off { Duration::ZERO } else { node.run.stop_grace };
+
+    let ended = async {
+        // Its last answers may be at the gate. But some services do not exit until their clients have gone.
+        let _ = timeout(node.run.timing.grace, async {
+            child.wait().await;
+            traffic.settle().await;
+        })
+        .await;
+        over.cancel();
+        let exit = child.wait().await;
+        if is_planned_stop(&plan)
+            && exit.why == Why::Stopped
+            && exit.status == Status::Signal(Signal::KILL.as_raw())
+        {
+            tracing::warn!("the service was killed, because it had not stopped in time: raise --stop-grace");
+        }
+    };
+    tokio::select! {
+        () = ended => {}
+        never = syncs::release_after_kill(node, term, grace) => match never {},
+    }
+    let _ = timeout(SILENCE, traffic.ended()).await;
+}
+
+pub(crate) async fn forward_signals(node: Arc<Node>, mut signals: Forwarded) {
+    loop {
+        let signal = signals.next().await;
+        if let Some(service) = node.service() {
+            let _ = service.child.signal(signal);
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! Starts one run of the service, and follows it until its ports are known.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow};
+use managed_service::{Report, Started};
+use supervise::{Boottime, Io, Spec};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
+use tokio::net::unix::pipe;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use crate::config::LOCK_VARIABLE;
+use crate::run::checks::unprotected;
+use crate::run::host::gaps::Gap;
+use crate::run::host::processes::Processes;
+use crate::run::host::readiness::Readiness;
+use crate::run::state::node::Node;
+use crate::run::state::term::{Fence, Service, Term};
+use crate::run::state::traffic::Traffic;
+
+const MOST_REPORTED_BYTES: u64 = 1 << 20;
+
+pub(super) fn environment(node: &Node, term: &Term) -> Vec<(String, String)> {
+    vec![("STANDBY_ID".into(), node.config.id.to_string()), ("STANDBY_EPOCH".into(), term.epoch.to_string())]
+}
+
+/// Also returns the pipe with the reports of a driver.
+pub(super) async fn start(
+    node: &Node,
+    term: &Term,
+    fence: &Fence,
+) -> anyhow::Result<(Service, Option<pipe::Receiver>)> {
+    let cgroup = node.installation.managed.cgroup();
+    let attached = cgroup.as_ref().map(|cgroup| node.installation.entrances.attach(cgroup)).transpose();
+    let attachments = attached.context("the service was not started, because it could not keep its port")?;
+
+    let spec = spec(node, term, fence)?;
+    let deadline: Duration = *fence.deadline.borrow();
+    let child = spec.spawn(Boottime::BOOT + deadline).await;
+    let mut child = child.map_err(|error| anyhow!("the service did not start: {error}"))?;
+
+    let reports = child.stdout();
+    let service = Service {
+        processes: cgroup.map_or(Processes::Below(child.guard_pid()), Processes::InCgroup),
+        child,
+        entrances: watch::Sender::default(),
+        _attachments: attachments.unwrap_or_default(),
+        traffic: Traffic::default(),
+        refuses: false.into(),
+        readiness: Readiness::default(),
+        gaps: Default::default(),
+        over: CancellationToken::new(),
+    };
+    Ok((service, reports))
+}
+
+fn spec(node: &Node, term: &Term, fence: &Fence) -> anyhow::Result<Spec> {
+    let launch = &node.installation.managed.launch;
+    let mut spec = runner::service::spec(launch, LOCK_VARIABLE)
+        .grace(node.run.timing.grace)
+        .stop_grace(node.run.stop_grace)
+        .without_ambient_capabilities()
+        .kill_runner_if_stuck();
+    for (key, value) in environment(node, term) {
+        spec = spec.env(key, value);
+    }
+
+    // A working directory that was entered before the mount would still be the bare one below it.
+    if let Some(directory) = std::env::current_dir().ok().filter(|own| node.run.layout.contains(own)) {
+        spec = spec.directory(directory);
+    }
+    if launch.is_driver {
+        spec = spec.stdout(Io::Pipe);
+    } else if let Some(user) = &node.config.user {
+        spec = spec.user(user.clone());
+    }
+    if let Some(limit) = node.open_files {
+        spec = spec.open_files(limit);
+    }
+    if let Some(lock) = &fence.lock {
+        spec = spec.unlock_last(lock.try_clone()?);
+    }
+    Ok(spec)
+}
+
+/// Opens the service's entrances once it has started. With a driver, it returns when that ends, with its reason.
+pub(super) async fn follow(
+    node: &Arc<Node>,
+    service: &Service,
+    reports: Option<pipe::Receiver>,
+) -> anyhow::Result<Option<String>> {
+    let Some(reports) = reports else {
+        return open_entrances(node, service, Started::default()).await.map(|()| None);
+    };
+
+    let mut lines = BufReader::new(reports.take(MOST_REPORTED_BYTES)).lines();
+    while let Some(line) = lines.next_line().await? {
+        match serde_json::from_str(&line)? {
+            Report::Started(started) => open_entrances(node, service, started).await?,
+            Report::Ended(reason) => return Ok(Some(reason)),
+        }
+    }
+    Ok(None)
+}
+
+async fn open_entrances(node: &Arc<Node>, service: &Service, started: Started) -> anyhow::Result<()> {
+    unprotected::note(node, service, Gap::of_containers(&started, &node.run.layout));
+
+    let opener = node.clone();
+    let entrances = threads::blocking(move || opener.installation.entrances.open(&started)).await?;
+    service.entrances.send_replace(Some(entrances.into()));
+    Ok(())
+}

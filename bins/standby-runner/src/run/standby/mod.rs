@@ -1,0 +1,4 @@
+//! The tasks of a standby: it follows the primary, and applies its changes to this machine's copy.
+
+pub(super) mod follow;
+mod orders;

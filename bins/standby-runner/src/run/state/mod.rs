@@ -1,0 +1,7 @@
+//! What the tasks share: a [`Node`](node::Node) for the life of the runner, and a [`Term`](term::Term) for each time
+//! that it is the primary.
+
+pub(super) mod link;
+pub(super) mod node;
+pub(super) mod term;
+pub(super) mod traffic;

@@ -1,0 +1,356 @@
+//! What the tasks of a runner share: the state machine, and the plan that it makes for them.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+use daemon::drain::Drain;
+use gone::clock;
+use parking_lot::Mutex;
+use prometheus_client::metrics::counter::Counter;
+use runner::health::HealthConfig;
+use runner::service::Condition;
+use rustix::process::geteuid;
+use standby::{Gate, Id, LinkId, Machine, Plan, Record};
+use tokio::sync::{Notify, watch};
+
+use super::term::{Service, Term};
+use super::traffic::Traffic;
+use crate::config::{Config, Ignored, RunConfig, Tuning};
+use crate::copy::LocalCopy;
+use crate::peer::{Keys, within};
+use crate::port::Port;
+use crate::protocol::{Details, ServiceDetails, Setup};
+use crate::run::host::gaps;
+use crate::run::host::installation::Installation;
+
+/// What a problem is about. Each has at most one at a time.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Topic {
+    Store,
+    Lease,
+    Disk,
+    Stall,
+    Copy,
+    Service,
+    Primary,
+    Quorum,
+    Ports,
+    Mount,
+    /// The service cannot write, because standbys are full.
+    Room,
+    Refill,
+    Damage,
+    /// Files that were kept aside.
+    Outvoted,
+}
+
+#[derive(Default)]
+pub(crate) struct Counters {
+    pub(crate) terms: Counter,
+    pub(crate) service_failures: Counter,
+    pub(crate) refills: Counter,
+    pub(crate) differences: Counter,
+    pub(crate) connections: Counter,
+    pub(crate) timeouts: Counter,
+}
+
+/// What a standby has found that would keep the service from starting.
+#[derive(Clone, Default)]
+pub(crate) struct Findings {
+    pub(crate) obstacle: Option<String>,
+    pub(crate) taken_addresses: Vec<String>,
+}
+
+pub(crate) struct Node {
+    pub(crate) config: Config,
+    pub(crate) run: RunConfig,
+    pub(crate) installation: Installation,
+    pub(crate) health: watch::Sender<HealthConfig>,
+    pub(crate) tuning: watch::Sender<Tuning>,
+    pub(crate) ignored: watch::Sender<Vec<Ignored>>,
+    /// The limit that the runner was started with, for the service.
+    pub(crate) open_files: Option<u64>,
+    pub(crate) keys: Keys,
+    pub(crate) copy: LocalCopy,
+    machine: Mutex<Machine>,
+    plan: watch::Sender<Plan>,
+    stepped: Notify,
+    /// Asks for the record to be read now.
+    pub(crate) reread: Notify,
+    /// Ends the connection to the primary, if there is one.
+    pub(crate) stop_following: Notify,
+    /// The copy was searched for foreign changes, or has followed a primary since the start.
+    pub(crate) is_vetted: watch::Sender<bool>,
+    pub(crate) term: watch::Sender<Option<Arc<Term>>>,
+    /// Locked while this machine has the lease.
+    pub(crate) holding: tokio::sync::Mutex<()>,
+    /// Locked while a thread inspects the disk.
+    pub(crate) inspecting: Arc<tokio::sync::Mutex<()>>,
+    /// The clients that are passed to another machine.
+    pub(crate) relayed: Traffic,
+    problems: Mutex<BTreeMap<Topic, String>>,
+    pub(crate) findings: Mutex<Findings>,
+    /// This machine's names for the ids that own the files of units.
+    pub(crate) owners: Mutex<BTreeMap<u32, Option<String>>>,
+    /// On a standby: who would go on using the bare directory.
+    pub(crate) bare_obstacle: Mutex<Option<String>>,
+    /// On the primary: `status` would have exited with 0 a moment ago.
+    pub(crate) can_lose_machine: Mutex<bool>,
+    pub(crate) counters: Counters,
+    pub(crate) drain: Drain,
+    pub(crate) fatal: Mutex<Option<anyhow::Error>>,
+}
+
+impl Node {
+    pub(crate) fn new(
+        config: Config,
+        run: RunConfig,
+        installation: Installation,
+        keys: Keys,
+        copy: LocalCopy,
+        drain: Drain,
+    ) -> Arc<Self> {
+        let mut machine =
+            Machine::new(copy.id, run.address.clone(), run.timing.expiry, copy.local(), clock::now());
+        if copy.was_interrupted {
+            machine.may_have_promised();
+        }
+
+        Arc::new(Self {
+            machine: Mutex::new(machine),
+            health: watch::Sender::new(run.health.clone()),
+            tuning: watch::Sender::new(run.tuning),
+            ignored: watch::Sender::new(run.ignored.clone()),
+            open_files: runner::command::raise_open_files(),
+            config,
+            run,
+            installation,
+            keys,
+            copy,
+            drain,
+            plan: watch::Sender::default(),
+            stepped: Notify::new(),
+            reread: Notify::new(),
+            stop_following: Notify::new(),
+            is_vetted: watch::Sender::new(false),
+            term: watch::Sender::default(),
+            holding: tokio::sync::Mutex::default(),
+            inspecting: Arc::default(),
+            relayed: Traffic::default(),
+            problems: Mutex::default(),
+            findings: Mutex::default(),
+            owners: Mutex::default(),
+            bare_obstacle: Mutex::default(),
+            can_lose_machine: Mutex::default(),
+            counters: Counters::default(),
+            fatal: Mutex::default(),
+        })
+    }
+
+    /// Tells the state machine something, and publishes its new plan.
+    pub(crate) fn update<T>(&self, tell: impl FnOnce(&mut Machine) -> T) -> T {
+        let mut machine = self.machine.lock();
+        let result = tell(&mut machine);
+        let reaches = |position| self.copy.journal().is_some_and(|journal| journal.reaches(position));
+        let new = machine.step(clock::now(), self.copy.local(), &reaches);
+        self.plan.send_if_modified(|plan| std::mem::replace(plan, new) != *plan);
+        drop(machine);
+        self.stepped.notify_waiters();
+        result
+    }
+
+    /// Like [`Self::update`]. A member's acknowledgement matters only to the gate, so it needs no new plan.
+    pub(crate) fn heartbeat(&self, link: LinkId, copy: Id, applied: Option<u64>) {
+        let mut machine = self.machine.lock();
+        let is_member = machine.in_sync().any(|member| member == copy);
+        machine.heartbeat(clock::now(), link, applied);
+        drop(machine);
+        if is_member { self.stepped.notify_waiters() } else { self.update(|_| {}) }
+    }
+
+    pub(crate) fn ask<T>(&self, question: impl FnOnce(&Machine) -> T) -> T {
+        question(&self.machine.lock())
+    }
+
+    pub(crate) fn record(&self) -> Option<Record> {
+        self.ask(|machine| machine.record().cloned())
+    }
+
+    pub(crate) fn plan(&self) -> Plan {
+        self.plan.borrow().clone()
+    }
+
+    /// Waits for a plan that meets a condition.
+    pub(crate) async fn until(&self, condition: impl FnMut(&Plan) -> bool) -> Plan {
+        self.plan.subscribe().wait_for(condition).await.expect("the sender is ours").clone()
+    }
+
+    pub(crate) async fn until_vetted(&self) {
+        let _ = self.is_vetted.subscribe().wait_for(|is_vetted| *is_vetted).await;
+    }
+
+    /// Runs `work`, unless a plan that meets the condition comes first.
+    pub(crate) async fn unless<T>(
+        &self,
+        condition: impl FnMut(&Plan) -> bool,
+        work: impl Future<Output = T>,
+    ) -> Option<T> {
+        tokio::select! {
+            biased;
+            _ = self.until(condition) => None,
+            done = work => Some(done),
+        }
+    }
+
+    /// The gate: waits until the standbys have every change that was made so far.
+    pub(crate) async fn replicated(&self, term: &Term) -> io::Result<()> {
+        let number = term.journal.hurry();
+        let opened = within(self.tuning().client_wait, self.until_gate_opens(term, number)).await;
+
+        if opened.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::TimedOut) {
+            self.counters.timeouts.inc();
+        }
+        opened
+    }
+
+    /// Waits until others may learn of the changes up to this number. Fails if they never may.
+    pub(crate) async fn until_gate_opens(&self, term: &Term, number: u64) -> io::Result<()> {
+        loop {
+            let stepped = self.stepped.notified();
+            match self.gate(term, number) {
+                Gate::Wait => stepped.await,
+                Gate::Open if term.is_mounted() => return Ok(()),
+                _ => return Err(io::Error::other("this machine is no longer the primary")),
+            }
+        }
+    }
+
+    pub(crate) fn gate(&self, term: &Term, number: u64) -> Gate {
+        self.machine.lock().gate(clock::now(), term.epoch, number)
+    }
+
+    pub(crate) fn term(&self) -> Option<Arc<Term>> {
+        self.term.borrow().clone()
+    }
+
+    pub(crate) fn service(&self) -> Option<Arc<Service>> {
+        self.term()?.service.lock().clone()
+    }
+
+    pub(crate) fn setup(&self) -> Setup {
+        Setup::new(&self.run.address, &self.run.layout, &self.run.service)
+    }
+
+    pub(crate) fn tuning(&self) -> Tuning {
+        *self.tuning.borrow()
+    }
+
+    pub(crate) async fn on_disk<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&LocalCopy) -> T + Send + 'static,
+    ) -> T {
+        let node = self.clone();
+        threads::blocking(move || work(&node.copy)).await
+    }
+
+    /// Logs a problem unless it is known, and shows it in `status` until it is [solved](Self::solved).
+    pub(crate) fn problem(&self, topic: Topic, text: String) {
+        if self.problems.lock().insert(topic, text.clone()).as_ref() != Some(&text) {
+            tracing::warn!("{text}");
+        }
+    }
+
+    /// Like [`Self::problem`], for one whose details change with each attempt. Only the first is logged.
+    pub(crate) fn lasting_problem(&self, topic: Topic, text: String) {
+        if self.problems.lock().insert(topic, text.clone()).is_none() {
+            tracing::warn!("{text}");
+        }
+    }
+
+    /// Returns whether there was a problem.
+    pub(crate) fn solved(&self, topic: Topic) -> bool {
+        self.problems.lock().remove(&topic).is_some()
+    }
+
+    fn has_problem(&self, topic: Topic) -> bool {
+        self.problems.lock().contains_key(&topic)
+    }
+
+    /// Shuts the runner down in order, and has it exit with this error.
+    pub(crate) fn fail(&self, error: anyhow::Error) {
+        self.fatal.lock().get_or_insert(error);
+        self.update(Machine::leave);
+        self.drain.begin();
+    }
+
+    /// Whether this copy is in the set, and is the primary of a running or paused service or follows one.
+    pub(crate) fn is_in_sync(&self) -> bool {
+        let plan = self.plan();
+        self.ask(Machine::is_following_member) || plan.mount && (plan.pause || self.service().is_some())
+    }
+
+    /// Whether the service runs here, and has passed its check once.
+    pub(crate) fn service_runs(&self) -> bool {
+        self.service().is_some_and(|service| service.readiness.has_passed())
+    }
+
+    pub(crate) fn warning_about_clients(&self) -> Option<String> {
+        let warning = "the service sees every client as local, and some services let those in without a login: set \
+                       --client-address real, or --client-address loopback if that does no harm";
+        (self.run.hides_clients_unasked && !self.tuning().proxy_protocol).then(|| warning.to_owned())
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        let Condition { mut warnings, findings } = self.installation.condition.borrow().clone();
+        if let Some(service) = self.service() {
+            warnings.extend(
+                findings
+                    .obstacle
+                    .map(|obstacle| format!("the service could not start again here, because {obstacle}")),
+            );
+            warnings.extend(self.warning_about_clients());
+            warnings.extend(gaps::warnings(&service.gaps.lock(), &self.ignored.borrow()));
+        }
+        warnings
+    }
+
+    fn service_details(&self) -> ServiceDetails {
+        let failure = self.problems.lock().get(&Topic::Service).cloned();
+        let Findings { obstacle, taken_addresses } = self.findings.lock().clone();
+        let installed = self.installation.condition.borrow().findings.clone();
+        let uid = self.config.user.as_ref().map_or(geteuid().as_raw(), |user| user.uid);
+
+        ServiceDetails {
+            state: self.term().map(|term| term.service_state()).unwrap_or_default(),
+            failure,
+            obstacle: obstacle.or(installed.obstacle).or_else(|| self.bare_obstacle.lock().clone()),
+            addresses: self.run.ports.iter().map(Port::service_name).collect(),
+            taken_addresses,
+            warnings: self.warnings(),
+            uid: (!self.installation.managed.launch.is_driver).then_some(uid),
+            users: installed.users,
+            owners: self.owners.lock().iter().map(|(id, name)| (id.to_string(), name.clone())).collect(),
+        }
+    }
+
+    pub(crate) fn details(&self) -> Details {
+        let (report, in_sync) = self.ask(|machine| (machine.report(), machine.in_sync().collect::<Vec<_>>()));
+        let problems = self.problems.lock().values().cloned().collect();
+        let standbys = self.term().map(|term| term.details(&in_sync)).unwrap_or_default();
+        Details {
+            address: self.run.address.clone(),
+            report,
+            service_runs: self.service_runs(),
+            service: Some(self.service_details()),
+            service_refuses: self.service().is_some_and(|service| *service.refuses.lock())
+                && self.has_problem(Topic::Service),
+            standbys_are_full: self.term().is_some_and(|term| term.journal.are_standbys_full()),
+            verified_bytes: self.term().map_or(0, |term| *term.verified_bytes.lock()),
+            reaches_store: !self.has_problem(Topic::Store),
+            store: Some(self.config.lock.address()),
+            problems,
+            standbys,
+        }
+    }
+}
