@@ -54,7 +54,7 @@ pub fn unix_listeners() -> Vec<(u64, String)> {
 }
 
 /// The socket's inode, if a link in `/proc/PID/fd` has this target.
-pub fn inode_in_link(target: &Path) -> Option<u64> {
+pub(crate) fn inode_in_link(target: &Path) -> Option<u64> {
     target.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok()
 }
 

@@ -3,12 +3,11 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::{IpAddr, SocketAddr};
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use managed_service::{Description, is_disposable, sockets};
+use managed_service::{Description, OpenFiles, is_disposable, sockets};
 
 /// A service's directory usually lies directly in one of these. The longer paths come first.
 const PARENTS: [&str; 9] =
@@ -18,6 +17,7 @@ const SHARED: [&str; 6] = ["/", "/var", "/usr", "/root", "/tmp", "/mnt"];
 /// Ports from here on were chosen by the kernel, and differ at the next start.
 const FIRST_RANDOM_PORT: u16 = 32768;
 const LONGEST_SEARCH_FOR_LINKS: Duration = Duration::from_secs(5);
+const MOST_DESCRIPTORS: usize = 1_000_000;
 const MOST_NAMED_LINKS: usize = 5;
 
 /// What the group of a service should cover.
@@ -36,7 +36,8 @@ impl Survey {
         chosen: &[PathBuf],
         own_ip: IpAddr,
     ) -> anyhow::Result<Self> {
-        let open = OpenFiles::of(&description.pids);
+        let open = OpenFiles::of(&description.pids, MOST_DESCRIPTORS);
+        let in_use = directories_in_use(&description.pids, &open);
 
         let mut directories = BTreeSet::new();
         for directory in chosen {
@@ -47,7 +48,7 @@ impl Survey {
             directories.insert(real);
         }
         let declared = description.directories.iter().filter_map(|directory| directory.canonicalize().ok());
-        let found = declared.chain(open.directories.iter().filter_map(|directory| own_directory(directory)));
+        let found = declared.chain(in_use.iter().filter_map(|directory| own_directory(directory)));
         directories.extend(found.filter(|directory| directory.is_dir() && may_be_data(directory)));
 
         let directories = outermost(&directories);
@@ -58,10 +59,10 @@ impl Survey {
 
         let mut listeners = description.ports.clone();
         listeners.extend(
-            open.addresses(sockets::listeners()).filter(|address| address.port() < FIRST_RANDOM_PORT),
+            addresses(&open, sockets::listeners()).filter(|address| address.port() < FIRST_RANDOM_PORT),
         );
         let not_covered =
-            [description.not_covered.clone(), open.other_sockets(), links_leading_out(&directories)].concat();
+            [description.not_covered.clone(), other_sockets(&open), links_leading_out(&directories)].concat();
         Ok(Self { ports: kept_ports(&listeners, own_ip), directories, not_covered })
     }
 }
@@ -127,58 +128,33 @@ fn links_leading_out(directories: &[PathBuf]) -> Vec<String> {
     links
 }
 
-/// What the service's processes have open.
-#[derive(Default)]
-struct OpenFiles {
-    /// Those of files that are open for writing, and working directories that look like a service's own.
-    directories: BTreeSet<PathBuf>,
-    socket_inodes: BTreeSet<u64>,
+/// Those of files that are open for writing, and working directories that look like a service's own.
+fn directories_in_use(pids: &[i32], open: &OpenFiles) -> BTreeSet<PathBuf> {
+    let working_directories = pids
+        .iter()
+        .filter_map(|pid| fs::read_link(format!("/proc/{pid}/cwd")).ok())
+        .filter(|path| path.starts_with("/var/lib") || path.starts_with("/var/spool"));
+
+    let written = open.written.values().flatten().filter(|path| path.is_file() && !is_disposable(path));
+    written.filter_map(|file| file.parent()).map(Path::to_owned).chain(working_directories).collect()
 }
 
-impl OpenFiles {
-    fn of(pids: &[i32]) -> Self {
-        let mut open = Self::default();
-        for pid in pids {
-            let working_directory = fs::read_link(format!("/proc/{pid}/cwd")).ok();
-            open.directories.extend(
-                working_directory
-                    .filter(|path| path.starts_with("/var/lib") || path.starts_with("/var/spool")),
-            );
+fn addresses(open: &OpenFiles, table: Vec<sockets::Socket>) -> impl Iterator<Item = SocketAddr> {
+    let own = table.into_iter().filter(|socket| open.socket_inodes.contains(&socket.inode));
+    own.map(|socket| SocketAddr::new(socket.ip, socket.port))
+}
 
-            for descriptor in fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten() {
-                let Ok(target) = fs::read_link(descriptor.path()) else { continue };
-                open.socket_inodes.extend(sockets::inode_in_link(&target));
+fn other_sockets(open: &OpenFiles) -> Vec<String> {
+    let udp: BTreeSet<u16> = addresses(open, sockets::udp_servers()).map(|address| address.port()).collect();
+    let udp = udp.into_iter().map(|port| format!("UDP port {port}, which will work only on the primary"));
 
-                let is_written =
-                    descriptor.metadata().is_ok_and(|link| link.permissions().mode() & 0o200 != 0);
-                if is_written && target.is_file() && !is_disposable(&target) {
-                    open.directories.extend(target.parent().map(Path::to_owned));
-                }
-            }
-        }
-        open
-    }
-
-    fn addresses(&self, table: Vec<sockets::Socket>) -> impl Iterator<Item = SocketAddr> {
-        let own = table.into_iter().filter(|socket| self.socket_inodes.contains(&socket.inode));
-        own.map(|socket| SocketAddr::new(socket.ip, socket.port))
-    }
-
-    fn other_sockets(&self) -> Vec<String> {
-        let udp: BTreeSet<u16> =
-            self.addresses(sockets::udp_servers()).map(|address| address.port()).collect();
-        let udp = udp.into_iter().map(|port| format!("UDP port {port}, which will work only on the primary"));
-
-        let unix =
-            sockets::unix_listeners().into_iter().filter(|(inode, _)| self.socket_inodes.contains(inode));
-        let unix: Vec<String> = unix.map(|(_, path)| path).collect();
-        let more = if unix.len() > 1 { format!(" and {} more", unix.len() - 1) } else { String::new() };
-        udp.chain(
-            unix.first()
-                .map(|path| format!("the Unix socket {path}{more}, which will work only on the primary")),
-        )
-        .collect()
-    }
+    let unix = sockets::unix_listeners().into_iter().filter(|(inode, _)| open.socket_inodes.contains(inode));
+    let unix: Vec<String> = unix.map(|(_, path)| path).collect();
+    let more = if unix.len() > 1 { format!(" and {} more", unix.len() - 1) } else { String::new() };
+    udp.chain(
+        unix.first().map(|path| format!("the Unix socket {path}{more}, which will work only on the primary")),
+    )
+    .collect()
 }
 
 #[cfg(test)]

@@ -3,13 +3,12 @@
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use managed_service::is_disposable;
 use managed_service::sockets::{self, Socket};
+use managed_service::{OpenFiles, is_disposable};
 use tokio::time::{Instant, sleep};
 
 use crate::layout::Layout;
@@ -120,49 +119,19 @@ fn of_closed_file(pid: i32, file: &Path, processes: &Processes, layout: &Layout)
     }
 }
 
-/// What the service's processes have open.
-#[derive(Default)]
-struct OpenFiles {
-    gaps: Vec<Gap>,
-    socket_inodes: BTreeSet<u64>,
-    descriptors: usize,
-}
-
-impl OpenFiles {
-    fn add_process(&mut self, pid: i32, layout: &Layout) -> Option<()> {
-        let view = View::of(pid)?;
-        let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten();
-
-        for descriptor in descriptors.take(MOST_DESCRIPTORS - self.descriptors) {
-            self.descriptors += 1;
-            let Ok(target) = fs::read_link(descriptor.path()) else { continue };
-            self.socket_inodes.extend(sockets::inode_in_link(&target));
-
-            if is_written_file(&descriptor) && may_be_data(&target) {
-                self.gaps.extend(match view.locate(&target) {
-                    Location::Host(file) => Gap::of_written_file(&file, layout),
-                    Location::Container => {
-                        target.parent().map(|directory| Gap::InContainer(directory.to_owned()))
-                    }
-                    Location::Mirrored | Location::Private => None,
-                });
-            }
-        }
-        Some(())
-    }
-}
-
-/// The mode of the link in `/proc` tells how the file was opened. Standard output and error are logs.
-fn is_written_file(descriptor: &fs::DirEntry) -> bool {
-    let is_output = ["1", "2"].iter().any(|number| descriptor.file_name() == *number);
-    !is_output && descriptor.metadata().is_ok_and(|link| link.permissions().mode() & 0o200 != 0)
+fn of_written_files(pid: i32, files: &BTreeSet<PathBuf>, layout: &Layout) -> Vec<Gap> {
+    let Some(view) = View::of(pid) else { return Vec::new() };
+    let gap = |file: &PathBuf| match view.locate(file) {
+        Location::Host(file) => Gap::of_written_file(&file, layout),
+        Location::Container => file.parent().map(|directory| Gap::InContainer(directory.to_owned())),
+        Location::Mirrored | Location::Private => None,
+    };
+    files.iter().filter(|file| may_be_data(file)).filter_map(gap).collect()
 }
 
 fn of_processes(node: &Node, processes: &Processes) -> Vec<Gap> {
-    let mut open = OpenFiles::default();
-    for pid in processes.list() {
-        open.add_process(pid, &node.run.layout);
-    }
+    let open = OpenFiles::of(&processes.list(), MOST_DESCRIPTORS);
+    let files = open.written.iter().flat_map(|(pid, files)| of_written_files(*pid, files, &node.run.layout));
 
     let is_of_service = |socket: &Socket| open.socket_inodes.contains(&socket.inode);
     let is_on_network =
@@ -184,7 +153,7 @@ fn of_processes(node: &Node, processes: &Processes) -> Vec<Gap> {
     });
     let udp = sockets::udp_servers().into_iter().filter(is_on_network).filter(is_of_service);
 
-    open.gaps.iter().cloned().chain(tcp).chain(udp.map(|socket| Gap::Udp(socket.port))).collect()
+    files.chain(tcp).chain(udp.map(|socket| Gap::Udp(socket.port))).collect()
 }
 
 /// Of all processes, since a command of `exec` can map a file too. They are known by their device, which is the same
