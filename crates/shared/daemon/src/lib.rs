@@ -18,6 +18,7 @@ mod allocator;
 pub mod cli;
 mod columns;
 pub mod drain;
+pub mod durable;
 pub mod error;
 pub mod files;
 pub mod forward;

@@ -4,7 +4,7 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
-use crate::private;
+use crate::{durable, private};
 
 const LOCK: &str = "lock";
 
@@ -149,15 +149,7 @@ impl StateDir {
     /// # Errors
     /// Any I/O error. The old content remains, unless only the final sync of the directory failed.
     pub fn write_atomic(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
-        let new = self.file(&format!("{name}.new"));
-        let mut file = private::file_options().write(true).create(true).truncate(true).open(&new)?;
-        let written = file.write_all(bytes).and_then(|()| file.sync_all());
-        if let Err(error) = written.and_then(|()| fs::rename(&new, self.file(name))) {
-            // If this fails, the next write of this file replaces it anyway.
-            let _ = fs::remove_file(&new);
-            return Err(error);
-        }
-        File::open(&self.path)?.sync_all()
+        durable::write(&self.file(name), bytes, 0o600)
     }
 
     /// The content of a file; `None` if it does not exist.

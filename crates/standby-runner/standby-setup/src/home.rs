@@ -1,11 +1,12 @@
 //! Where a group has its files on one machine.
 
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
+use daemon::durable;
 use managed_service::sync_file_system;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -173,18 +174,8 @@ pub fn awaits_machines(name: &str) -> bool {
 
 /// After a power cut, the file has its old content or its new one.
 pub(crate) fn write_durably(path: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
-    let directory = path.parent().unwrap_or(path);
-    let temporary = path.with_added_extension("new");
-
-    let write = || {
-        fs::create_dir_all(directory)?;
-        let mut file = File::options().write(true).create(true).truncate(true).mode(mode).open(&temporary)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&temporary, path)?;
-        directory.ancestors().take(2).try_for_each(|directory| File::open(directory)?.sync_all())
-    };
-    write().with_context(|| format!("cannot write {}", path.display()))
+    durable::write_with_directories(path, text.as_bytes(), mode)
+        .with_context(|| format!("cannot write {}", path.display()))
 }
 
 /// Removes a file or a directory, if it exists.

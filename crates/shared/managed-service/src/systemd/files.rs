@@ -1,11 +1,10 @@
 //! The drop-ins and the target that tie units to a runner.
 
-use std::fs::{self, File, Permissions};
-use std::io::{self, Write};
-use std::os::unix::fs::PermissionsExt;
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
+use daemon::durable;
 
 use crate::slice::Slice;
 use crate::sync::sync_file_system;
@@ -28,7 +27,9 @@ pub(super) fn write(
     let mut has_changed = false;
     for (path, text) in drop_ins.chain([target]) {
         if !fs::read(&path).is_ok_and(|old| old == text.as_bytes()) {
-            write_durably(&path, &text).with_context(|| format!("cannot write {}", path.display()))?;
+            // A drop-in that a power cut has lost would let the unit start at the next boot.
+            durable::write_with_directories(&path, text.as_bytes(), 0o644)
+                .with_context(|| format!("cannot write {}", path.display()))?;
             has_changed = true;
         }
     }
@@ -94,21 +95,6 @@ fn target(slice: &Slice, started: &[String]) -> String {
         slice.name(),
         started.join(" ")
     )
-}
-
-/// A drop-in that a power cut has lost would let the unit start at the next boot.
-fn write_durably(path: &Path, text: &str) -> io::Result<()> {
-    let directory = path.parent().unwrap_or(path);
-    fs::create_dir_all(directory)?;
-
-    let temporary = path.with_added_extension("new");
-    let mut file = File::create(&temporary)?;
-    file.set_permissions(Permissions::from_mode(0o644))?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(temporary, path)?;
-
-    directory.ancestors().take(2).try_for_each(|directory| File::open(directory)?.sync_all())
 }
 
 #[cfg(test)]
