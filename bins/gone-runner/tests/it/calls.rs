@@ -14,7 +14,7 @@ async fn wrong_calls_are_refused_in_a_sentence() {
         (&["status"], "--id: is required"),
         (&["run", "--id", "x", "--lock", "redis://u:secret@h", "--", "y"], "contains a password"),
         (&["run", "--id", "x", "--lock", "frob://h", "--", "y"], "unknown lock scheme"),
-        (&["run", "--id", "x", "--check-url", "https://h/", "--", "y"], "not an http:// URL"),
+        (&["run", "--id", "x", "--check-url", "ftp://h/", "--", "y"], "not an http:// or https:// URL"),
         (&["run", "--id", "x", "--listen", "127.0.0.1:1", "--", "y"], "write tcp://HOST:PORT"),
         (&["run", "--id", "x", "--stdin", "xml", "--", "y"], "not one of lines, frames, json"),
         (&[], "a subcommand is required: run, once, send, status, keygen"),

@@ -1,6 +1,6 @@
 //! Health checks: an unhealthy child loses the lease.
 
-use testkit::{TempDir, eventually};
+use testkit::{Pki, RecorderNode, TempDir, eventually};
 
 use crate::harness::{SOON, Setup, holds, status};
 
@@ -67,6 +67,32 @@ async fn a_url_has_to_answer_2xx() {
         (status(&mut unwell).await["state"] == "away").then_some(())
     })
     .await;
+}
+
+#[tokio::test]
+async fn an_https_check_trusts_the_cas_of_the_system_and_connects_anew_each_time() {
+    let dir = TempDir::new();
+    let pki = Pki::new(&dir);
+    let service = RecorderNode::start("service");
+    service.set_tls(Some(pki.server(&["127.0.0.1"])));
+
+    let url = format!("https://{}/health", service.addr());
+    let setup = Setup::in_folder(&dir.join("lock"))
+        .flags(&["--check-url", &url, "--check-interval", "1s", "--check-failures", "600"])
+        .env("SSL_CERT_DIR", dir.join("none"))
+        .shell("exec sleep 100");
+
+    let other_dir = TempDir::new();
+    let trusted = Pki::new(&other_dir).authority;
+    let mut runner = setup.env("SSL_CERT_FILE", &trusted).start("runner");
+    runner.logs("its certificate is not trusted; name the CA that issued it with SSL_CERT_FILE").await;
+    assert_eq!(service.reads(), 0);
+
+    std::fs::copy(&pki.authority, &trusted).unwrap();
+    runner.logs("the child is healthy again").await;
+
+    let before = service.connections();
+    eventually("more connections", SOON, async || (service.connections() >= before + 3).then_some(())).await;
 }
 
 #[tokio::test]

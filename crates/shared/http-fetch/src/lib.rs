@@ -130,7 +130,7 @@ impl Fetch {
     /// request.
     pub async fn send(&self, request: Request<Bytes>, within: Duration) -> Result<Response, FetchError> {
         let whole = async {
-            let (head, body) = self.head(request).await?.into_parts();
+            let (head, body) = self.head(request, "ca").await?.into_parts();
             let limit = self.limits.body;
             let read = Limited::new(body, limit).collect().await.map_err(|error| {
                 if error.is::<LengthLimitError>() {
@@ -150,7 +150,7 @@ impl Fetch {
     /// Any [`FetchError`]. A status other than 200 is an error too, which contains the start of the body.
     pub async fn lines(&self, request: Request<Bytes>, within: Duration) -> Result<Lines, FetchError> {
         let whole = async {
-            let response = self.head(request).await?;
+            let response = self.head(request, "ca").await?;
             let status = response.status();
             let retry_after = response.headers().get(http::header::RETRY_AFTER);
             let retry_after = retry_after.and_then(|value| value.to_str().ok()).map(str::to_owned);
@@ -163,10 +163,26 @@ impl Fetch {
         tokio::time::timeout(within, whole).await.map_err(|_| FetchError::Silent { within })?
     }
 
-    async fn head(&self, request: Request<Bytes>) -> Result<http::Response<Incoming>, FetchError> {
+    /// Sends a request, and returns the status without waiting for the body. It consumes the client, so that the
+    /// connection is closed: a health check has to show that the server still accepts new ones.
+    ///
+    /// # Errors
+    /// Any [`FetchError`]. Its advice on an unknown CA is meant for a client that uses the system's.
+    pub async fn probe(self, request: Request<Bytes>, within: Duration) -> Result<StatusCode, FetchError> {
+        let head = tokio::time::timeout(within, self.head(request, "SSL_CERT_FILE"));
+        let response = head.await.map_err(|_| FetchError::Silent { within })??;
+        Ok(response.status())
+    }
+
+    /// `ca_option` is how the user can name a file of CAs.
+    async fn head(
+        &self,
+        request: Request<Bytes>,
+        ca_option: &str,
+    ) -> Result<http::Response<Incoming>, FetchError> {
         self.client.request(request.map(Full::new)).await.map_err(|error| {
             let what = error::with_causes(&error);
-            let what = explain_tls(&what, "ca").unwrap_or(what);
+            let what = explain_tls(&what, ca_option).unwrap_or(what);
             if error.is_connect() { FetchError::Connect { what } } else { FetchError::Broken { what } }
         })
     }

@@ -66,10 +66,13 @@ pub const CHECK_CMD: Setting =
         .value_name("LINE")
         .group(HEALTH);
 /// The setting `check.url`.
-pub const CHECK_URL: Setting =
-    Setting::new("check.url", Kind::Url, "The child is healthy when this http:// URL answers 2xx")
-        .flag("check-url")
-        .group(HEALTH);
+pub const CHECK_URL: Setting = Setting::new(
+    "check.url",
+    Kind::Url,
+    "The child is healthy when this http:// or https:// URL answers 2xx",
+)
+.flag("check-url")
+.group(HEALTH);
 /// The setting `check.interval`.
 pub const CHECK_INTERVAL: Setting =
     Setting::new("check.interval", Kind::WAIT, "Interval between checks, and timeout of each")

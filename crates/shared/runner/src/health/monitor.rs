@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use http_body_util::Empty;
-use hyper::Request;
-use hyper_util::rt::TokioIo;
+use bytes::Bytes;
+use http::Request;
+use http_fetch::{Fetch, FetchError, Limits, Tls};
 use supervise::{Boottime, Io, Spec};
-use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::check::{HealthCheck, HttpUrl};
@@ -102,14 +101,11 @@ async fn run_checks(
 }
 
 /// Why the check failed; `None` when the child is healthy. Takes at most `limit`, plus the time to kill a
-/// check command.
+/// check command or to read the CAs.
 pub(super) async fn problem(check: &HealthCheck, limit: Duration, shell: &Spec) -> Option<String> {
     match check {
         HealthCheck::Command(line) => command(line, limit, shell).await.err(),
-        HealthCheck::Url(url) => match tokio::time::timeout(limit, get(url)).await {
-            Ok(answered) => answered.err(),
-            Err(_) => Some(format!("http://{} did not answer within {limit:?}", url.authority)),
-        },
+        HealthCheck::Url(url) => get(url, limit).await.err(),
     }
 }
 
@@ -126,20 +122,26 @@ async fn command(line: &str, limit: Duration, shell: &Spec) -> Result<(), String
     check.wait().await.succeeded(limit).map_err(|how| format!("`{line}` {how}"))
 }
 
-async fn get(url: &HttpUrl) -> Result<(), String> {
-    let HttpUrl { authority, path } = url;
-    let failed = |error: &dyn std::fmt::Display| format!("http://{authority}{path}: {error}");
-    let stream = TcpStream::connect(authority).await.map_err(|error| failed(&error))?;
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(|error| failed(&error))?;
-    let request = Request::get(path)
-        .header("host", authority)
+async fn get(url: &HttpUrl, limit: Duration) -> Result<(), String> {
+    let failed = |error: &dyn std::fmt::Display| format!("{url}: {error}");
+    let request = Request::get(url.to_string())
+        .header("host", &url.authority)
         .header("connection", "close")
-        .body(Empty::<bytes::Bytes>::new())
+        .body(Bytes::new())
         .map_err(|error| failed(&error))?;
-    let mut driver = JoinSet::new();
-    driver.spawn(connection);
-    let answer = sender.send_request(request).await.map_err(|error| failed(&error))?;
-    let status = answer.status();
-    if status.is_success() { Ok(()) } else { Err(format!("http://{authority}{path} answered {status}")) }
+
+    let client = client_for(url, limit).await.map_err(|error| failed(&error))?;
+    let status = client.probe(request, limit).await.map_err(|error| failed(&error))?;
+    if status.is_success() { Ok(()) } else { Err(format!("{url} answered {status}")) }
+}
+
+async fn client_for(url: &HttpUrl, limit: Duration) -> Result<Fetch, FetchError> {
+    let limits = Limits { connect: limit, ..Limits::default() };
+    if !url.uses_tls {
+        return Fetch::new(None, limits);
+    }
+
+    // This reads the system's CAs from the disk.
+    let client = threads::blocking(move || Fetch::new(Some(&Tls::default()), limits));
+    tokio::time::timeout(limit, client).await.map_err(|_| FetchError::Silent { within: limit })?
 }
