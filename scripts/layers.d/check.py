@@ -56,6 +56,12 @@ def layer_of(package):
     return LAYERS.get(package["name"])
 
 
+def owner_of(package):
+    """The daemon that a package belongs to, by its folder; or else `shared` or `testing`."""
+    folder = Path(package["manifest_path"]).parts[-3]
+    return package["name"] if folder == "bins" else folder
+
+
 def wrong_dependencies(metadata):
     """One sentence for each dependency that may not be."""
     members = set(metadata["workspace_members"])
@@ -86,6 +92,8 @@ def wrong_dependency(package, to, kind):
         return [f"{name} -> {other}: no daemon's package imports another's"]
     if below is not None and layer <= below:
         return [f"{name} -> {other}: dependencies go down only, from layer {layer} to a lower one, not to {below}"]
+    if owner_of(to) not in ("shared", owner_of(package)):
+        return [f"{name} -> {other}: that crate belongs to {owner_of(to)}; move it to crates/shared to use it here"]
     return []
 
 
@@ -111,11 +119,12 @@ def impure(metadata, ours):
 def self_test():
     """A small workspace, one wrong dependency at a time."""
 
-    def package(name, folder="crates"):
+    def package(name, folder="crates/shared"):
         return {"id": name, "name": name, "manifest_path": f"/m/{folder}/{name}/Cargo.toml", "dependencies": []}
 
     house = {
-        "packages": [package(name) for name in [*LAYERS, "testkit"]]
+        "packages": [package(name) for name in [*LAYERS, "testkit"] if name != "update-log"]
+        + [package("update-log", "crates/spawn-proxy")]
         + [package("spawn-proxy", "bins"), package("demo", "bins")]
         + [{"id": "tokio", "name": "tokio", "manifest_path": "/r/tokio/Cargo.toml", "dependencies": []}],
     }
@@ -139,7 +148,7 @@ def self_test():
         ("common", "daemon", None), ("daemon", "gone", None), ("gone", "update-log", None),
         ("daemon", "spawn-proxy", None), ("spawn-proxy", "demo", None), ("spawn-proxy", "demo", "dev"),
         ("spawn-proxy", "testkit", None), ("spawn-proxy", "testkit", "build"), ("testkit", "daemon", None),
-        ("common", "tokio", None), ("daemon", "gone", "dev"),
+        ("common", "tokio", None), ("daemon", "gone", "dev"), ("demo", "update-log", None), ("runner", "update-log", None),
     ]
     assert wrong_dependencies(house) == []
     for pair in fine:
