@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use common::delivery::Progress;
 use rand::RngExt;
-use rand::seq::IndexedRandom;
 use replication::ack::{Ack, Acks, Recipient, Reply, Stage};
 use replication::{Event, Level, Probe, ProbeKind};
 
@@ -56,9 +55,9 @@ impl Clients {
 impl World {
     pub(crate) fn random_request(&mut self) {
         let primary = self.serving().find(|node| self.proxy.links[*node].role.is_primary());
-        let (is_rough, key) = (self.weather >= Weather::Rough, self.rng.random_range(0..5));
+        let (is_rough, key) = (self.weather >= Weather::Rough, self.chance.rng().random_range(0..5));
         let is_one_loss = self.weather == Weather::OneLoss;
-        match (self.rng.random_range(0..200), primary) {
+        match (self.chance.rng().random_range(0..200), primary) {
             (100..115, _) if is_one_loss => self.write(Write::Edit(key)),
             (115..130, _) if is_one_loss => self.write(Write::Claim(key)),
             (130..140, _) if is_one_loss => self.write(Write::Release(key)),
@@ -122,7 +121,8 @@ impl World {
             let role = &self.proxy.links[*node].role;
             level.is_reached_by(role) && showing.as_ref().is_none_or(|only| Arc::ptr_eq(only, role))
         };
-        let Some(&node) = self.serving().filter(fits).collect::<Vec<_>>().choose(&mut self.rng) else {
+        let candidates: Vec<_> = self.serving().filter(fits).collect();
+        let Some(node) = self.chance.choose(&candidates) else {
             return self.proxy.clients.reads.push((level, due));
         };
         self.in_proxy_after(1..20, move |world| {

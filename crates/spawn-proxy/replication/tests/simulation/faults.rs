@@ -29,9 +29,9 @@ pub(crate) enum Weather {
 impl World {
     pub(crate) fn random_fault(&mut self) {
         let kinds = (self.weather as u8).max(Weather::Calm as u8);
-        let node = self.rng.random_range(0..self.machines.len());
-        let kind = self.rng.random_range(0..kinds);
-        let millis = self.rng.random_range(20..8000);
+        let node = self.chance.rng().random_range(0..self.machines.len());
+        let kind = self.chance.rng().random_range(0..kinds);
+        let millis = self.chance.rng().random_range(20..8000);
         self.trace(format_args!("fault {kind} at {} for {millis} ms", IDS[node]));
         let (end, machine) = (self.now + Duration::from_millis(millis), &mut self.machines[node]);
         match kind {
@@ -48,7 +48,7 @@ impl World {
             5 => machine.refusal = (500, end),
             6 => machine.refusal = (503, end),
             7 => machine.loses_next_answer = true,
-            8 => self.proxy.records_left = Some(self.rng.random_range(0..9)),
+            8 => self.proxy.records_left = Some(self.chance.rng().random_range(0..9)),
             9 => self.outage(node, millis),
             // No check can cover the time in which a copy is made.
             _ if self.log.clone.is_some() || self.machines.iter().any(|own| own.data.is_damaged) => {}
@@ -63,7 +63,7 @@ impl World {
 
     /// The next leader finds the log as it is now, and one node gone. The others must serve without it.
     pub(crate) fn lose_machine(&mut self) {
-        let node = self.rng.random_range(0..self.machines.len());
+        let node = self.chance.rng().random_range(0..self.machines.len());
         self.trace(format_args!("the machine of {} is lost", IDS[node]));
         let serving: Vec<_> = self.serving().collect();
         self.facts.doubles_nothing = serving.len() >= 3;
@@ -87,10 +87,10 @@ impl World {
 
     /// The only fault of [`Weather::OneLoss`].
     pub(crate) fn lose_one_nodes_data(&mut self) {
-        let node = self.rng.random_range(0..self.machines.len());
-        let is_seen = self.rng.random_bool(0.3);
+        let node = self.chance.rng().random_range(0..self.machines.len());
+        let is_seen = self.chance.rng().random_bool(0.3);
         if is_seen {
-            let millis = self.rng.random_range(20..8000);
+            let millis = self.chance.rng().random_range(20..8000);
             self.outage(node, millis);
             self.check_health(node);
         }
@@ -106,6 +106,12 @@ impl World {
     }
 
     fn lose_data(&mut self, node: usize) {
+        let is_emptied = self.chance.rng().random();
+        let left = if is_emptied { Data::default() } else { self.machines[node].backup.clone() };
+        self.replace_data(node, left);
+    }
+
+    pub(crate) fn replace_data(&mut self, node: usize, left: Data) {
         // A form that one node alone has taken is lost with its disk.
         for form in
             self.machines[node].data.applied.iter().filter(|own| matches!(self.writes[own].0, Write::Form(_)))
@@ -126,7 +132,6 @@ impl World {
             });
         }
         let machine = &mut self.machines[node];
-        let left = if self.rng.random() { Data::default() } else { machine.backup.clone() };
         if left.is_damaged {
             self.facts.restored_unheard.extend(&left.rows);
         }

@@ -5,6 +5,7 @@
 #![expect(clippy::print_stdout, reason = "the counts and the trace are its output")]
 #![expect(clippy::unwrap_used, reason = "a panic fails the history")]
 
+mod chance;
 mod checks;
 mod clients;
 mod delivery;
@@ -20,9 +21,9 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use replication::{Policy, Probe, ProbeKind, StatePage};
 
+use chance::Chance;
 use checks::Counts;
 use faults::Weather;
-use log::Log;
 use world::World;
 
 /// The time with requests and faults, in milliseconds.
@@ -71,19 +72,15 @@ fn history(seed: u64, weather: Weather, is_traced: bool) -> Counts {
             interval: Duration::from_secs(5),
         }),
     };
-    let (agenda, writes, log, proxy, facts) = Default::default();
-    let (now, machines) = (Duration::from_secs(10_000), vec![Default::default(); nodes]);
-    let mut world =
-        World { rng, now, agenda, weather, policy, machines, writes, log, proxy, facts, is_traced };
-    world.trace(format_args!("{nodes} nodes, {:?}", world.policy));
-    world.start_proxy(Log { queues: vec![Default::default(); nodes], ..Log::default() });
+    let mut world = World::new(nodes, policy, weather, Chance::Random(rng), is_traced);
+
     // In bursts, so that requests meet each other and the faults.
     for burst in 0..10 {
-        let at = world.rng.random_range(0..BUSY);
+        let at = world.chance.rng().random_range(0..BUSY);
         (0..8).for_each(|_| world.after(at..at + 200, World::random_request));
         if weather == Weather::Takeover {
             (burst == 0).then(|| world.after(at..at + 400, World::lose_machine));
-        } else if world.rng.random_bool(0.7) {
+        } else if world.chance.rng().random_bool(0.7) {
             world.after(at..at + 400, World::random_fault);
         }
     }

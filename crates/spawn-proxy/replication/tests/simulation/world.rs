@@ -7,10 +7,9 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use common::node::NodeId;
-use rand::RngExt;
-use rand::rngs::SmallRng;
 use replication::{Decision, Effect, Event, Floor, Group, Ledger, Observation, Policy, Probe, Role, Seen};
 
+use crate::chance::Chance;
 use crate::checks::Facts;
 use crate::clients::Clients;
 use crate::delivery::Phase;
@@ -21,7 +20,7 @@ use crate::service::{ACTION, Data, Write};
 type Action = Box<dyn FnOnce(&mut World)>;
 
 pub(crate) struct World {
-    pub(crate) rng: SmallRng,
+    pub(crate) chance: Chance,
     pub(crate) now: Duration,
     pub(crate) agenda: BTreeMap<(Duration, u64), Action>,
     pub(crate) weather: Weather,
@@ -79,10 +78,37 @@ pub(crate) struct Link {
 }
 
 impl World {
-    /// Runs an action after a random time, in milliseconds.
+    /// Empty nodes behind a proxy that has just started.
+    pub(crate) fn new(
+        nodes: usize,
+        policy: Policy,
+        weather: Weather,
+        chance: Chance,
+        is_traced: bool,
+    ) -> Self {
+        let mut world = Self {
+            chance,
+            now: Duration::from_secs(10_000),
+            agenda: BTreeMap::new(),
+            weather,
+            policy,
+            machines: vec![Machine::default(); nodes],
+            writes: BTreeMap::new(),
+            log: Log::default(),
+            proxy: Proxy::default(),
+            facts: Facts::default(),
+            is_traced,
+        };
+
+        world.trace(format_args!("{nodes} nodes, {:?}", world.policy));
+        world.start_proxy(Log { queues: vec![Queue::default(); nodes], ..Log::default() });
+        world
+    }
+
+    /// Runs an action after a delay from this range, in milliseconds.
     pub(crate) fn after(&mut self, delay: Range<u64>, action: impl FnOnce(&mut Self) + 'static) {
-        let delay = Duration::from_micros(self.rng.random_range(delay.start * 1000..delay.end * 1000));
-        self.agenda.insert((self.now + delay, self.rng.random()), Box::new(action));
+        let delay = self.chance.delay(delay);
+        self.agenda.insert((self.now + delay, self.chance.tie_breaker()), Box::new(action));
     }
 
     /// The same, unless the proxy crashes first.
@@ -97,25 +123,36 @@ impl World {
 
     pub(crate) fn run_for(&mut self, seconds: u64) {
         let end = self.now + Duration::from_secs(seconds);
-        loop {
-            let next = self.agenda.keys().next().map_or(Duration::MAX, |(time, _)| *time);
-            self.now = next.min(self.proxy.wake_at).min(end);
-            if self.now == self.proxy.wake_at {
-                self.proxy.wake_at = Duration::MAX;
-                self.send(Event::Tick);
-            } else if self.now == next {
-                self.agenda.pop_first().unwrap().1(self);
-            } else {
-                return;
-            }
+        while self.advance(end) {}
+    }
+
+    /// Runs the next action or timer. Returns false if none is due by `end`.
+    pub(crate) fn advance(&mut self, end: Duration) -> bool {
+        let next = self.agenda.keys().next().map_or(Duration::MAX, |(time, _)| *time);
+        self.now = next.min(self.proxy.wake_at).min(end);
+        if self.now == self.proxy.wake_at {
+            self.proxy.wake_at = Duration::MAX;
+            self.send(Event::Tick);
+        } else if self.now == next {
+            self.agenda.pop_first().unwrap().1(self);
+        } else {
+            return false;
+        }
+
+        self.react();
+        true
+    }
+
+    /// Lets the proxy do all that it can without time passing.
+    pub(crate) fn react(&mut self) {
+        self.observe();
+        while (0..self.machines.len()).any(|node| self.proxy.last_log.is_none() && self.deliver(node)) {
             self.observe();
-            while (0..self.machines.len()).any(|node| self.proxy.last_log.is_none() && self.deliver(node)) {
-                self.observe();
-            }
-            match self.proxy.last_log.take() {
-                Some(log) => self.start_proxy(log),
-                None => self.serve_clients(),
-            }
+        }
+
+        match self.proxy.last_log.take() {
+            Some(log) => self.start_proxy(log),
+            None => self.serve_clients(),
         }
     }
 
@@ -300,6 +337,12 @@ impl World {
         self.continue_clone();
     }
 
+    /// The target stays inactive, and keeps its data.
+    pub(crate) fn fail_clone(&mut self) {
+        self.log.clone = None;
+        self.send(Event::Healed { has_failed: true });
+    }
+
     fn continue_clone(&mut self) {
         self.in_proxy_after(100..900, |world| {
             let Some((from, to, since)) = world.log.clone else { return };
@@ -311,9 +354,7 @@ impl World {
                 return world.continue_clone();
             }
             if may_copy == Some(false) {
-                world.log.clone = None;
-                world.send(Event::Healed { has_failed: true });
-                return;
+                return world.fail_clone();
             }
             world.check_healing(from, to);
             world.log.queues[to].is_inactive = false;
