@@ -19,7 +19,7 @@ pub(crate) struct Facts {
     /// The acknowledged ones, each with its row.
     pub(crate) acknowledged: BTreeMap<u64, Option<usize>>,
     /// Those whose client was told that they are stored, even by a node that had lost data.
-    promised: BTreeSet<u64>,
+    pub(crate) promised: BTreeSet<u64>,
     /// Those that a node has ended with 500, or given up, and those whose only copy was destroyed.
     pub(crate) failed: BTreeSet<u64>,
     /// Those whose answer was lost at some node.
@@ -39,6 +39,8 @@ pub(crate) struct Facts {
     is_misled: bool,
     /// Three nodes served when a machine was lost, so one of them was neither lost nor at work.
     pub(crate) doubles_nothing: bool,
+    /// The node that served the latest read.
+    pub(crate) last_read_at: Option<usize>,
     pub(crate) counts: Counts,
 }
 
@@ -55,7 +57,7 @@ pub(crate) struct Counts {
 }
 
 impl World {
-    fn status(&self, node: usize) -> Option<Status> {
+    pub(crate) fn status(&self, node: usize) -> Option<Status> {
         self.proxy.group.report(&IDS[node]).map(|report| report.status)
     }
 
@@ -140,6 +142,7 @@ impl World {
         }
         // A form that only one node takes is lost with that node, unless it has answered.
         facts.seen.extend(data.applied.iter().filter(|own| !matches!(self.writes[own].0, Write::Form(_))));
+        facts.last_read_at = Some(node);
         facts.counts.reads += 1;
     }
 

@@ -11,6 +11,8 @@ mod clients;
 mod delivery;
 mod faults;
 mod log;
+mod script;
+mod scripted;
 mod service;
 mod world;
 
@@ -94,6 +96,14 @@ fn history(seed: u64, weather: Weather, is_traced: bool) -> Counts {
     world.run_for(120);
     world.check_recovery();
     world.facts.counts
+}
+
+fn history_count() -> u64 {
+    std::env::var("MUSTER_HISTORIES").map_or(2000, |text| text.parse().expect("MUSTER_HISTORIES is a number"))
+}
+
+fn is_traced() -> bool {
+    history_count() == 1
 }
 
 fn simulate(weather: Weather) {

@@ -1,0 +1,236 @@
+//! The steps of a [scripted history](crate::scripted). They drive the same world as the random histories, under the
+//! same checks.
+//!
+//! Time passes only in `wait*`, `settle`, `read` and `finish`. A fault lasts until the script ends it.
+
+use std::time::Duration;
+
+use common::delivery::{DeliveryState, Progress};
+use replication::{Command, Event, Ledger, Policy, Status};
+
+use crate::chance::Chance;
+use crate::delivery::Phase;
+use crate::faults::Weather;
+use crate::log::IDS;
+use crate::service::{Data, Write};
+use crate::world::World;
+
+/// The first primary.
+pub(crate) const A: usize = 0;
+pub(crate) const B: usize = 1;
+pub(crate) const C: usize = 2;
+pub(crate) const D: usize = 3;
+
+pub(crate) const GRACE: Duration = Duration::from_secs(2);
+/// Long enough for every retry, audit and attempt to heal.
+const SETTLING_TIME: Duration = Duration::from_secs(300);
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(crate) fn primary_mode() -> Policy {
+    Policy {
+        has_primary: true,
+        is_one_order: true,
+        first_answers: true,
+        takes_out: true,
+        fails_writes: true,
+        heals: false,
+        write_timeout: Duration::from_secs(10),
+        grace: GRACE,
+        state_page: None,
+    }
+}
+
+pub(crate) fn broadcast_mode() -> Policy {
+    Policy { has_primary: false, ..primary_mode() }
+}
+
+pub(crate) fn with_healing() -> Policy {
+    Policy { heals: true, ..primary_mode() }
+}
+
+pub(crate) struct Cluster {
+    world: World,
+}
+
+/// Clients and time.
+impl Cluster {
+    /// The weather causes no faults here. It selects the promises that are checked: in `Calm`, no node may be taken out.
+    pub(crate) fn new(nodes: usize, policy: Policy, weather: Weather) -> Self {
+        let chance = Chance::Scripted { scheduled: 0 };
+        Self { world: World::new(nodes, policy, weather, chance, crate::is_traced()) }
+    }
+
+    /// Sends a write, and returns its sequence without waiting for a response.
+    pub(crate) fn write(&mut self, write: Write) -> u64 {
+        self.world.write(write);
+        self.world.react();
+        self.world.log.newest
+    }
+
+    /// The data that a read sees; `None` if no node serves it in time.
+    pub(crate) fn read(&mut self) -> Option<&Data> {
+        self.world.facts.last_read_at = None;
+        self.world.read();
+        self.world.react();
+
+        self.run_until(READ_TIMEOUT, |cluster| cluster.world.facts.last_read_at.is_some());
+        self.world.facts.last_read_at.map(|node| self.data(node))
+    }
+
+    pub(crate) fn wait(&mut self, time: Duration) {
+        self.run_until(time, |_| false);
+    }
+
+    pub(crate) fn settle(&mut self) {
+        self.wait(SETTLING_TIME);
+    }
+
+    /// Stops right after the event that makes the condition true. Fails if there is none.
+    #[track_caller]
+    pub(crate) fn wait_until(&mut self, condition: impl Fn(&Self) -> bool) {
+        self.run_until(SETTLING_TIME, &condition);
+        assert!(condition(self), "the history never reaches this point of its script");
+    }
+
+    /// Waits until the proxy has taken this response for a failed attempt or for the final one.
+    #[track_caller]
+    pub(crate) fn wait_for_response(&mut self, node: usize, write: u64, status: u16) {
+        self.wait_until(|cluster| cluster.last_status(node, write) == status);
+    }
+
+    fn run_until(&mut self, timeout: Duration, condition: impl Fn(&Self) -> bool) {
+        let deadline = self.world.now + timeout;
+        while !condition(self) && self.world.advance(deadline) {}
+    }
+
+    /// Checks a read at every node that serves, and then recovery, as at the end of a random history.
+    pub(crate) fn finish(&mut self) {
+        self.settle();
+
+        let due = self.world.facts.seen.clone();
+        for node in self.serving() {
+            self.world.check_read(node, &due);
+        }
+        self.world.check_recovery();
+    }
+}
+
+/// Faults, and what operators do.
+impl Cluster {
+    /// The node responds to every write with this status, and applies none.
+    pub(crate) fn refuse_writes(&mut self, node: usize, status: u16) {
+        self.world.machines[node].refusal = (status, Duration::MAX);
+    }
+
+    pub(crate) fn accept_writes(&mut self, node: usize) {
+        self.world.machines[node].refusal = Default::default();
+    }
+
+    pub(crate) fn lose_next_response(&mut self, node: usize) {
+        self.world.machines[node].loses_next_answer = true;
+    }
+
+    pub(crate) fn stop(&mut self, node: usize) {
+        self.set_down_until(node, Duration::MAX);
+    }
+
+    pub(crate) fn start(&mut self, node: usize) {
+        self.set_down_until(node, self.world.now);
+    }
+
+    fn set_down_until(&mut self, node: usize, time: Duration) {
+        self.world.machines[node].down_until = time;
+        self.world.check_health(node);
+        self.world.react();
+    }
+
+    pub(crate) fn begin_maintenance(&mut self, node: usize) {
+        self.world.machines[node].in_maintenance = true;
+        self.world.react();
+    }
+
+    pub(crate) fn end_maintenance(&mut self, node: usize) {
+        self.world.machines[node].in_maintenance = false;
+        self.world.react();
+    }
+
+    pub(crate) fn make_primary(&mut self, node: usize) {
+        self.world.send(Event::Operator(&IDS[node], Command::MakePrimary));
+        self.world.react();
+    }
+
+    /// The proxy sees no absence unless the node is stopped.
+    pub(crate) fn wipe(&mut self, node: usize) {
+        self.restore(node, Data::default());
+    }
+
+    pub(crate) fn restore(&mut self, node: usize, backup: Data) {
+        self.world.replace_data(node, backup);
+    }
+
+    pub(crate) fn fail_clone(&mut self) {
+        self.world.fail_clone();
+        self.world.react();
+    }
+
+    /// It restarts at once.
+    pub(crate) fn crash_proxy(&mut self) {
+        self.world.start_proxy(self.world.log.clone());
+        self.world.react();
+    }
+
+    pub(crate) fn crash_proxy_after_records(&mut self, records: u32) {
+        self.world.proxy.records_left = Some(records);
+    }
+}
+
+/// What a script can wait for and assert.
+impl Cluster {
+    pub(crate) fn data(&self, node: usize) -> &Data {
+        &self.world.machines[node].data
+    }
+
+    pub(crate) fn has_applied(&self, node: usize, write: u64) -> bool {
+        self.data(node).applied.contains(&write)
+    }
+
+    /// Whether the client was told that its write is stored.
+    pub(crate) fn is_acknowledged(&self, write: u64) -> bool {
+        self.world.facts.promised.contains(&write)
+    }
+
+    pub(crate) fn serving(&self) -> Vec<usize> {
+        self.world.serving().collect()
+    }
+
+    pub(crate) fn is_out_of_sync(&self, node: usize) -> bool {
+        self.world.status(node) == Some(Status::OutOfSync)
+    }
+
+    pub(crate) fn is_cloning(&self, from: usize, to: usize) -> bool {
+        self.world.log.clone.is_some_and(|(source, target, _)| source == from && target == to)
+    }
+
+    /// Whether the node gets the write again, although it may have applied it.
+    pub(crate) fn is_in_doubt(&self, node: usize, write: u64) -> bool {
+        let progress = self.progress(node, write);
+        progress.evidence.in_doubt && progress.state == DeliveryState::Pending
+    }
+
+    pub(crate) fn has_stored_probe(&self, write: u64) -> bool {
+        self.world.log.stored(&IDS[A]).probes.iter().any(|probe| probe.sequence == write)
+    }
+
+    fn last_status(&self, node: usize, write: u64) -> u16 {
+        let is_in_flight = self.world.log.queues[node].in_flight == Some(write);
+        match &self.world.proxy.links[node].phase {
+            // A final response is not in the log while it waits for the primary's.
+            Phase::Answered(response) if is_in_flight => response.status,
+            _ => self.progress(node, write).status,
+        }
+    }
+
+    fn progress(&self, node: usize, write: u64) -> Progress {
+        self.world.log.queues[node].writes[&write]
+    }
+}

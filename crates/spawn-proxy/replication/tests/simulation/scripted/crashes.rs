@@ -1,0 +1,90 @@
+//! A crash of the proxy must take back nothing that clients have seen, and hide no difference between nodes.
+
+use crate::faults::Weather;
+use crate::script::{A, B, C, Cluster, D, broadcast_mode, primary_mode};
+use crate::service::Write;
+
+#[test]
+fn reads_still_see_what_a_node_showed_just_before_it_was_taken_out() {
+    let mut cluster = Cluster::new(2, primary_mode(), Weather::UnseenLosses);
+    cluster.write(Write::Create);
+    cluster.settle();
+
+    // A loses its data unseen, and gets two writes ahead of B.
+    cluster.wipe(A);
+    cluster.refuse_writes(B, 429);
+    let row = cluster.write(Write::Create);
+    let note = cluster.write(Write::Put(1));
+    cluster.wait_until(|cluster| cluster.is_acknowledged(note));
+    assert!(cluster.read().unwrap().applied.contains(&note));
+
+    // B accepts only the row. Its id shows A's loss.
+    cluster.accept_writes(B);
+    cluster.wait_for_response(B, row, 201);
+    cluster.refuse_writes(B, 429);
+    cluster.wait_until(|cluster| cluster.is_out_of_sync(A));
+
+    // The crash comes between two attempts, because a write in doubt would make reads wait anyway.
+    cluster.wait_for_response(B, note, 429);
+    cluster.crash_proxy();
+    assert!(!cluster.is_in_doubt(B, note));
+    assert_eq!(cluster.serving(), [B]);
+    assert!(cluster.read().is_none(), "B serves a read without the note that A has shown");
+
+    cluster.accept_writes(B);
+    cluster.finish();
+    assert!(cluster.read().unwrap().applied.contains(&note));
+}
+
+#[test]
+fn a_new_primary_is_not_blamed_for_lacking_a_write_that_failed() {
+    let mut cluster = Cluster::new(3, primary_mode(), Weather::Rough);
+    cluster.write(Write::Put(1));
+    cluster.settle();
+
+    // A stores a new version of the note. The log gets the evidence and the probe, but not the delivery.
+    let note = cluster.write(Write::Put(1));
+    cluster.crash_proxy_after_records(2);
+    cluster.wait_until(|cluster| cluster.is_in_doubt(A, note));
+    assert!(cluster.has_stored_probe(note));
+
+    // B takes over with a full disk. C's response is lost, so B's failure stands.
+    cluster.refuse_writes(B, 500);
+    cluster.lose_next_response(C);
+    cluster.wait_for_response(B, note, 500);
+    assert!(cluster.has_applied(C, note));
+
+    // A row fails at B too, so the next one gets an id that names another row at A and C.
+    let failed = cluster.write(Write::Create);
+    cluster.wait_for_response(B, failed, 500);
+    cluster.accept_writes(B);
+    let row = cluster.write(Write::Create);
+    cluster.wait_until(|cluster| cluster.is_acknowledged(row));
+    assert_eq!(cluster.data(B).rows, [row]);
+
+    // An audit that still expected the new version would take B out, and the client's id with it.
+    cluster.finish();
+    assert_eq!(cluster.serving(), [B]);
+}
+
+#[test]
+fn three_nodes_with_a_row_twice_do_not_make_the_id_of_a_fourth_pass_for_generated() {
+    let mut cluster = Cluster::new(4, broadcast_mode(), Weather::Rough);
+
+    // A crash doubles a row on all nodes that serve.
+    cluster.begin_maintenance(D);
+    let row = cluster.write(Write::Create);
+    cluster.wait_until(|cluster| [A, B, C].iter().all(|node| cluster.has_applied(*node, row)));
+    cluster.crash_proxy();
+    cluster.settle();
+    assert_eq!(cluster.serving(), [A, B, C]);
+    assert_eq!(cluster.read().unwrap().rows, [row, row]);
+
+    // D gets it once, so it would give every later row another id.
+    cluster.end_maintenance(D);
+    cluster.settle();
+    assert_eq!(cluster.data(D).rows, [row]);
+    assert_eq!(cluster.serving(), [A, B, C], "nodes with different rows serve");
+
+    cluster.finish();
+}

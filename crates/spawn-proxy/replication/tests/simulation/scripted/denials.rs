@@ -1,0 +1,113 @@
+//! A node responds with 404 for a moment while it is deployed. That must cost neither a write nor a node.
+
+use crate::faults::Weather;
+use crate::script::{A, B, C, Cluster, GRACE, primary_mode};
+use crate::service::Write;
+
+/// A deploy that lasts until the node has denied the write once.
+#[track_caller]
+fn deny_once(cluster: &mut Cluster, node: usize, write: u64) {
+    cluster.refuse_writes(node, 404);
+    cluster.wait_for_response(node, write, 404);
+    cluster.accept_writes(node);
+}
+
+#[test]
+fn a_new_primary_does_not_take_back_a_write_that_a_read_has_shown() {
+    let mut cluster = Cluster::new(2, primary_mode(), Weather::Rough);
+
+    // A read sees a slow write before A has responded to it.
+    let import = cluster.write(Write::Import);
+    cluster.wait_until(|cluster| cluster.has_applied(A, import));
+    assert_eq!(cluster.read().unwrap().rows, [import]);
+
+    cluster.make_primary(B);
+    deny_once(&mut cluster, B, import);
+    assert!(!cluster.is_acknowledged(import), "A must still be at work");
+
+    cluster.finish();
+    assert!(cluster.is_acknowledged(import));
+    assert_eq!(cluster.serving(), [A, B]);
+}
+
+#[test]
+fn a_node_does_not_skip_a_failed_write_that_used_up_an_id_on_the_others() {
+    let mut cluster = Cluster::new(3, primary_mode(), Weather::Calm);
+
+    // C is in maintenance, so the write has failed for good before C gets it.
+    cluster.begin_maintenance(C);
+    let failed = cluster.write(Write::FailsLate);
+    cluster.settle();
+    assert_eq!(cluster.data(A).rows, [failed]);
+
+    cluster.end_maintenance(C);
+    deny_once(&mut cluster, C, failed);
+
+    let row = cluster.write(Write::Create);
+    cluster.settle();
+    assert_eq!(cluster.data(C).rows, [failed, row]);
+
+    cluster.finish();
+    assert_eq!(cluster.serving(), [A, B, C]);
+}
+
+#[test]
+fn the_404_of_a_deploy_does_not_pass_for_that_of_a_repeated_delete() {
+    let mut cluster = Cluster::new(2, primary_mode(), Weather::Rough);
+    cluster.write(Write::Put(1));
+    cluster.settle();
+
+    // The proxy crashes while the DELETE is on its way to B, so B may or may not have the note.
+    let delete = cluster.write(Write::Delete(1));
+    cluster.wait_until(|cluster| cluster.is_acknowledged(delete));
+    cluster.crash_proxy();
+    assert!(cluster.is_in_doubt(B, delete));
+
+    deny_once(&mut cluster, B, delete);
+    assert!(!cluster.has_applied(B, delete));
+
+    cluster.finish();
+    assert!(cluster.data(B).notes.is_empty());
+    assert_eq!(cluster.serving(), [A, B]);
+}
+
+#[test]
+fn an_earlier_429_does_not_use_up_the_grace_for_a_denial() {
+    let mut cluster = Cluster::new(2, primary_mode(), Weather::Calm);
+
+    // The write fails at A, so B is tried, and asks the proxy to wait for longer than the grace.
+    cluster.refuse_writes(B, 429);
+    let failed = cluster.write(Write::FailsLate);
+    cluster.wait_for_response(B, failed, 429);
+    cluster.wait(GRACE * 2);
+
+    deny_once(&mut cluster, B, failed);
+
+    let row = cluster.write(Write::Create);
+    cluster.settle();
+    assert_eq!(cluster.data(B).rows, [failed, row]);
+
+    cluster.finish();
+    assert_eq!(cluster.serving(), [A, B]);
+}
+
+#[test]
+fn a_denial_is_not_final_if_maintenance_began_while_the_write_was_in_flight() {
+    let mut cluster = Cluster::new(2, primary_mode(), Weather::Calm);
+
+    // When A's denial arrives, no node is in service that could decide on the write.
+    cluster.begin_maintenance(B);
+    let row = cluster.write(Write::Create);
+    cluster.begin_maintenance(A);
+    deny_once(&mut cluster, A, row);
+    assert!(cluster.serving().is_empty());
+
+    // B returns first, and accepts what A has denied.
+    cluster.end_maintenance(B);
+    cluster.wait_for_response(B, row, 201);
+    cluster.end_maintenance(A);
+
+    cluster.finish();
+    assert!(cluster.has_applied(A, row));
+    assert_eq!(cluster.serving(), [A, B]);
+}

@@ -1,0 +1,99 @@
+//! Healing from a lone source that has lost data.
+
+use crate::faults::Weather;
+use crate::script::{A, B, Cluster, with_healing};
+use crate::service::Write;
+
+/// B gets a write twice. The log explains that difference, so healing may copy A without a second node that agrees.
+/// The write leaves no probe.
+#[track_caller]
+fn begin_healing_b_from_a(cluster: &mut Cluster) {
+    cluster.lose_next_response(B);
+    cluster.write(Write::Claim(0));
+    cluster.wait_until(|cluster| cluster.is_cloning(A, B));
+}
+
+#[test]
+fn a_source_that_returns_empty_between_two_attempts_is_not_copied() {
+    let mut cluster = Cluster::new(2, with_healing(), Weather::OneLoss);
+
+    // No probe can show a name, so only A's absence will speak against A.
+    let name = cluster.write(Write::Claim(1));
+    cluster.settle();
+    assert!(cluster.is_acknowledged(name));
+
+    // The failed clone leaves A as the only active node.
+    begin_healing_b_from_a(&mut cluster);
+    cluster.fail_clone();
+
+    cluster.stop(A);
+    cluster.wipe(A);
+    cluster.start(A);
+
+    cluster.settle();
+    assert!(cluster.has_applied(B, name), "the last copy is gone");
+}
+
+#[test]
+fn a_source_that_is_emptied_unseen_between_two_attempts_is_not_copied() {
+    let mut cluster = Cluster::new(2, with_healing(), Weather::OneLoss);
+
+    // A will not be absent, so only the probe of this note will speak against A.
+    let note = cluster.write(Write::Put(1));
+    cluster.settle();
+    assert!(cluster.is_acknowledged(note));
+
+    begin_healing_b_from_a(&mut cluster);
+    cluster.fail_clone();
+
+    // Every active node now lacks the note, as if it had been deleted.
+    cluster.wipe(A);
+
+    cluster.settle();
+    assert!(cluster.has_applied(B, note), "the last copy is gone");
+}
+
+/// Without this, the two tests above would also pass if healing never tried again.
+#[test]
+fn a_source_that_keeps_its_data_is_copied_in_the_second_attempt() {
+    let mut cluster = Cluster::new(2, with_healing(), Weather::OneLoss);
+    cluster.write(Write::Put(1));
+    cluster.settle();
+
+    begin_healing_b_from_a(&mut cluster);
+    cluster.fail_clone();
+
+    cluster.finish();
+    assert_eq!(cluster.serving(), [A, B]);
+}
+
+/// This guards an exception in the checks, `Facts::restored_unheard`, and no rule of the proxy. The history does lose
+/// a row, as `docs/promises.md` allows when the only source left has had an unseen loss.
+#[test]
+fn the_checks_excuse_a_backup_of_a_damaged_node_that_passes_every_probe() {
+    let mut cluster = Cluster::new(2, with_healing(), Weather::UnseenLosses);
+    cluster.write(Write::Put(1));
+    let first = cluster.write(Write::Create);
+    cluster.settle();
+
+    // A is emptied, hands out the id 1 again, and is backed up before it is healed.
+    cluster.wipe(A);
+    let second = cluster.write(Write::Create);
+    cluster.wait_until(|cluster| cluster.is_acknowledged(second));
+    let backup = cluster.data(A).clone();
+    cluster.settle();
+    assert_eq!(cluster.data(A).rows, [first, second]);
+
+    // Once the note is deleted, the only probe is that of the id 1, which the backup has.
+    cluster.write(Write::Delete(1));
+    cluster.settle();
+    cluster.restore(A, backup);
+
+    begin_healing_b_from_a(&mut cluster);
+    cluster.settle();
+    assert_eq!(
+        cluster.data(B).rows,
+        [second],
+        "the proxy has found the loss, so the exception may be obsolete"
+    );
+}

@@ -1,0 +1,87 @@
+//! The last node that is up stays in service if the worst case is that it has a write twice. In these histories it
+//! only seems so: the node lacks what a client was told, so reads must wait for the other one.
+
+use crate::faults::Weather;
+use crate::script::{A, B, Cluster, primary_mode};
+use crate::service::Write;
+
+#[track_caller]
+fn assert_reads_wait_for_a(mut cluster: Cluster) {
+    cluster.settle();
+    assert!(cluster.read().is_none(), "B serves reads");
+
+    cluster.start(A);
+    cluster.finish();
+    assert_eq!(cluster.serving(), [A]);
+}
+
+#[test]
+fn does_not_serve_if_it_refused_the_repeat_with_a_redirect() {
+    let mut cluster = Cluster::new(2, primary_mode(), Weather::Rough);
+
+    // Only A knows the form's token. It stores the form, and goes down.
+    let form = cluster.write(Write::Form(A));
+    cluster.wait_until(|cluster| cluster.is_acknowledged(form));
+    cluster.stop(A);
+
+    // B redirects to the login page twice, and the proxy sees only the second response.
+    cluster.lose_next_response(B);
+    cluster.wait_until(|cluster| cluster.is_in_doubt(B, form));
+    cluster.wait_for_response(B, form, 302);
+    assert!(!cluster.has_applied(B, form));
+
+    assert_reads_wait_for_a(cluster);
+}
+
+#[test]
+fn does_not_serve_if_a_failed_write_has_shifted_its_ids() {
+    let mut cluster = Cluster::new(2, primary_mode(), Weather::Rough);
+
+    // A write fails on both nodes, but uses up an id only on B.
+    cluster.refuse_writes(A, 500);
+    let failed = cluster.write(Write::FailsLate);
+    cluster.settle();
+    cluster.accept_writes(A);
+    assert_eq!(cluster.serving(), [A, B]);
+
+    // A gives a client the id 1, and goes down.
+    let row = cluster.write(Write::Create);
+    cluster.wait_until(|cluster| cluster.is_acknowledged(row));
+    cluster.stop(A);
+
+    // B's second attempt gets the id 2, as if the first had stored the row too.
+    cluster.refuse_writes(B, 500);
+    cluster.wait_until(|cluster| cluster.is_in_doubt(B, row));
+    cluster.accept_writes(B);
+    cluster.wait_for_response(B, row, 201);
+    assert_eq!(cluster.data(B).rows, [failed, row]);
+
+    assert_reads_wait_for_a(cluster);
+}
+
+#[test]
+fn does_not_serve_if_an_earlier_repeat_has_shifted_its_ids() {
+    let mut cluster = Cluster::new(2, primary_mode(), Weather::Rough);
+
+    // A gives clients the ids 1 and 2 while B is busy, and goes down.
+    cluster.refuse_writes(B, 429);
+    let first = cluster.write(Write::Create);
+    let second = cluster.write(Write::Create);
+    cluster.wait_until(|cluster| cluster.is_acknowledged(second));
+    cluster.stop(A);
+    cluster.accept_writes(B);
+
+    // After a crash B has the first row twice, which alone does not take it out.
+    cluster.wait_until(|cluster| cluster.has_applied(B, first));
+    cluster.crash_proxy();
+    cluster.wait_for_response(B, first, 201);
+    assert!(!cluster.is_out_of_sync(B));
+
+    // After another crash, the id 3 looks like that of a second copy. But the id 2 names the wrong row.
+    cluster.crash_proxy();
+    assert!(cluster.is_in_doubt(B, second));
+    cluster.wait_for_response(B, second, 201);
+    assert_eq!(cluster.data(B).rows, [first, first, second]);
+
+    assert_reads_wait_for_a(cluster);
+}
