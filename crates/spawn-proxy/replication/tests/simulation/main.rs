@@ -1,6 +1,7 @@
 //! Runs the state machine through random histories of requests and overlapping faults, on a simulated clock.
 //!
-//! `MUSTER_HISTORIES` sets their number for each test. `SEED` runs one alone, and prints every event and effect.
+//! Each test runs `MUSTER_HISTORIES` consecutive seeds, starting at `SEED`. With `MUSTER_HISTORIES=1`, it prints every
+//! event and effect, and so do the [scripted] histories.
 
 #![expect(clippy::print_stdout, reason = "the counts and the trace are its output")]
 #![expect(clippy::unwrap_used, reason = "a panic fails the history")]
@@ -31,33 +32,7 @@ use world::World;
 /// The time with requests and faults, in milliseconds.
 const BUSY: u64 = 30_000;
 
-/// Seeds of rare histories.
-const ONCE_FAILED: [&[u64]; 11] = [
-    // The last node that was up lacked the write that it seemed to have twice.
-    &[9789, 56_906, 67_619, 95_072, 121_236, 137_647],
-    // A new primary denied a write that a read had shown at its predecessor.
-    &[8758, 30_991, 34_704, 64_311],
-    // A node denied a write that used up an id on the others as it failed.
-    &[3423, 4418, 6819],
-    // The 404 of a deploy passed for that of a repeated DELETE.
-    &[56_739, 62_619, 83_528, 122_806, 130_773, 163_123, 165_982, 195_906],
-    // After a restart, reads lacked what a node had shown just before it was taken out.
-    &[105_779],
-    // A crash kept the probe of a write that then failed.
-    &[70_372],
-    // Three nodes that had a write twice made the id of a fourth pass for a generated one.
-    &[123_175],
-    // A node was restored from a backup that had been made while it was damaged, which no probe can show.
-    &[101_320],
-    // The grace for a denial was counted from an earlier 429.
-    &[40_978, 46_166, 73_249, 86_660, 91_474, 111_994, 122_065],
-    // The denial of a primary was final, because maintenance had begun while the write was in flight.
-    &[22_357, 27_886, 68_377],
-    // The only active node lost data between two attempts to heal the other.
-    &[53_734],
-];
-
-fn history(seed: u64, weather: Weather, is_traced: bool) -> Counts {
+fn history(seed: u64, weather: Weather) -> Counts {
     let mut rng = SmallRng::seed_from_u64(seed);
     let nodes = [2, 3, 3, 3, 4][rng.random_range(0..5)];
     let policy = Policy {
@@ -74,7 +49,7 @@ fn history(seed: u64, weather: Weather, is_traced: bool) -> Counts {
             interval: Duration::from_secs(5),
         }),
     };
-    let mut world = World::new(nodes, policy, weather, Chance::Random(rng), is_traced);
+    let mut world = World::new(nodes, policy, weather, Chance::Random(rng), is_traced());
 
     // In bursts, so that requests meet each other and the faults.
     for burst in 0..10 {
@@ -107,13 +82,12 @@ fn is_traced() -> bool {
 }
 
 fn simulate(weather: Weather) {
-    let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
-    if let Some(seed) = number("SEED") {
-        return println!("{:?}", history(seed, weather, true));
-    }
-    let (mut all, mut failed) = (Vec::new(), Vec::new());
-    for seed in ONCE_FAILED.concat().into_iter().chain(0..number("MUSTER_HISTORIES").unwrap_or(2000)) {
-        match catch_unwind(|| history(seed, weather, false)) {
+    let first_seed = testkit::seed();
+    let mut all = Vec::new();
+    let mut failed = Vec::new();
+
+    for seed in first_seed..first_seed + history_count() {
+        match catch_unwind(|| history(seed, weather)) {
             Ok(counts) => all.push(counts),
             Err(_) => failed.push(seed),
         }
@@ -121,6 +95,7 @@ fn simulate(weather: Weather) {
             break;
         }
     }
+
     let sum = |count: fn(&Counts) -> u64| all.iter().map(count).sum::<u64>();
     println!(
         "{weather:?}: {} histories, {} reads; {} nodes taken out, {} of them good; {} healed; a damaged node served in {}; effects {:x}",
@@ -132,8 +107,13 @@ fn simulate(weather: Weather) {
         sum(|own| own.misled),
         sum(|own| own.effects.into()),
     );
-    assert!(failed.is_empty(), "run this test with one of these as SEED: {failed:?}");
-    assert!(weather == Weather::Calm || sum(|own| own.healed) > 0, "no history got as far as healing");
+
+    if let Some(seed) = failed.first() {
+        panic!("the seeds {failed:?} failed; replay the first with SEED={seed} MUSTER_HISTORIES=1");
+    }
+
+    let expects_healing = weather != Weather::Calm && history_count() > 1;
+    assert!(!expects_healing || sum(|own| own.healed) > 0, "no history got as far as healing");
 }
 
 #[test]
