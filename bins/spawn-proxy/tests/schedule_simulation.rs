@@ -1,6 +1,6 @@
 //! Simulates one node's delivery schedule under thousands of seeded faults, in virtual time.
 //!
-//! `SEED=n` replays one seed; `SEEDS=n` runs n seeds (256 by default).
+//! `SEED=n MUSTER_HISTORIES=1` replays one seed; `SEEDS=n` runs n seeds (256 by default).
 
 #![expect(clippy::unwrap_used, reason = "a test that meets what it did not expect has failed")]
 
@@ -232,12 +232,8 @@ impl World {
     }
 }
 
-fn seeds() -> Vec<u64> {
-    match (std::env::var("SEED"), std::env::var("SEEDS")) {
-        (Ok(seed), _) => vec![seed.parse().unwrap()],
-        (_, Ok(count)) => (0..count.parse().unwrap()).collect(),
-        _ => (0..256).collect(),
-    }
+fn seeds() -> std::ops::Range<u64> {
+    testkit::seeds(std::env::var("SEEDS").map_or(256, |count| count.parse().unwrap()))
 }
 
 #[test]

@@ -61,7 +61,7 @@ pub use raw::Raw;
 pub use recorder::{Act, Entry, IncomingRequest, RecorderNode, RecorderProcess, Rule};
 pub use redis::RedisServer;
 pub use reference::assert_documents;
-pub use seed::{Rng, seed};
+pub use seed::{Rng, seed, seeds};
 pub use share::{Server, Share, Store};
 pub use slapd::SlapdServer;
 pub use snapshot::{Snapshot, snapshot};

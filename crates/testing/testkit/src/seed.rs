@@ -4,14 +4,26 @@ use std::ops::Range;
 
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
-/// The seed of this run: the environment's `SEED`, else a fresh one. Printed either way, so that a failure
-/// can be replayed with `SEED=N`.
+/// The seed of this run: the environment's `SEED`, which `scripts/test` derives from the commit, or else a fresh one.
+/// Printed either way, so that a failure can be replayed with `SEED=N`.
 #[expect(clippy::print_stderr, reason = "the seed has to be in the output of a failed test")]
 pub fn seed() -> u64 {
-    let given = std::env::var("SEED").ok().and_then(|text| text.parse().ok());
+    let given = number_in("SEED");
     let seed = given.unwrap_or_else(|| rand::rng().random_range(0..1_000_000_000));
     eprintln!("SEED={seed}");
     seed
+}
+
+/// The seeds of a simulation's histories, counted up from [`seed()`]. `MUSTER_HISTORIES` replaces `count`, so
+/// `SEED=N MUSTER_HISTORIES=1` replays one history.
+pub fn seeds(count: u64) -> Range<u64> {
+    let first = seed();
+    first..first + number_in("MUSTER_HISTORIES").unwrap_or(count)
+}
+
+fn number_in(variable: &str) -> Option<u64> {
+    let text = std::env::var(variable).ok()?;
+    Some(text.parse().unwrap_or_else(|_| panic!("{variable} must be a whole number, and is '{text}'")))
 }
 
 /// A seeded random number generator.

@@ -1,7 +1,7 @@
 //! A seeded simulation of runners, network and store. It checks that children never overlap in true time,
 //! that tokens only grow, and that there is a holder again after the last fault.
 //!
-//! `SEED=N` replays one seed with its trace; `MUSTER_SIM_FAULTS=1000000` sets the total number of faults
+//! `SEED=N MUSTER_HISTORIES=1` replays one seed; `MUSTER_SIM_FAULTS=1000000` sets the total number of faults
 //! across seeds.
 
 use std::time::Duration;
@@ -28,8 +28,7 @@ fn check(plan: &Plan, report: &Report) {
 
 #[test]
 fn a_fleet_of_this_and_the_first_release_has_one_holder() {
-    let first = testkit::seed();
-    for seed in first..first + 100 {
+    for seed in testkit::seeds(100) {
         let plan = Plan::of(seed, FAULTS_A_SEED);
         // The first release trusts the store's clock.
         let plan = Plan { clock_steps: false, released: plan.runners / 2, ..plan };
@@ -39,12 +38,10 @@ fn a_fleet_of_this_and_the_first_release_has_one_holder() {
 
 #[test]
 fn one_holder_at_a_time_through_every_fault() {
-    let given = std::env::var("SEED").ok().map(|seed| seed.parse().unwrap());
     let requested = std::env::var("MUSTER_SIM_FAULTS").map_or(FAULTS, |count| count.parse().unwrap());
-    let first = given.unwrap_or_else(|| if requested > FAULTS { 0 } else { testkit::seed() });
-    let seeds = if given.is_some() { 1 } else { requested.div_ceil(FAULTS_A_SEED) };
+    let seeds = testkit::seeds(requested.div_ceil(FAULTS_A_SEED));
     let (mut faults, mut starts, mut fenced, mut events, mut gap) = (0, 0, 0, 0, 0);
-    for seed in first..first + seeds {
+    for seed in seeds.clone() {
         let plan = Plan::of(seed, FAULTS_A_SEED);
         let report = run(plan.clone());
         check(&plan, &report);
@@ -55,9 +52,8 @@ fn one_holder_at_a_time_through_every_fault() {
         gap = gap.max(report.gap * 1000 / plan.timing.expiry.as_nanos() as u64);
     }
     eprintln!(
-        "seeds {first}..{}: {faults} faults, {starts} leases, {fenced} children that woke too late with their host, {events} events; the longest time without a \
-         holder after the last fault was {gap}/1000 of the expiry",
-        first + seeds
+        "seeds {seeds:?}: {faults} faults, {starts} leases, {fenced} children that woke too late with their host, {events} events; the longest time without a \
+         holder after the last fault was {gap}/1000 of the expiry"
     );
     assert!(starts > faults / 10, "too few leases for a test of them: {starts}");
 }

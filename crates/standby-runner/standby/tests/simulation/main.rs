@@ -1,6 +1,6 @@
 //! Three machines under random faults, with time, syncs and a store whose writes may land late or never.
 //!
-//! `MUSTER_HISTORIES` sets the number of histories of each test, and `SEED` runs one and prints it.
+//! `MUSTER_HISTORIES` sets the number of histories of each test. `SEED=N MUSTER_HISTORIES=1` runs one and prints it.
 
 mod damage;
 mod disks;
@@ -22,10 +22,11 @@ use world::{EXPIRY, World};
 const LONGEST_PROBATION: u64 = 600;
 
 fn histories(run: fn(&mut World)) {
-    let number = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-    let all = 0..number("MUSTER_HISTORIES").unwrap_or(500);
-    for seed in number("SEED").map_or(all, |seed| seed..seed + 1) {
-        let mut world = World::new(seed, number("SEED").is_some());
+    let seeds = testkit::seeds(500);
+    let is_traced = seeds.end - seeds.start == 1;
+
+    for seed in seeds {
+        let mut world = World::new(seed, is_traced);
         world.expect("three copies at the start", 20, World::is_whole);
         run(&mut world);
     }

@@ -72,13 +72,10 @@ impl Dice {
     }
 }
 
-/// The seeds to run: those of `SEED`, else `count` from 1 on, times `MUSTER_ROUNDS`.
-fn seeds(count: u64) -> Vec<u64> {
-    let number = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-    match number("SEED") {
-        Some(seed) => vec![seed],
-        None => (1..=count * number("MUSTER_ROUNDS").unwrap_or(1)).collect(),
-    }
+/// The seeds to run: `count` times `MUSTER_ROUNDS`.
+fn seeds(count: u64) -> std::ops::Range<u64> {
+    let rounds: u64 = std::env::var("MUSTER_ROUNDS").map_or(1, |text| text.parse().unwrap());
+    testkit::seeds(count * rounds)
 }
 
 fn options() -> FileLogOptions {
