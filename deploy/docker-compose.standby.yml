@@ -48,7 +48,7 @@ services:
     <<: *runner
     build:
       context: standby
-      args: {MUSTER_TAG: "${MUSTER_TAG:-latest}"}
+      args: {MUSTER_TAG: "${MUSTER_TAG:-latest}", BASE: "${MUSTER_BASE:-debian:bookworm-slim}"}
     environment: {STANDBY_RUNNER_ADVERTISE: "files-1:7160"}
     volumes: ["files-1:/var/lib/standby-runner"]
   files-2:

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# shellcheck disable=SC2154  # $target, $base and $context are the caller's, and so is failed
+# shellcheck disable=SC2154  # $target and $context are the caller's, and so is failed
 # Sourced after common.sh and consul.sh: images that are not ours, pulled, or made when no registry is reachable.
 
 # have_image NAME: whether it is here, or can be pulled.
@@ -51,7 +51,7 @@ make_stand_in() {
     say "$name cannot be pulled: building it from Debian's packages"
     work=$(mktemp -d "$context/stand-in.XXXXXX")
     [ $# -eq 0 ] || cp "$@" "$work"
-    docker build --quiet --build-arg "BASE=$base" --tag "$name" --file "deploy/$folder/Dockerfile" "$work" >"$context.$folder.log" 2>&1 ||
+    docker build --quiet --tag "$name" --file "deploy/$folder/Dockerfile" "$work" >"$context.$folder.log" 2>&1 ||
         failed "$name" "$context.$folder.log"
     rm -rf "$work"
 }

@@ -93,6 +93,14 @@ need_crate() {
     cargo install --quiet --locked --root "$target/tools" "$1${2:+@$2}"
 }
 
+# The image for programs that are linked on this machine. They need a C library that is no older than this machine's.
+base_image() {
+    local glibc suite=bookworm
+    glibc=$(getconf GNU_LIBC_VERSION 2>/dev/null) || true
+    printf '%s\n' "$glibc" "glibc 2.36" | sort -C -V || suite=trixie
+    echo "${BASE:-debian:$suite-slim}"
+}
+
 workspace_version() { sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1; }
 
 daemons=(spawn-proxy keyrouter gone-runner reception-agent cluster-node standby-runner)
