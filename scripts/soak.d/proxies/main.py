@@ -130,8 +130,8 @@ def arguments() -> argparse.Namespace:
 def main() -> int:
     options = arguments()
     if lack := namespaces.enter():
-        print(f"SKIPPED: the soak of several proxies needs network namespaces, and cannot make them here: {lack}")
-        return 0
+        print(f"FAILED: the soak of several proxies needs network namespaces, and cannot make them here: {lack}")
+        return 1
     run = Run(options.bin / "spawn-proxy", options.seed)
     print(f"seed {options.seed}, {options.faults} faults, {options.mode} mode, logs in {run.logs}")
     cluster = Cluster(run.data, run.logs)

@@ -7,7 +7,6 @@ What they were told is compared with the service's data, and the copies with eac
 import argparse
 import contextlib
 import itertools
-import os
 import sys
 import time
 from pathlib import Path
@@ -132,9 +131,8 @@ def arguments() -> argparse.Namespace:
 def main() -> int:
     options = arguments()
     if lack := namespaces.enter(f"{FUSE_PROBE} && losetup --find", real_root=True):
-        required = os.environ.get("CI") == "true"
-        print(f"{'FAILED' if required else 'SKIPPED'}: the soak of standby-runner needs root, namespaces, /dev/fuse and loop devices: {lack}")
-        return int(required)
+        print(f"FAILED: the soak of standby-runner needs root, namespaces, /dev/fuse and loop devices: {lack}")
+        return 1
     run = Run(options.bin / "standby-runner", options.seed)
     faults = schedule(options.seed, options.faults, options.only)
     if options.upgrade_from:

@@ -107,6 +107,10 @@ async fn one_of_two_leads_and_a_stop_hands_over() {
 async fn a_killed_leaders_command_is_dead_before_the_next_starts() {
     // A file's lock ends with its holder.
     the_killed_are_replaced(&Folder::new().url(), async || {}).await;
+}
+
+#[tokio::test]
+async fn a_killed_leader_is_replaced_in_etcd_and_zookeeper() {
     for store in [Store::Etcd, Store::ZooKeeper] {
         let share = store.share().await;
         the_killed_are_replaced(&share.url(), async || expire_leader(&share).await).await;

@@ -13,9 +13,6 @@ const CHECKS: [(&str, &str); 4] = [
 
 #[tokio::test]
 async fn the_guide_to_three_machines_is_true() {
-    if !testkit::can_mount() {
-        return;
-    }
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let page = std::fs::read_to_string(here.join("../../docs/guide/spawn-proxy-machines.md")).unwrap();
     let files = [Path::new(env!("CARGO_BIN_EXE_spawn-proxy")), &here.join("tests/it/machines/desk.py")];

@@ -20,7 +20,7 @@ async fn group_with_first_backup() -> Group {
 
 #[tokio::test]
 async fn only_what_differs_is_fetched() {
-    needs_fuse!();
+    testkit::needs::root();
     let group = group_with_first_backup().await;
     group.ask(0, "put a tuesday").await;
 
@@ -41,7 +41,7 @@ async fn only_what_differs_is_fetched() {
 
 #[tokio::test]
 async fn an_interrupted_run_leaves_the_earlier_backup_as_it_was() {
-    needs_fuse!();
+    testkit::needs::root();
     let group = group_with_first_backup().await;
     let before = snapshot(&group.dir.join("monday"));
     fs::write(group.mount(0).join("archive"), vec![8; 64 << 20]).unwrap();

@@ -24,7 +24,7 @@ async fn init_happens_once_and_never_on_redis() {
 
 #[tokio::test]
 async fn a_mount_that_cannot_work_is_refused_at_the_start() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new();
     group.dir.write("seed/a", "1");
     for (mount, why) in [("seed", "is not empty"), ("state0/data", "lie inside one another")] {
@@ -43,7 +43,7 @@ async fn a_mount_that_cannot_work_is_refused_at_the_start() {
 
 #[tokio::test]
 async fn files_of_another_group_or_of_none_are_left_alone() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new();
     group.dir.write("seed/a", "1");
     group.done("init --state-dir state1 --from seed --id other").await;
@@ -59,7 +59,7 @@ async fn files_of_another_group_or_of_none_are_left_alone() {
 
 #[tokio::test]
 async fn a_machine_without_the_secret_gets_nothing() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new();
     group.dir.write("seed/a", "1");
     group.done("init --state-dir state0 --from seed").await;
@@ -79,7 +79,7 @@ async fn a_machine_without_the_secret_gets_nothing() {
 
 #[tokio::test]
 async fn two_machines_cannot_have_one_address() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new();
     group.done("init --state-dir state0").await;
     group.start(0);
@@ -90,7 +90,7 @@ async fn two_machines_cannot_have_one_address() {
 
 #[tokio::test]
 async fn a_machine_whose_service_would_miss_its_mount_does_not_join() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new();
     group.dir.write("seed/a", "1");
     group.done("init --state-dir state0 --from seed").await;
@@ -103,7 +103,7 @@ async fn a_machine_whose_service_would_miss_its_mount_does_not_join() {
 
 #[tokio::test]
 async fn a_service_that_never_starts_is_named_and_tried_again() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new();
     group.service = format!("[ -e fixed ] || exit 9; {}", group.service);
     let squatter = std::net::TcpListener::bind(("127.0.0.1", group.machines[0].service)).unwrap();

@@ -10,7 +10,7 @@ use crate::harness::{Group, rest};
 
 #[tokio::test]
 async fn the_empty_directories_of_a_package_stop_no_machine() {
-    needs_fuse!();
+    testkit::needs::root();
     let group = Group::new();
     (0..3).for_each(|machine| fs::create_dir_all(group.mount(machine).join("metrics/wal")).unwrap());
 
@@ -19,7 +19,7 @@ async fn the_empty_directories_of_a_package_stop_no_machine() {
 
 #[tokio::test]
 async fn no_response_follows_a_write_to_the_bare_directory() {
-    needs_fuse!();
+    testkit::needs::root();
     let group = Group::new();
     fs::create_dir_all(group.mount(0).join("tables")).unwrap();
     let entered_before = File::open(group.mount(0).join("tables")).unwrap();
@@ -48,7 +48,7 @@ async fn container(group: &Group, access: &str) -> Process {
 
 #[tokio::test]
 async fn a_container_that_only_reads_is_no_obstacle() {
-    needs_fuse!();
+    testkit::needs::root();
     let group = Group::new();
     let _backups = container(&group, "ro").await;
 
@@ -58,7 +58,7 @@ async fn a_container_that_only_reads_is_no_obstacle() {
 
 #[tokio::test]
 async fn the_service_does_not_start_beside_a_container_that_has_the_bare_directory() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new().up().await;
     let mut container = container(&group, "rw").await;
     assert_eq!(group.status("has the bare directory").await.0, 1);

@@ -44,7 +44,7 @@ async fn bytes_compared_for(group: &mut Group, machine: usize) -> usize {
 
 #[tokio::test]
 async fn after_a_kill_or_a_power_cut_of_standby_or_primary() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = group_with_archive().await;
 
     for (is_primary, loses_power) in [(false, false), (false, true), (true, false), (true, true)] {
@@ -65,7 +65,7 @@ async fn after_a_kill_or_a_power_cut_of_standby_or_primary() {
 
 #[tokio::test]
 async fn after_a_failover_and_a_shutdown_of_all_machines() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = group_with_archive().await;
     group.runner(2).stop().await;
     write_much(&group, 0);
@@ -84,7 +84,7 @@ async fn after_a_failover_and_a_shutdown_of_all_machines() {
 
 #[tokio::test]
 async fn what_the_trail_cannot_know_has_everything_compared() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = group_with_archive().await;
 
     group.runner(1).kill9();
@@ -101,7 +101,7 @@ async fn what_the_trail_cannot_know_has_everything_compared() {
 
 #[tokio::test]
 async fn a_fill_that_is_interrupted_goes_on() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = group_with_archive().await;
     group.lose(2);
     group.start(2);

@@ -8,7 +8,7 @@ use crate::harness::{Group, SOON, ending};
 
 #[tokio::test]
 async fn a_switchover_lets_requests_end_and_new_ones_wait() {
-    needs_fuse!();
+    testkit::needs::root();
     let group = Group::new().up().await;
     group.says("switchover --to 127.0.0.1:1", 1, "is not in sync").await;
     for to in [2, 0, 1] {
@@ -31,7 +31,7 @@ async fn a_switchover_lets_requests_end_and_new_ones_wait() {
 
 #[tokio::test]
 async fn a_switchover_waits_a_moment_for_its_standby() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new().up().await;
     let switchover = format!("switchover --to {}", group.machines[1].address);
     group.runner(1).stop().await;
@@ -46,7 +46,7 @@ async fn a_switchover_waits_a_moment_for_its_standby() {
 
 #[tokio::test]
 async fn a_planned_switchover_logs_no_warning() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new().up().await;
     let earlier_lines = [0, 1, 2].map(|machine| group.runner(machine).log().len());
 
@@ -63,7 +63,7 @@ async fn a_planned_switchover_logs_no_warning() {
 
 #[tokio::test]
 async fn exec_runs_on_the_primary_only_and_ends_with_its_term() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new();
     group.flags = vec!["--drain-timeout", "1s"];
     let group = group.up().await;
@@ -86,7 +86,7 @@ async fn exec_runs_on_the_primary_only_and_ends_with_its_term() {
 
 #[tokio::test]
 async fn a_backup_under_load_is_of_one_moment_and_restores() {
-    needs_fuse!();
+    testkit::needs::root();
     let group = Group::new();
     group.dir.write("seed/m", vec![7; 20 << 20]);
     let (group, restored) = (group.up().await, Group::new());
@@ -120,7 +120,7 @@ pub(crate) fn damage(group: &Group, machine: usize) {
 
 #[tokio::test]
 async fn a_damaged_standby_is_refilled_and_a_damaged_primary_overwrites_nothing() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new().up().await;
     group.ask(0, "put a good").await;
     group.says("verify", 0, "equals the primary").await;
@@ -141,7 +141,7 @@ async fn a_damaged_standby_is_refilled_and_a_damaged_primary_overwrites_nothing(
 
 #[tokio::test]
 async fn a_group_shrinks_to_one_machine_only_on_request() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new().up().await;
     let [_, second, third] = group.machines.each_ref().map(|machine| format!("remove {}", machine.address));
     group.says(&third, 1, "stop its runner first").await;
@@ -159,7 +159,7 @@ async fn a_group_shrinks_to_one_machine_only_on_request() {
 
 #[tokio::test]
 async fn reload_signals_the_service_and_a_shared_mapping_gets_a_warning() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new().up().await;
     group.ask(0, "put a 1\nmap a").await;
     group.done("reload").await;

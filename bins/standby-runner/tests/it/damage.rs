@@ -30,7 +30,7 @@ async fn assert_repaired(group: &Group) {
 
 #[tokio::test]
 async fn a_primary_that_both_standbys_outvote_hands_over_and_is_repaired() {
-    needs_fuse!();
+    testkit::needs::root();
     let group = group_with_rotten_primary().await;
     group.says("verify", 1, "differs at ./a").await;
     assert_repaired(&group).await;
@@ -38,7 +38,7 @@ async fn a_primary_that_both_standbys_outvote_hands_over_and_is_repaired() {
 
 #[tokio::test]
 async fn a_refill_asks_the_third_copy_before_it_spreads_damage() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = group_with_rotten_primary().await;
     group.runner(1).kill9();
     group.start(1);
@@ -48,7 +48,7 @@ async fn a_refill_asks_the_third_copy_before_it_spreads_damage() {
 
 #[tokio::test]
 async fn without_a_third_copy_the_overwritten_version_is_kept() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = group_with_rotten_primary().await;
     group.lose(2);
     group.runner(1).kill9();
@@ -58,7 +58,7 @@ async fn without_a_third_copy_the_overwritten_version_is_kept() {
 
 #[tokio::test]
 async fn files_that_only_the_primary_has_are_not_voted_away() {
-    needs_fuse!();
+    testkit::needs::root();
     let group = Group::new();
     fs::create_dir(group.dir.join("seed/d")).unwrap();
     group.dir.write("seed/d/a", "good");
@@ -73,7 +73,7 @@ async fn files_that_only_the_primary_has_are_not_voted_away() {
 
 #[tokio::test]
 async fn verify_finds_a_file_that_another_program_deleted_deep_in_a_standby() {
-    needs_fuse!();
+    testkit::needs::root();
     let group = Group::new();
     fs::create_dir(group.dir.join("seed/pages")).unwrap();
     group.dir.write("seed/pages/home.txt", "good");

@@ -8,7 +8,7 @@ use crate::harness::{Group, refuses};
 
 #[tokio::test]
 async fn a_lost_primary_costs_no_write_and_only_itself_a_refill() {
-    needs_fuse!();
+    testkit::needs::fuse();
     let mut group = Group::new().up().await;
     assert_eq!(group.ask(1, "put a 1").await, "ok");
     group.lose(0);
@@ -27,7 +27,7 @@ async fn a_lost_primary_costs_no_write_and_only_itself_a_refill() {
 
 #[tokio::test]
 async fn a_rolling_restart_fails_no_request_and_needs_no_refill() {
-    needs_fuse!();
+    testkit::needs::fuse();
     let mut group = Group::new().up().await;
     for machine in 0..3 {
         group.runner(machine).signal(rustix::process::Signal::TERM);
@@ -43,7 +43,7 @@ async fn a_rolling_restart_fails_no_request_and_needs_no_refill() {
 
 #[tokio::test]
 async fn an_outdated_copy_leads_only_at_the_operators_word() {
-    needs_fuse!();
+    testkit::needs::fuse();
     let mut group = Group::new().up().await;
     group.ask(0, "put a old").await;
     group.runner(2).stop().await;
@@ -62,7 +62,7 @@ async fn an_outdated_copy_leads_only_at_the_operators_word() {
 
 #[tokio::test]
 async fn a_copy_that_was_changed_by_hand_does_not_lead() {
-    needs_fuse!();
+    testkit::needs::fuse();
     let group = Group::new();
     group.dir.write("seed/a", "good");
     let mut group = group.up().await;
@@ -85,7 +85,7 @@ async fn a_copy_that_was_changed_by_hand_does_not_lead() {
 
 #[tokio::test]
 async fn a_store_that_forgets_stops_all_until_a_promotion() {
-    needs_fuse!();
+    testkit::needs::fuse();
     let mut group = Group::new().up().await;
     assert!(
         Command::new("cp").args(["-a", "lock", "old"]).current_dir(&*group.dir).status().unwrap().success()
@@ -107,7 +107,7 @@ async fn a_store_that_forgets_stops_all_until_a_promotion() {
 
 #[tokio::test]
 async fn the_service_moves_when_it_loses_its_mount_or_fails_its_check() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new();
     group.flags = vec!["--check-cmd", "! rm sick", "--check-failures", "1"];
     let mut group = group.up().await;

@@ -24,7 +24,7 @@ async fn is_silent(socket: &TcpStream) -> bool {
 
 #[tokio::test]
 async fn answers_reads_and_closes_wait_for_a_standby() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new().up().await;
     let mut clients =
         [established(&group, 0).await, established(&group, 0).await, established(&group, 0).await];
@@ -47,7 +47,7 @@ async fn answers_reads_and_closes_wait_for_a_standby() {
 
 #[tokio::test]
 async fn an_answer_that_waits_too_long_becomes_a_reset_and_sighup_changes_the_limit() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new().up().await;
     let mut client = established(&group, 0).await;
     group.dir.write("settings.toml", "secret-file = 'secret'\nclient-wait = '1s'\n");
@@ -60,7 +60,7 @@ async fn an_answer_that_waits_too_long_becomes_a_reset_and_sighup_changes_the_li
 
 #[tokio::test]
 async fn a_request_in_flight_is_not_repeated_on_the_next_primary() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new().up().await;
     let mut client = established(&group, 1).await;
 
@@ -79,7 +79,7 @@ async fn a_request_in_flight_is_not_repeated_on_the_next_primary() {
 
 #[tokio::test]
 async fn megabytes_pass_after_a_half_close_beside_a_client_that_does_not_read() {
-    needs_fuse!();
+    testkit::needs::root();
     let (group, text) = (Group::new().up().await, "0123456789".repeat(1 << 20));
     for machine in 0..2 {
         let mut stuck = group.connect(machine).await;
@@ -92,7 +92,7 @@ async fn megabytes_pass_after_a_half_close_beside_a_client_that_does_not_read() 
 
 #[tokio::test]
 async fn the_proxy_protocol_names_the_client_and_those_beyond_the_limit_wait() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new();
     group.flags = vec!["--proxy-protocol", "--max-connections", "1"];
     let group = group.up().await;
@@ -113,7 +113,7 @@ async fn the_proxy_protocol_names_the_client_and_those_beyond_the_limit_wait() {
 
 #[tokio::test]
 async fn the_api_tells_the_primary_from_a_standby() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new().up().await;
     for (machine, status, standbys) in [(0, 200, 2), (1, 503, 0)] {
         let api = group.runner(machine).listening("api").await;

@@ -25,7 +25,7 @@ fn without_shown_blocks(page: &str) -> String {
 
 #[tokio::test]
 async fn the_guide_is_true() {
-    needs_fuse!();
+    testkit::needs::root();
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let read = |name: &str| std::fs::read_to_string(here.join("../../docs/guide").join(name)).unwrap();
     let (guide, manual) = (read("standby-runner.md"), read("standby-runner-manual.md"));

@@ -2,15 +2,6 @@
 
 #![expect(clippy::unwrap_used, reason = "the helpers of tests may panic")]
 
-/// Ends a test that cannot run on this machine.
-macro_rules! needs_fuse {
-    () => {
-        if !testkit::can_mount() {
-            return;
-        }
-    };
-}
-
 mod backups;
 mod bad_input;
 mod bare;

@@ -20,7 +20,7 @@ async fn fragile_group() -> Group {
 
 #[tokio::test]
 async fn a_pause_keeps_the_files_mirrored_and_outlasts_a_failover() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new().up().await;
     group.says("resume", 0, "is not paused").await;
     group.says("pause", 0, &group.machines[0].address).await;
@@ -46,7 +46,7 @@ async fn a_pause_keeps_the_files_mirrored_and_outlasts_a_failover() {
 
 #[tokio::test]
 async fn resume_says_that_the_repair_has_not_worked() {
-    needs_fuse!();
+    testkit::needs::root();
     let group = fragile_group().await;
     group.done("pause").await;
     group.done("exec -- touch mount0/bad").await;
@@ -55,7 +55,7 @@ async fn resume_says_that_the_repair_has_not_worked() {
 
 #[tokio::test]
 async fn exec_repairs_a_service_that_cannot_start() {
-    needs_fuse!();
+    testkit::needs::root();
     let group = fragile_group().await;
     group.ask(0, "put bad 1").await;
     group.done("reload --signal USR1").await;

@@ -27,7 +27,7 @@ async fn reads_the_same(mut group: Group, service: &str, write: &str, read: &str
 
 #[tokio::test]
 async fn postgres() {
-    needs_fuse!();
+    testkit::needs::root();
     // On one host, the pid file would name the killed server's processes and shared memory.
     let service = "PATH=$(ls -d /usr/lib/postgresql/*/bin | tail -n 1):$PATH; rm -f $0/postmaster.pid
         [ -e $0/PG_VERSION ] || initdb --no-sync --auth=trust -U postgres $0
@@ -40,7 +40,7 @@ async fn postgres() {
 
 #[tokio::test]
 async fn redis() {
-    needs_fuse!();
+    testkit::needs::root();
     let service = "exec redis-server --bind 127.0.0.1 --port $1 --dir $0 --appendonly yes --appendfsync no";
     let write = "redis-cli -e -p $0 bgrewriteaof; redis-cli -e -p $0 -r 200 xadd s '*' a kept";
     reads_the_same(Group::new(), service, write, "redis-cli -e -p $0 xrange s - +").await;
@@ -48,7 +48,7 @@ async fn redis() {
 
 #[tokio::test]
 async fn nginx_with_webdav() {
-    needs_fuse!();
+    testkit::needs::root();
     let service = r#"echo "daemon off; pid pid; events {} http { access_log off;
         $(printf '%s_temp_path tmp;' client_body proxy fastcgi uwsgi scgi)
         server { listen 127.0.0.1:$1; root .; dav_methods PUT; create_full_put_path on; } }" >$0/conf

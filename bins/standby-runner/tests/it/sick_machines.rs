@@ -50,19 +50,19 @@ async fn rolled_back_copy_waits_for_a_newer_one(runs_at_snapshot: bool) {
 
 #[tokio::test]
 async fn a_snapshot_of_a_stopped_machine_does_not_lead() {
-    needs_fuse!();
+    testkit::needs::root();
     rolled_back_copy_waits_for_a_newer_one(false).await;
 }
 
 #[tokio::test]
 async fn a_snapshot_of_a_running_machine_does_not_lead() {
-    needs_fuse!();
+    testkit::needs::root();
     rolled_back_copy_waits_for_a_newer_one(true).await;
 }
 
 #[tokio::test]
 async fn a_promotion_saves_the_data_from_a_last_primary_that_was_rolled_back_after_a_power_cut() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new().up().await;
     assert_eq!(group.ask(0, "put a old").await, "ok");
     shell(&group, "cp -a state0 snapshot");
@@ -83,7 +83,7 @@ async fn a_promotion_saves_the_data_from_a_last_primary_that_was_rolled_back_aft
 
 #[tokio::test]
 async fn a_clone_of_a_member_is_not_used_and_says_so() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new().up().await;
     group.runner(2).stop().await;
 

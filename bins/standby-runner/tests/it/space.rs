@@ -31,7 +31,7 @@ impl Drop for SmallDisks {
 
 #[tokio::test]
 async fn a_change_on_its_way_fits_although_another_program_has_just_filled_the_standbys() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut disks = SmallDisks::up().await;
     let group = &mut disks.0;
     group.ask(0, "put a 1").await;
@@ -49,7 +49,7 @@ async fn a_change_on_its_way_fits_although_another_program_has_just_filled_the_s
 
 #[tokio::test]
 async fn status_fails_as_soon_as_the_disk_of_a_standby_is_full() {
-    needs_fuse!();
+    testkit::needs::root();
     let disks = SmallDisks::up().await;
     let group = &disks.0;
 
@@ -68,7 +68,7 @@ async fn status_fails_as_soon_as_the_disk_of_a_standby_is_full() {
 
 #[tokio::test]
 async fn when_the_data_outgrows_the_disks_reads_go_on_and_deleting_heals_the_group() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut disks = SmallDisks::up().await;
     let group = &mut disks.0;
     group.ask(0, "put a 1").await;

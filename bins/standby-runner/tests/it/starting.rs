@@ -10,7 +10,7 @@ use crate::harness::{Group, SOON, rest};
 
 #[tokio::test]
 async fn a_slow_start_is_no_failure_and_clients_wait_for_the_first_good_check() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new();
     group.flags = vec!["--check-cmd", "test -e loaded", "--check-interval", "300ms"];
     group.done("init --state-dir state0").await;
@@ -32,7 +32,7 @@ async fn a_slow_start_is_no_failure_and_clients_wait_for_the_first_good_check() 
 
 #[tokio::test]
 async fn a_service_that_never_passes_its_check_fails_after_the_startup_period() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new();
     group.flags = vec!["--check-cmd", "false", "--check-interval", "100ms", "--check-start", "1s"];
     group.done("init --state-dir state0").await;
@@ -47,7 +47,7 @@ fn starts(group: &mut Group, machine: usize) -> usize {
 
 #[tokio::test]
 async fn a_service_that_exits_is_restarted_in_place_once() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new().up().await;
 
     // This service has no handler for SIGUSR1, so it exits.
@@ -62,7 +62,7 @@ async fn a_service_that_exits_is_restarted_in_place_once() {
 
 #[tokio::test]
 async fn a_long_poll_does_not_hold_up_a_switchover() {
-    needs_fuse!();
+    testkit::needs::root();
     let group = Group::new().up().await;
     // The service answers `echo` only when the client closes.
     let mut poll = group.connect(1).await;

@@ -17,7 +17,7 @@ async fn until_metric_is(group: &mut Group, can_lose_machine: u8) {
 
 #[tokio::test]
 async fn a_standby_that_could_not_start_the_service_is_named() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new().up().await;
     let cannot_start = format!("could not start on {}, because", group.machines[2].address);
     until_metric_is(&mut group, 1).await;
@@ -38,7 +38,7 @@ async fn a_standby_that_could_not_start_the_service_is_named() {
 
 #[tokio::test]
 async fn a_service_that_does_not_listen_does_not_work() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new();
     group.service = format!("until [ -e recovered ]; do sleep 0.1; done; {}", group.service);
     group.done("init --state-dir state0").await;
@@ -51,7 +51,7 @@ async fn a_service_that_does_not_listen_does_not_work() {
 
 #[tokio::test]
 async fn the_members_of_etcd_are_listed() {
-    needs_fuse!();
+    testkit::needs::root();
     let etcd = EtcdServer::start().await;
     let mut group = Group::new();
     group.lock = etcd.url();

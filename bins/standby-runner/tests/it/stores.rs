@@ -20,25 +20,25 @@ async fn fails_over(lock: String) {
 
 #[tokio::test]
 async fn etcd() {
-    needs_fuse!();
+    testkit::needs::root();
     fails_over(Store::Etcd.share().await.url()).await;
 }
 
 #[tokio::test]
 async fn consul() {
-    needs_fuse!();
+    testkit::needs::root();
     fails_over(Store::Consul.share().await.url()).await;
 }
 
 #[tokio::test]
 async fn postgres() {
-    needs_fuse!();
+    testkit::needs::root();
     fails_over(PostgresServer::start().await.url()).await;
 }
 
 #[tokio::test]
 async fn kubernetes() {
-    needs_fuse!();
+    testkit::needs::root();
     let server = KubernetesServer::start().await;
     fails_over(server.url_at(server.addr())).await;
 }
@@ -70,19 +70,19 @@ async fn rides_out_an_outage(store: Store) {
 
 #[tokio::test]
 async fn the_service_runs_on_while_etcd_is_away() {
-    needs_fuse!();
+    testkit::needs::root();
     rides_out_an_outage(Store::Etcd).await;
 }
 
 #[tokio::test]
 async fn the_service_runs_on_while_consul_is_away() {
-    needs_fuse!();
+    testkit::needs::root();
     rides_out_an_outage(Store::Consul).await;
 }
 
 #[tokio::test]
 async fn without_the_store_the_loss_of_a_standby_stops_the_service() {
-    needs_fuse!();
+    testkit::needs::root();
     let store = Store::Etcd.share().await;
     let link = FaultLink::to(store.addr());
     let mut group = Group::new();

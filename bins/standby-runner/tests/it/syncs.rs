@@ -33,7 +33,7 @@ async fn assert_waits(group: &Group, worker: &mut Process) {
 
 #[tokio::test]
 async fn fsync_returns_only_when_a_standby_has_the_changes() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new().up().await;
     (1..3).for_each(|standby| group.runner(standby).sigstop());
 
@@ -49,7 +49,7 @@ async fn fsync_returns_only_when_a_standby_has_the_changes() {
 
 #[tokio::test]
 async fn a_setting_lets_fsync_wait_for_the_disk_alone() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new();
     group.flags = vec!["--fsync-waits-for", "disk"];
     let mut group = group.up().await;
@@ -60,7 +60,7 @@ async fn a_setting_lets_fsync_wait_for_the_disk_alone() {
 
 #[tokio::test]
 async fn a_process_that_waits_in_fsync_can_be_killed() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new().up().await;
     (1..3).for_each(|standby| group.lose(standby));
 
@@ -72,7 +72,7 @@ async fn a_process_that_waits_in_fsync_can_be_killed() {
 
 #[tokio::test]
 async fn a_primary_stops_although_its_service_waits_in_fsync() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new();
     group.flags = vec!["--stop-grace", "1s"];
     group.service =
@@ -86,7 +86,7 @@ async fn a_primary_stops_although_its_service_waits_in_fsync() {
 
 #[tokio::test]
 async fn another_process_that_waits_in_fsync_does_not_keep_the_service_alive() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new();
     group.flags = vec!["--stop-grace", "1s"];
     group.service = "trap 'echo >>$0/result' TERM; python3 -S notes.py $0 $1 & wait".into();
@@ -118,7 +118,7 @@ os.utime(file, (1, 1))";
 
 #[tokio::test]
 async fn a_runner_that_is_killed_while_it_waits_for_its_own_mount_ends() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new().up().await;
     let mut writer = make_runner_wait_for_its_mount(&group).await;
 
@@ -129,7 +129,7 @@ async fn a_runner_that_is_killed_while_it_waits_for_its_own_mount_ends() {
 
 #[tokio::test]
 async fn the_next_runner_frees_one_that_was_killed_with_its_watchdog() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new().up().await;
     let runner = group.runner(0).pid().to_string();
     let mut pkill = Program::new("pkill").args(["-KILL", "--parent", &runner, "mount-watchdog"]).start();
@@ -169,7 +169,7 @@ async fn is_answered_soon(group: &Group, request: &str) -> bool {
 
 #[tokio::test]
 async fn a_response_waits_for_the_syncs_that_have_returned_and_for_no_others() {
-    needs_fuse!();
+    testkit::needs::root();
     let group = group_with_slow_disks(&[]).await;
     (0..3).for_each(|machine| hold_syncs(&group, machine, true));
     let mut worker = python(&group, WORKER);
@@ -186,7 +186,7 @@ async fn a_response_waits_for_the_syncs_that_have_returned_and_for_no_others() {
 
 #[tokio::test]
 async fn with_syncs_in_the_background_only_later_changes_and_a_takeover_wait() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = group_with_slow_disks(&["--standbys-sync", "background"]).await;
     (1..3).for_each(|standby| hold_syncs(&group, standby, true));
     assert!(python(&group, WORKER).ended(SOON).await.success());

@@ -45,7 +45,7 @@ async fn pair_with_outdated_standby() -> Group {
 
 #[tokio::test]
 async fn a_pair_survives_the_loss_of_its_primary() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = pair().await;
     assert_eq!(group.ask(1, "put a 1").await, "ok");
 
@@ -57,7 +57,7 @@ async fn a_pair_survives_the_loss_of_its_primary() {
 
 #[tokio::test]
 async fn the_outdated_standby_of_a_pair_waits_for_the_primary() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = pair_with_outdated_standby().await;
 
     group.start(0);
@@ -67,7 +67,7 @@ async fn the_outdated_standby_of_a_pair_waits_for_the_primary() {
 
 #[tokio::test]
 async fn the_outdated_standby_of_a_pair_can_be_promoted() {
-    needs_fuse!();
+    testkit::needs::root();
     let group = pair_with_outdated_standby().await;
 
     group.done("promote --state-dir state1 --accept-loss").await;
@@ -77,7 +77,7 @@ async fn the_outdated_standby_of_a_pair_can_be_promoted() {
 
 #[tokio::test]
 async fn after_a_power_cut_a_pair_resumes_when_both_are_back() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = pair().await;
     assert_eq!(group.ask(0, "put a 1").await, "ok");
     group.cut_power(&[0, 1]);
@@ -91,7 +91,7 @@ async fn after_a_power_cut_a_pair_resumes_when_both_are_back() {
 
 #[tokio::test]
 async fn a_pair_that_differs_in_a_file_keeps_both_versions() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = pair().await;
     assert_eq!(group.ask(0, "put a good").await, "ok");
     damage(&group, 0);

@@ -9,7 +9,7 @@ use crate::harness::{Group, SOON, ending};
 
 #[tokio::test]
 async fn a_worker_needs_no_port() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new();
     group.has_ports = false;
     group.service = "echo $0 >>$0/ran; sync $0/ran; exec sleep 600".into();
@@ -24,7 +24,7 @@ async fn a_worker_needs_no_port() {
 
 #[tokio::test]
 async fn what_is_not_protected_is_named_until_it_is_ignored() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new();
     symlink("/srv/uploads", group.dir.join("seed/uploads")).unwrap();
     fs::create_dir(group.dir.join("second")).unwrap();
@@ -63,7 +63,7 @@ time.sleep(600)"
 
 #[tokio::test]
 async fn a_file_that_is_open_only_for_a_moment_is_named_too() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new();
     for directory in ["settings", "strangers"] {
         fs::create_dir(group.dir.join(directory)).unwrap();
@@ -93,7 +93,7 @@ async fn the_syncs_of_a_worker_must_wait_for_the_standbys() {
 
 #[tokio::test]
 async fn a_slow_start_gets_no_warning_about_its_port() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new();
     group.service = format!("until [ -e go ]; do sleep 0.1; done; {}", group.service);
     group.done("init --state-dir state0").await;

@@ -12,7 +12,7 @@ use crate::harness::Group;
 
 #[tokio::test]
 async fn the_state_directories_and_the_record_of_0_3_0_open() {
-    needs_fuse!();
+    testkit::needs::root();
     let mut group = Group::new();
     let samples = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/written-by-0.3.0");
     assert!(Command::new("cp").arg("-rT").arg(samples).arg(&*group.dir).status().unwrap().success());

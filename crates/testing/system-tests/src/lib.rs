@@ -1,11 +1,15 @@
 //! Helpers for the deployment tests: they read the source tree and parse commands, routes and metrics out of
-//! the docs. Only [`read`], [`files`] and [`package`] do I/O.
+//! the docs.
 
 #![forbid(unsafe_code)]
+
+mod images;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+
+pub use images::{base_image, build_image};
 
 /// The daemons of Muster.
 pub const DAEMONS: [&str; 6] =

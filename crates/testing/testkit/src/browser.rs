@@ -221,6 +221,7 @@ impl Browser {
 impl Driver {
     /// Starts chromedriver. It and the browser keep their temporary files in `temporary`.
     async fn start(temporary: &Path) -> Self {
+        crate::needs::extra("Chromium");
         let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
         let port = format!("--port={}", addr.port());
         let process = Program::new("chromedriver").arg(port).env("TMPDIR", temporary).start();
@@ -266,7 +267,7 @@ fn program() -> PathBuf {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let folders = std::iter::once("/usr/lib/chromium".into()).chain(std::env::split_paths(&path));
     let found = folders.map(|folder: PathBuf| folder.join(PROGRAM)).find(|path| path.is_file());
-    found.unwrap_or_else(|| panic!("there is no {PROGRAM} here; scripts/test installs it"))
+    found.unwrap_or_else(|| panic!("there is no {PROGRAM} here; scripts/test --all installs it"))
 }
 
 /// All descendants of `pid`, parents before their children.

@@ -22,7 +22,7 @@ pub struct ConsulServer {
 
 impl ConsulServer {
     /// Starts the server and waits until it has a leader. Panics if `consul` is neither in PATH nor where
-    /// `scripts/test` puts it.
+    /// `scripts/test --all` puts it.
     pub async fn start() -> Self {
         Self::with("").await
     }
@@ -111,6 +111,7 @@ impl ConsulServer {
 
 /// Finds `consul` in PATH or `target/tools`.
 fn program() -> PathBuf {
+    crate::needs::extra("Consul");
     let path = std::env::var_os("PATH").unwrap_or_default();
     let own = std::env::current_exe().unwrap_or_default();
     // Programs are in target/PROFILE, tests in target/PROFILE/deps.
@@ -119,5 +120,5 @@ fn program() -> PathBuf {
         .chain(fetched)
         .map(|folder| folder.join("consul"))
         .find(|program| program.is_file());
-    found.expect("there is no consul here; scripts/test fetches it")
+    found.expect("there is no consul here; scripts/test --all fetches it")
 }

@@ -21,6 +21,7 @@ impl EtcdServer {
     /// Starts the server and waits until it responds. Panics if `etcd` is not installed (Debian:
     /// etcd-server).
     pub async fn start() -> Self {
+        crate::needs::extra("etcd");
         let folder = TempDir::new();
         let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
         let (client, peer) = (format!("http://{addr}"), format!("http://127.0.0.1:{}", free_port()));

@@ -16,6 +16,7 @@ pub async fn run_on_machines(
     checks: &[(&str, &str)],
     limit: Duration,
 ) {
+    crate::needs::root();
     assert!(checks.iter().all(|(title, _)| page.contains(title)), "a section was renamed");
     let mut script = [include_str!("machines.sh"), setup].concat();
     let before = |section: &str| -> String {

@@ -166,6 +166,7 @@ impl Drop for PostgresServer {
 
 /// Debian keeps the server's programs out of PATH, in a folder for each version.
 fn path_of(name: &str) -> PathBuf {
+    crate::needs::extra("PostgreSQL");
     let path = std::env::var_os("PATH").unwrap_or_default();
     let versions = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let folders = std::env::split_paths(&path).chain(versions.map(|version| version.path().join("bin")));

@@ -94,5 +94,6 @@ fn configuration(folder: &TempDir, lines: &str, pki: Option<&Pki>) -> String {
 
 /// Uses the full path, because /usr/sbin is not in every user's PATH.
 fn sbin(name: &str) -> PathBuf {
+    crate::needs::extra("slapd");
     PathBuf::from("/usr/sbin").join(name)
 }

@@ -70,7 +70,7 @@ impl ZooKeeperServer {
         let (jar, logger) = (jars.join("zookeeper.jar"), jars.join("slf4j-simple.jar"));
         assert!(
             jar.is_file(),
-            "there is no ZooKeeper here (Debian: libzookeeper-java); scripts/test installs it"
+            "there is no ZooKeeper here (Debian: libzookeeper-java); scripts/test --all installs it"
         );
         let folder = TempDir::new();
         let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
@@ -81,6 +81,7 @@ impl ZooKeeperServer {
             folder.join("data").display(),
         );
         let configuration = folder.write("zoo.cfg", configuration);
+        crate::needs::extra("ZooKeeper");
         make_data(&folder, id);
         // Among busy tests a starting JVM falls so far behind that sessions expire. Where raising its priority
         // is not permitted, `nice` warns and starts it anyway.

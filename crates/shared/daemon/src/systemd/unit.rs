@@ -381,7 +381,8 @@ mod tests {
         std::fs::write(&path, unit_text(&PROGRAM, &options).unwrap()).unwrap();
         let mut verify = std::process::Command::new("systemd-analyze");
         verify.args(["verify", "--man=no"]).arg(&path);
-        let plain = verify.output().expect("systemd-analyze (Debian: systemd), which scripts/test installs");
+        let plain =
+            verify.output().expect("systemd-analyze (Debian: systemd), which scripts/test --all installs");
         let said = String::from_utf8_lossy(&plain.stderr).into_owned();
         let read = verify.env("SYSTEMD_LOG_LEVEL", "debug").output().unwrap();
         let ours = said.lines().filter(|line| line.contains("demo.service:")).map(str::to_owned).collect();

@@ -9,9 +9,6 @@ use crate::support::{Test, end, exe, far, run, shell};
 const NO_CAPABILITIES: &str = "CapPrm:\t0000000000000000";
 
 pub(crate) fn tests() -> Vec<Test> {
-    if !rustix::process::geteuid().is_root() {
-        return Vec::new();
-    }
     vec![("the_child_has_its_user_and_no_capabilities", dropped)]
 }
 
@@ -48,6 +45,7 @@ fn output(ambient: Option<&str>, user: Option<&str>) -> String {
 }
 
 fn dropped() {
+    testkit::needs::root();
     let enough = Some("+setuid,+setgid,+kill");
     for ambient in [None, enough] {
         let text = output(ambient, Some("54322:9"));

@@ -187,8 +187,8 @@ struct Tiny(tempfile::TempDir);
 
 impl Tiny {
     /// If mounting is not permitted: prints a note and returns `None`, or fails if all tests must run.
-    #[expect(clippy::print_stdout, reason = "a test that is left out says so")]
-    fn mount(mebibytes: u32) -> Option<Self> {
+    fn mount(mebibytes: u32) -> Self {
+        testkit::needs::root();
         let dir = tempfile::tempdir().unwrap();
         let mut mount = Command::new("mount");
         mount
@@ -196,11 +196,8 @@ impl Tiny {
             .arg(dir.path())
             .stderr(Stdio::null());
         let mounted = mount.status().is_ok_and(|status| status.success());
-        assert!(mounted || std::env::var_os("CI").is_none(), "a tmpfs cannot be mounted here");
-        if !mounted {
-            println!("skipped: a tmpfs cannot be mounted here");
-        }
-        mounted.then_some(Self(dir))
+        assert!(mounted, "a tmpfs cannot be mounted here");
+        Self(dir)
     }
 }
 
@@ -212,7 +209,7 @@ impl Drop for Tiny {
 
 #[test]
 fn a_full_file_system_refuses_and_takes_again() {
-    let Some(tiny) = Tiny::mount(1) else { return };
+    let tiny = Tiny::mount(1);
     let dir = tiny.0.path().join("log");
     let ballast = tiny.0.path().join("ballast");
     std::fs::write(&ballast, vec![0; 300 << 10]).unwrap();
@@ -252,7 +249,7 @@ fn a_full_file_system_refuses_and_takes_again() {
 /// The log must free space itself, by deleting delivered writes that it would otherwise retain.
 #[test]
 fn a_log_that_filled_its_file_system_cleans_up_after_itself() {
-    let Some(tiny) = Tiny::mount(24) else { return };
+    let tiny = Tiny::mount(24);
     let dir = tiny.0.path().join("log");
     let options =
         FileLogOptions { segment_bytes: 64 << 20, retain: Duration::from_secs(600), ..options(&dir) };

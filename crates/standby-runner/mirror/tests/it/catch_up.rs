@@ -92,11 +92,11 @@ impl Machine {
     }
 
     /// A copy without a position begins a new history.
-    fn lead(&mut self, epoch: u64) -> Option<Primary> {
+    fn lead(&mut self, epoch: u64) -> Primary {
         if self.position.is_none() {
             self.complete(Position { epoch, number: 0 });
         }
-        Primary::of(self.data(), Journal::new(self.position?), self.trail.clone(), epoch)
+        Primary::of(self.data(), Journal::new(self.position.unwrap()), self.trail.clone(), epoch)
     }
 
     fn resign(&mut self, primary: Primary) {
@@ -232,7 +232,7 @@ fn copies_end_up_equal_whatever_ends_their_runners() {
 
         for epoch in 1..=12 {
             let [leader, others @ ..] = &mut machines;
-            let Some(primary) = leader.lead(epoch) else { return };
+            let primary = leader.lead(epoch);
             let mut writer = workload(&primary.at, &mut rng);
 
             for _ in 0..2 {
@@ -284,15 +284,15 @@ fn copies_end_up_equal_whatever_ends_their_runners() {
 }
 
 /// A primary with 40 MiB in 201 files, and two standbys that are in sync.
-fn group() -> Option<(Primary, [Machine; 3])> {
+fn group() -> (Primary, [Machine; 3]) {
     let seed =
         "mkdir old; head -c 8M /dev/urandom >table; split -n 200 table old/; head -c 32M /dev/urandom >table";
     let mut machines = [Machine::founder(|data| shell(data, seed)), Machine::new(), Machine::new()];
-    let primary = machines[0].lead(1)?;
+    let primary = machines[0].lead(1);
     for standby in &mut machines[1..] {
         assert!(standby.refill(&primary).has_compared_all);
     }
-    Some((primary, machines))
+    (primary, machines)
 }
 
 const MISS_A_LITTLE: &str =
@@ -312,7 +312,7 @@ fn a_standby_catches_up_by_what_it_has_missed_however_it_has_ended() {
     ];
 
     for end in endings {
-        let Some((primary, [_leader, mut standby, _])) = group() else { return };
+        let (primary, [_leader, mut standby, _]) = group();
         end(&mut standby);
         shell(&primary.at, MISS_A_LITTLE);
         assert_is_cheap(&standby.refill(&primary));
@@ -321,14 +321,14 @@ fn a_standby_catches_up_by_what_it_has_missed_however_it_has_ended() {
 
 #[test]
 fn a_successor_knows_what_an_absent_standby_has_missed_also_after_a_shutdown() {
-    let Some((primary, [_leader, mut successor, mut absent])) = group() else { return };
+    let (primary, [_leader, mut successor, mut absent]) = group();
     absent.stop_and_start();
     shell(&primary.at, MISS_A_LITTLE);
     successor.follow(&primary, usize::MAX);
     drop(primary);
 
     successor.stop_and_start();
-    let primary = successor.lead(2).unwrap();
+    let primary = successor.lead(2);
     shell(&primary.at, "echo later >old/ac");
     assert_is_cheap(&absent.refill(&primary));
 }
@@ -336,12 +336,12 @@ fn a_successor_knows_what_an_absent_standby_has_missed_also_after_a_shutdown() {
 #[test]
 fn a_former_primary_takes_back_what_no_standby_has_got() {
     for ending in [Ending::Complete, Ending::PowerCut] {
-        let Some((primary, [mut former, mut successor, _])) = group() else { return };
+        let (primary, [mut former, mut successor, _]) = group();
         shell(&primary.at, "echo lost >old/ad; rm old/ae; mkdir lost; echo >lost/file");
         drop(primary);
         former.restart(ending);
 
-        let primary = successor.lead(2).unwrap();
+        let primary = successor.lead(2);
         shell(&primary.at, MISS_A_LITTLE);
         assert_is_cheap(&former.refill(&primary));
     }
@@ -349,7 +349,7 @@ fn a_former_primary_takes_back_what_no_standby_has_got() {
 
 #[test]
 fn a_power_cut_leaves_in_doubt_only_what_was_in_use() {
-    let Some((primary, [leader, mut standby, _])) = group() else { return };
+    let (primary, [leader, mut standby, _]) = group();
     shell(&primary.at, "echo x | dd of=table conv=notrunc");
     standby.follow(&primary, usize::MAX);
     standby.cut_power(false);
@@ -366,7 +366,7 @@ fn a_power_cut_leaves_in_doubt_only_what_was_in_use() {
 
 #[test]
 fn an_interrupted_refill_goes_on_where_it_has_stopped() {
-    let Some((primary, _machines)) = group() else { return };
+    let (primary, _machines) = group();
 
     // Within the many small files, and within the large one.
     for stops_after in [6 * MIB, 30 * MIB] {
@@ -384,7 +384,7 @@ fn an_interrupted_refill_goes_on_where_it_has_stopped() {
 #[test]
 fn a_file_that_a_resumed_refill_has_removed_is_not_taken_for_copied() {
     for ending in [Ending::Complete, Ending::PowerCut] {
-        let Some((primary, _machines)) = group() else { return };
+        let (primary, _machines) = group();
         let mut standby = Machine::new();
         assert!(standby.try_refill(&primary, |cost| cost.sent < 30 * MIB).is_none());
         standby.checkpoint();
@@ -403,7 +403,7 @@ fn a_file_that_a_resumed_refill_has_removed_is_not_taken_for_copied() {
 
 #[test]
 fn hard_links_cost_a_look_at_all_names_and_a_write_to_one_costs_everything() {
-    let Some((primary, [_leader, mut standby, _])) = group() else { return };
+    let (primary, [_leader, mut standby, _]) = group();
     let mut cost_of = |change: &str| {
         standby.restart(Ending::Complete);
         shell(&primary.at, change);
@@ -420,7 +420,7 @@ fn hard_links_cost_a_look_at_all_names_and_a_write_to_one_costs_everything() {
 
 #[test]
 fn a_trail_that_is_damaged_or_gone_has_everything_compared() {
-    let Some((primary, [_leader, mut standby, _])) = group() else { return };
+    let (primary, [_leader, mut standby, _]) = group();
     for damage in
         ["rm trail/log-*", "rm trail/activity-*", "echo x | dd of=trail/log-0 bs=1 seek=20 conv=notrunc"]
     {
@@ -437,12 +437,13 @@ fn a_trail_that_is_damaged_or_gone_has_everything_compared() {
 
 #[test]
 fn the_trail_stays_within_a_hundredth_of_the_disk() {
-    let Some(disk) = testkit::can_mount().then(crate::rig::Standby::empty) else { return };
+    testkit::needs::root();
+    let disk = crate::rig::Standby::empty();
     crate::rig::tmpfs(&disk.dir, c"size=16m");
     let mut machine = Machine::new();
     machine.trail = Arc::new(Trail::open(&disk.dir, &machine.data(), Ending::Untraced).unwrap().0);
 
-    let primary = machine.lead(1).unwrap();
+    let primary = machine.lead(1);
     let start = primary.journal.head();
     shell(
         &primary.at,

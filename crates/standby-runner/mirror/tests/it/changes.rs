@@ -89,9 +89,7 @@ fn no_change_follows_a_link_out_of_the_directory() {
 
 #[test]
 fn no_change_enters_a_device_or_another_mount() {
-    if !testkit::can_mount() {
-        return;
-    }
+    testkit::needs::root();
     let dir = TempDir::new();
     shell(&dir, "mkdir -p outside in/m; touch outside/f; mknod in/null c 1 3");
     let mut applier = Applier::new(Tree::open(&dir.join("in")).unwrap());

@@ -56,11 +56,11 @@ impl Target for Suspect {
     }
 }
 
-fn with_two_standbys() -> Option<(Primary, [Standby; 2])> {
-    let primary = Primary::new()?;
+fn with_two_standbys() -> (Primary, [Standby; 2]) {
+    let primary = Primary::new();
     shell(&primary.at, "seq 50000 >f; touch -d @1 f");
     let standbys = [Standby::of(&primary), Standby::of(&primary)];
-    Some((primary, standbys))
+    (primary, standbys)
 }
 
 fn rot(dir: &Path) {
@@ -73,7 +73,7 @@ fn content(dir: &Path) -> Vec<u8> {
 
 #[test]
 fn a_primary_that_is_outvoted_changes_nothing_even_in_a_file_that_is_behind() {
-    let Some((primary, [standby, witness])) = &with_two_standbys() else { return };
+    let (primary, [standby, witness]) = &with_two_standbys();
     let good = content(&standby.dir);
     rot(&primary.data);
     shell(&primary.at, "echo more >>f");
@@ -86,7 +86,7 @@ fn a_primary_that_is_outvoted_changes_nothing_even_in_a_file_that_is_behind() {
 
 #[test]
 fn an_outvoted_version_is_kept_and_one_that_is_only_behind_is_not() {
-    let Some((primary, [standby, witness])) = &with_two_standbys() else { return };
+    let (primary, [standby, witness]) = &with_two_standbys();
     let target = &mut Suspect::new(standby, Some(witness));
     shell(&primary.at, "echo y | dd of=f conv=notrunc");
     witness.catch_up(primary);
@@ -103,7 +103,7 @@ fn an_outvoted_version_is_kept_and_one_that_is_only_behind_is_not() {
 
 #[test]
 fn without_a_witness_a_version_is_overwritten_only_once_it_is_kept() {
-    let Some((primary, [standby, _])) = &with_two_standbys() else { return };
+    let (primary, [standby, _]) = &with_two_standbys();
     let good = content(&standby.dir);
     rot(&primary.data);
 
@@ -134,7 +134,7 @@ fn of_a_large_file_only_the_blocks_are_kept_and_the_number_of_files_is_bounded()
 }
 
 /// Btrfs answers a read with EIO where the data does not match its checksum.
-fn btrfs() -> Option<Disk> {
+fn btrfs() -> Disk {
     Disk::new("btrfs", "120M")
 }
 
@@ -154,8 +154,8 @@ impl Disk {
 
 #[test]
 fn a_standby_is_repaired_where_it_cannot_read() {
-    let Some(disk) = btrfs() else { return };
-    let Some(primary) = &Primary::new() else { return };
+    let disk = btrfs();
+    let primary = &Primary::new();
     shell(&primary.at, "seq -f 'line %g' 30000 >f");
     let standby = Standby::empty();
     disk.mount(&standby.dir);
@@ -173,8 +173,8 @@ fn a_standby_is_repaired_where_it_cannot_read() {
 
 #[test]
 fn a_block_that_the_primary_cannot_read_is_noticed_and_left_on_the_standby() {
-    let Some(disk) = btrfs() else { return };
-    let Some(primary) = &Primary::prepared(|data| disk.mount(data)) else { return };
+    let disk = btrfs();
+    let primary = &Primary::prepared(|data| disk.mount(data));
     shell(&primary.at, "seq -f 'line %g' 30000 >f; dd if=f iflag=nocache count=0");
     let standby = Standby::of(primary);
     let good = content(&standby.dir);

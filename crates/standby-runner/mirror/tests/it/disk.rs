@@ -1,8 +1,6 @@
 //! Real file systems, each in a file.
 
-use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use testkit::TempDir;
 
@@ -14,14 +12,11 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
-    /// `None` where the test must be skipped.
-    pub(crate) fn new(kind: &str, size: &str) -> Option<Self> {
-        let is_known = fs::read_to_string("/proc/filesystems").unwrap().contains(kind);
-        let dir = (is_known && testkit::can_mount()).then(TempDir::new)?;
-
-        let make = format!("truncate -s {size} image && mkfs.{kind} -q image && losetup -f");
-        let made = Command::new("sh").args(["-c", &make]).current_dir(&*dir).output().unwrap();
-        made.status.success().then_some(Self { dir })
+    pub(crate) fn new(kind: &str, size: &str) -> Self {
+        testkit::needs::root();
+        let dir = TempDir::new();
+        shell(&dir, &format!("truncate -s {size} image && mkfs.{kind} -q image"));
+        Self { dir }
     }
 
     /// The file system is empty, and anyone may write to it.

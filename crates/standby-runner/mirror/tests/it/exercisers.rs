@@ -3,7 +3,7 @@
 use crate::rig::{Primary, shell};
 
 fn passes(script: &str) {
-    let Some(primary) = Primary::new() else { return };
+    let primary = Primary::new();
     primary.mirrored(|| shell(&primary.at, script));
 }
 

@@ -17,7 +17,7 @@ const AS_USER: &str = "setpriv --reuid 4321 --regid 4321 --clear-groups";
 
 /// The script must pass in a plain directory too, so that it cannot demand something wrong.
 fn passes_as_on_a_disk(script: &str) {
-    let Some(primary) = Primary::new() else { return };
+    let primary = Primary::new();
     shell(&TempDir::new(), script);
     primary.mirrored(|| shell(&primary.at, script));
 }
@@ -67,7 +67,7 @@ fn a_mapped_write_after_that_sets_a_new_time() {
 
 #[test]
 fn no_mtime_is_later_than_its_ctime() {
-    let Some(primary) = Primary::new() else { return };
+    let primary = Primary::new();
     let changes =
         ["echo 1 >f", "echo 2 >>f", "touch f", "truncate -s 9 f", "mkdir -p d", "mv f d", "mv d/f ."];
     primary.mirrored(|| {
@@ -85,8 +85,8 @@ fn no_mtime_is_later_than_its_ctime() {
 
 #[test]
 fn directories_that_change_places_on_xfs_keep_equal_times() {
-    let Some(disk) = Disk::new("xfs", "300M") else { return };
-    let Some(primary) = Primary::prepared(|data| disk.mount(data)) else { return };
+    let disk = Disk::new("xfs", "300M");
+    let primary = Primary::prepared(|data| disk.mount(data));
     primary.mirrored(|| {
         shell(&primary.at, "mkdir -p a/one b/two; touch -d @1 a/one b/two");
         renameat_with(CWD, primary.at.join("a/one"), CWD, primary.at.join("b/two"), RenameFlags::EXCHANGE)
@@ -96,8 +96,8 @@ fn directories_that_change_places_on_xfs_keep_equal_times() {
 
 #[test]
 fn inherited_acls_can_be_refilled_on_xfs() {
-    let Some(disk) = Disk::new("xfs", "300M") else { return };
-    let Some(primary) = Primary::prepared(|data| disk.mount_part(data)) else { return };
+    let disk = Disk::new("xfs", "300M");
+    let primary = Primary::prepared(|data| disk.mount_part(data));
     shell(&primary.at, "mkdir d; setfacl -dm u:1:r d; touch d/f");
 
     let standby = Standby::empty();
@@ -126,14 +126,14 @@ fn an_acl_clears_the_set_group_id_bit_unless_the_owner_is_in_the_group() {
 
 #[test]
 fn devices_and_file_capabilities_reach_a_new_standby() {
-    let Some(primary) = Primary::new() else { return };
+    let primary = Primary::new();
     primary.mirrored(|| shell(&primary.at, "mknod null c 1 3; seq 9 >ping; setcap cap_net_raw+p ping"));
     Standby::of(&primary).assert_mirrors(&primary);
 }
 
 #[test]
 fn a_new_directory_never_has_another_owner_or_mode() {
-    let Some(primary) = &Primary::prepared(|data| shell(data, "chmod 777 .")) else { return };
+    let primary = &Primary::prepared(|data| shell(data, "chmod 777 ."));
     let standby = Standby::of(primary);
 
     let look_at = |copy: &Path| {
@@ -153,8 +153,8 @@ fn a_new_directory_never_has_another_owner_or_mode() {
 
 #[test]
 fn no_copy_takes_the_blocks_that_are_reserved_for_root() {
-    let Some(disks) = Disk::new("ext4", "32M").zip(Disk::new("ext4", "32M")) else { return };
-    let Some(primary) = &Primary::prepared(|data| disks.0.mount(data)) else { return };
+    let disks = (Disk::new("ext4", "32M"), Disk::new("ext4", "32M"));
+    let primary = &Primary::prepared(|data| disks.0.mount(data));
     let standby = Standby::empty();
     disks.1.mount(&standby.dir);
     standby.refill(primary, drop);
@@ -171,10 +171,7 @@ fn no_copy_takes_the_blocks_that_are_reserved_for_root() {
 
 #[test]
 fn cached_reads_of_another_user_do_not_reach_the_mount() {
-    let Some(primary) = Primary::prepared(|data| shell(data, "echo text >f; chown 4321 .; chmod 755 ."))
-    else {
-        return;
-    };
+    let primary = Primary::prepared(|data| shell(data, "echo text >f; chown 4321 .; chmod 755 ."));
     fs::read(primary.at.join("f")).unwrap();
     fs::read(primary.at.join("f")).unwrap();
 
@@ -186,7 +183,7 @@ fn cached_reads_of_another_user_do_not_reach_the_mount() {
 #[test]
 fn a_removed_file_with_another_link_is_read_without_a_search() {
     let prepare = |data: &Path| shell(data, "mkdir d; echo text >f; ln f d/link");
-    let Some(primary) = Primary::prepared(prepare) else { return };
+    let primary = Primary::prepared(prepare);
 
     // A search would fail at this mount.
     let obstacle = primary.data.join("d");

@@ -76,8 +76,8 @@ fn overlapping_listings_are_right(primary: &Primary) {
 }
 
 fn on_disk(kind: &str, size: &str, test: fn(&Primary)) {
-    let Some(disk) = Disk::new(kind, size) else { return };
-    let Some(primary) = Primary::prepared(|data| disk.mount(data)) else { return };
+    let disk = Disk::new(kind, size);
+    let primary = Primary::prepared(|data| disk.mount(data));
     test(&primary);
 }
 
@@ -110,7 +110,7 @@ fn a_listing_that_renames_each_file_ends_on_btrfs() {
 
 #[test]
 fn more_listings_than_descriptors_are_complete_and_a_rewind_sees_new_files() {
-    let Some(primary) = Primary::new() else { return };
+    let primary = Primary::new();
     (0..1500).for_each(|number| drop(File::create(primary.at.join(format!("{number}"))).unwrap()));
 
     let mut listings: Vec<_> = (0..140).map(|_| fs::read_dir(&primary.at).unwrap()).collect();

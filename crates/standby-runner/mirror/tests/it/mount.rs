@@ -22,21 +22,21 @@ fn is_mounted(primary: &Primary) -> bool {
 
 #[test]
 fn a_file_without_a_name_is_refused() {
-    let Some(primary) = Primary::new() else { return };
+    let primary = Primary::new();
     let opened = rustix::fs::open(&primary.at, OFlags::TMPFILE | OFlags::RDWR, Mode::RWXU);
     assert_eq!(opened.err(), Some(Errno::NOTSUP));
 }
 
 #[test]
 fn a_write_reaches_a_link_that_was_never_looked_up() {
-    let Some(primary) = Primary::prepared(|dir| shell(dir, "mkdir d; touch a; ln a d/b")) else { return };
+    let primary = Primary::prepared(|dir| shell(dir, "mkdir d; touch a; ln a d/b"));
     primary.mirrored(|| shell(&primary.at, "exec 3>a; rm a; echo 1 >&3; mv d e; echo 2 >&3"));
     assert_eq!(fs::read(primary.data.join("e/b")).unwrap(), b"1\n2\n");
 }
 
 #[test]
 fn extreme_arguments_do_not_end_the_mount() {
-    let Some(primary) = Primary::new() else { return };
+    let primary = Primary::new();
     primary.mirrored(|| {
         let file = File::create(primary.at.join("f")).unwrap();
         // Whether these succeed depends on the file system.
@@ -53,7 +53,7 @@ fn extreme_arguments_do_not_end_the_mount() {
 
 #[test]
 fn a_full_disk_leaves_the_standby_equal() {
-    let Some(primary) = Primary::prepared(|dir| tmpfs(dir, c"size=300k,nr_inodes=30")) else { return };
+    let primary = Primary::prepared(|dir| tmpfs(dir, c"size=300k,nr_inodes=30"));
     primary.mirrored(|| {
         assert!(mirror::is_full(&fs::write(primary.at.join("big"), vec![1; 1 << 20]).unwrap_err()));
         let sparse = File::create(primary.at.join("sparse")).unwrap();
@@ -68,7 +68,7 @@ fn a_full_disk_leaves_the_standby_equal() {
 
 #[test]
 fn a_lazy_unmount_is_noticed_at_once() {
-    let Some(primary) = Primary::new() else { return };
+    let primary = Primary::new();
     let (watch, _in_use) = (primary.mount.as_ref().unwrap().watch(), File::open(&primary.at).unwrap());
     assert!(watch.is_alive());
     unmount(&primary.at, UnmountFlags::DETACH).unwrap();
@@ -77,7 +77,7 @@ fn a_lazy_unmount_is_noticed_at_once() {
 
 #[test]
 fn only_a_stale_mount_is_removed() {
-    let Some(primary) = Primary::new() else { return };
+    let primary = Primary::new();
     assert!(!remove_stale_mount(&primary.at).unwrap() && !remove_stale_mount(&primary.data).unwrap());
     // This ends the connection, as the death of the process would, and leaves the mount.
     let _in_use = File::open(&primary.at).unwrap();
@@ -87,9 +87,7 @@ fn only_a_stale_mount_is_removed() {
 
 #[test]
 fn a_mount_that_does_not_respond_can_be_aborted_and_removed() {
-    if !testkit::can_mount() {
-        return;
-    }
+    testkit::needs::root();
     // Nobody reads the calls to this one.
     let silent = testkit::TempDir::new();
     let device = File::options().read(true).write(true).open("/dev/fuse").unwrap();
@@ -104,7 +102,7 @@ fn a_mount_that_does_not_respond_can_be_aborted_and_removed() {
 
 #[test]
 fn a_process_in_the_mount_does_not_delay_its_end() {
-    let Some(mut primary) = Primary::new() else { return };
+    let mut primary = Primary::new();
     let mut cat = Command::new("cat").current_dir(&primary.at).stdin(Stdio::piped()).spawn().unwrap();
     let (mut file, began) = (File::create(primary.at.join("f")).unwrap(), Instant::now());
     primary.mount = None;
@@ -115,7 +113,7 @@ fn a_process_in_the_mount_does_not_delay_its_end() {
 
 #[test]
 fn read_only_files_are_mirrored_without_privileges() {
-    let Some(primary) = &Primary::prepared(|_| drop_privileges()) else { return };
+    let primary = &Primary::prepared(|_| drop_privileges());
     let create = |n: u32| {
         let path = primary.at.join(n.to_string());
         File::options().write(true).create_new(true).mode(0o444).open(path).unwrap()
@@ -137,7 +135,7 @@ fn read_only_files_are_mirrored_without_privileges() {
 
 #[test]
 fn a_stat_beside_a_change_leaves_no_old_time_in_the_cache() {
-    let Some(primary) = &Primary::new() else { return };
+    let primary = &Primary::new();
     let mtime = |dir: &std::path::Path| dir.metadata().unwrap().modified().unwrap();
     for n in 0..300 {
         repeating([|| _ = mtime(&primary.at); 3], || {

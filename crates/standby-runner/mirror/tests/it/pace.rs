@@ -10,7 +10,7 @@ use crate::rig::{Primary, Standby, Step, repeating};
 
 #[test]
 fn a_copy_that_is_not_needed_falls_behind() {
-    let Some(primary) = &Primary::new() else { return };
+    let primary = &Primary::new();
     let spare = primary.journal.reader(primary.journal.head());
     spare.set_needed(false);
     let backup = Standby::empty();
@@ -26,7 +26,7 @@ fn a_copy_that_is_not_needed_falls_behind() {
 
 #[test]
 fn a_spare_copy_that_is_nearly_there_gets_to_the_end_under_a_busy_writer() {
-    let Some(primary) = &Primary::new() else { return };
+    let primary = &Primary::new();
     let file = File::create(primary.at.join("f")).unwrap();
     let standby = Standby::empty();
     let mut n = 0;

@@ -121,9 +121,9 @@ fn run_python(dir: &Path, script: &str, argument: &str) -> String {
     String::from_utf8(done.stdout).unwrap()
 }
 
-/// What is wrong with the databases after power cuts at random moments. `None` where the test must be skipped.
-fn faults_after_power_cuts(has_syncs: bool) -> Option<String> {
-    let primary = Primary::prepared(|data| drop(run_python(data, SERVICE, "0")))?;
+/// What is wrong with the databases after power cuts at random moments.
+fn faults_after_power_cuts(has_syncs: bool) -> String {
+    let primary = Primary::prepared(|data| drop(run_python(data, SERVICE, "0")));
     let (standby, images) = (TempDir::new(), TempDir::new());
     shell(&primary.data, &format!("cp -a . '{}'", standby.display()));
 
@@ -162,18 +162,18 @@ fn faults_after_power_cuts(has_syncs: bool) -> Option<String> {
         }
     }
     syncs.finish_all_but(&[]).unwrap();
-    Some(run_python(&images, CHECK, ""))
+    run_python(&images, CHECK, "")
 }
 
 #[test]
 fn every_copy_of_a_database_opens_and_has_each_commit_that_was_told() {
-    let Some(faults) = faults_after_power_cuts(true) else { return };
+    let faults = faults_after_power_cuts(true);
     assert_eq!(faults, "");
 }
 
 /// The control of the test above.
 #[test]
 fn without_the_standbys_syncs_copies_are_corrupt() {
-    let Some(faults) = faults_after_power_cuts(false) else { return };
+    let faults = faults_after_power_cuts(false);
     assert!(faults.contains("corrupt") || faults.contains("malformed"), "{faults}");
 }

@@ -14,14 +14,14 @@ use crate::workload::{USER, Workload};
 fn acts_as_a_plain_directory(user: u32, kind: &str) {
     let mut rng = Rng::from_env();
     for _ in 0..rounds().div_ceil(4) {
-        let Some(disk) = Disk::new(kind, "300M") else { return };
+        let disk = Disk::new(kind, "300M");
         let (before, seed) = (rng.number(), rng.number());
         let prepare = |dir: &_| {
             disk.mount_part(dir);
             Workload::new(dir, before).run(300);
             shell(dir, &format!("chgrp -hR {user} ."));
         };
-        let Some(primary) = Primary::prepared(prepare) else { return };
+        let primary = Primary::prepared(prepare);
         let plain = Standby::empty();
         prepare(&plain.dir);
         let standby = Standby::empty();
@@ -76,9 +76,7 @@ fn spoil(standby: &Standby, rng: &mut Rng) {
 fn standbys_equal_a_primary_with_several_writers() {
     let mut rng = Rng::from_env();
     for _ in 0..rounds().div_ceil(4) {
-        let Some(primary) = &Primary::prepared(|dir| Workload::new(dir, rng.number()).run(800)) else {
-            return;
-        };
+        let primary = &Primary::prepared(|dir| Workload::new(dir, rng.number()).run(800));
         let [steady, returning] = [primary; 2].map(Standby::of);
         let mut writers = [(); 3].map(|()| Workload::new(&primary.at, rng.number()));
         for _ in 0..4 {
@@ -102,9 +100,7 @@ fn standbys_equal_a_primary_with_several_writers() {
 fn changes_between_any_two_steps_of_a_refill_arrive() {
     let mut rng = Rng::from_env();
     for _ in 0..rounds().div_ceil(2) {
-        let Some(primary) = &Primary::prepared(|dir| Workload::new(dir, rng.number()).run(500)) else {
-            return;
-        };
+        let primary = &Primary::prepared(|dir| Workload::new(dir, rng.number()).run(500));
         let (standby, mut writer) = (Standby::of(primary), Workload::new(&primary.at, rng.number()));
         for _ in 0..6 {
             spoil(&standby, &mut rng);

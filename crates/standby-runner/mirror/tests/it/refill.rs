@@ -17,7 +17,7 @@ fn bytes_to_refill(standby: &Standby, primary: &Primary) -> usize {
 
 #[test]
 fn each_kind_of_damage_is_found_and_repaired() {
-    let Some(primary) = &Primary::new() else { return };
+    let primary = &Primary::new();
     // Equal times, so that only the damage itself can show.
     let settle = "find . -exec touch -hd @1 {} +";
     shell(&primary.at, "seq 30000 >f; truncate -s 1M f; cp f g; ln g h; ln -s f s; mkdir d; mkfifo p");
@@ -55,7 +55,7 @@ fn each_kind_of_damage_is_found_and_repaired() {
 
 #[test]
 fn a_returning_copy_is_sent_only_what_differs() {
-    let Some(primary) = &Primary::new() else { return };
+    let primary = &Primary::new();
     shell(&primary.at, "seq 500000 >big; ln big link; touch {1..50}");
     let standby = Standby::of(primary);
     assert_eq!(bytes_to_refill(&standby, primary), 0);
@@ -66,7 +66,7 @@ fn a_returning_copy_is_sent_only_what_differs() {
 
 #[test]
 fn holes_stay_holes() {
-    let Some(primary) = &Primary::new() else { return };
+    let primary = &Primary::new();
     let (follower, copy) = (Standby::of(primary), TempDir::new());
     shell(
         &primary.at,
@@ -84,7 +84,7 @@ fn holes_stay_holes() {
 
 #[test]
 fn more_changes_than_can_be_noted_lead_to_another_comparison() {
-    let Some(primary) = &Primary::prepared(|dir| tmpfs(dir, c"")) else { return };
+    let primary = &Primary::prepared(|dir| tmpfs(dir, c""));
     shell(&primary.at, "echo old | tee f g h");
     let (comparing, refilled) = (Standby::of(primary), Standby::empty());
     shell(&comparing.dir, "chmod 600 h");
@@ -118,7 +118,7 @@ fn more_changes_than_can_be_noted_lead_to_another_comparison() {
 
 #[test]
 fn more_differences_than_can_be_noted_are_all_removed() {
-    let Some(primary) = &Primary::new() else { return };
+    let primary = &Primary::new();
     let standby = Standby::empty();
     tmpfs(&standby.dir, c"");
     shell(&primary.at, "echo last >z");
@@ -129,7 +129,7 @@ fn more_differences_than_can_be_noted_are_all_removed() {
 
 #[test]
 fn a_refill_ends_under_a_writer_that_is_faster_than_the_network() {
-    let Some(primary) = &Primary::new() else { return };
+    let primary = &Primary::new();
     let (file, standby) = (File::create(primary.at.join("f")).unwrap(), Standby::empty());
     let (mut n, mut rounds) = (0, 0);
     let mut write = || {
@@ -150,7 +150,7 @@ fn a_refill_ends_under_a_writer_that_is_faster_than_the_network() {
 
 #[test]
 fn paths_may_be_longer_than_the_kernel_takes() {
-    let Some(primary) = &Primary::new() else { return };
+    let primary = &Primary::new();
     let follower = Standby::of(primary);
     let descend = "d=$(printf %0250d 0); for _ in {1..40}; do mkdir -p $d; cd $d; done";
     shell(&primary.at, &format!("{descend}; echo deep >a; mv a b; ln b c"));
@@ -167,7 +167,7 @@ fn paths_may_be_longer_than_the_kernel_takes() {
 
 #[test]
 fn a_file_may_lose_or_gain_a_name_at_any_step_of_the_comparison() {
-    let Some(primary) = &Primary::new() else { return };
+    let primary = &Primary::new();
     let standby = Standby::empty();
     for change in ["echo 1 >>a; rm a", "rm a; ln -f m z"] {
         for (moment, later) in (0..7).flat_map(|moment| [(moment, ":"), (moment, "echo 2 >>m")]) {

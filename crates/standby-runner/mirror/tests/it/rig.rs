@@ -34,24 +34,25 @@ pub(crate) struct Primary {
 }
 
 impl Primary {
-    /// `None` where the test must be skipped.
-    pub(crate) fn new() -> Option<Self> {
+    pub(crate) fn new() -> Self {
         Self::prepared(|_| {})
     }
 
-    pub(crate) fn prepared(prepare: impl FnOnce(&Path)) -> Option<Self> {
-        let dir = testkit::can_mount().then(TempDir::new)?;
+    pub(crate) fn prepared(prepare: impl FnOnce(&Path)) -> Self {
+        testkit::needs::root();
+        let dir = TempDir::new();
         let data = dir.canonicalize().unwrap().join("data");
         fs::create_dir(&data).unwrap();
         prepare(&data);
 
         let journal = Journal::new(Position { epoch: 1, number: 0 });
-        Some(Self::mount(dir, data, journal, Arc::default(), 1))
+        Self::mount(dir, data, journal, Arc::default(), 1)
     }
 
     /// A copy that outlasts its term.
-    pub(crate) fn of(data: PathBuf, journal: Arc<Journal>, trail: Arc<Trail>, epoch: u64) -> Option<Self> {
-        testkit::can_mount().then(|| Self::mount(TempDir::new(), data, journal, trail, epoch))
+    pub(crate) fn of(data: PathBuf, journal: Arc<Journal>, trail: Arc<Trail>, epoch: u64) -> Self {
+        testkit::needs::root();
+        Self::mount(TempDir::new(), data, journal, trail, epoch)
     }
 
     fn mount(dir: TempDir, data: PathBuf, journal: Arc<Journal>, trail: Arc<Trail>, epoch: u64) -> Self {

@@ -63,7 +63,7 @@ fn back_up_after(primary: &Primary, earlier: &Path, meanwhile: impl FnOnce()) ->
 
 #[test]
 fn unchanged_files_are_shared_and_of_the_others_only_differences_are_sent() {
-    let Some(primary) = &Primary::new() else { return };
+    let primary = &Primary::new();
     shell(&primary.at, "mkdir d; seq 300000 | tee d/same edited >private");
     let (monday, _) = back_up(primary, &TempDir::new());
 
@@ -76,7 +76,7 @@ fn unchanged_files_are_shared_and_of_the_others_only_differences_are_sent() {
 
 #[test]
 fn an_older_backup_stays_as_it_is_when_the_earlier_one_is_deleted_meanwhile() {
-    let Some(primary) = &Primary::new() else { return };
+    let primary = &Primary::new();
     shell(&primary.at, "echo old >file");
     let (monday, _) = back_up(primary, &TempDir::new());
     let (tuesday, _) = back_up(primary, &monday);
@@ -90,7 +90,7 @@ fn an_older_backup_stays_as_it_is_when_the_earlier_one_is_deleted_meanwhile() {
 #[test]
 fn no_change_reaches_the_earlier_backup() {
     let mut rng = Rng::from_env();
-    let Some(primary) = &Primary::prepared(|dir| Workload::new(dir, rng.number()).run(500)) else { return };
+    let primary = &Primary::prepared(|dir| Workload::new(dir, rng.number()).run(500));
     let mut writer = Workload::new(&primary.at, rng.number());
     let mut earlier = TempDir::new();
 

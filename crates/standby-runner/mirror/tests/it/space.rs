@@ -12,9 +12,7 @@ use crate::rig::{Primary, Standby, shell, tmpfs};
 
 #[test]
 fn a_write_that_does_not_fit_leaves_no_trace_and_can_be_repeated() {
-    if !testkit::can_mount() {
-        return;
-    }
+    testkit::needs::root();
     let standby = Standby::empty();
     tmpfs(&standby.dir, c"size=256k");
     shell(&standby.dir, "echo old >f; head -c 128K /dev/zero >filler");
@@ -39,7 +37,7 @@ fn a_write_that_does_not_fit_leaves_no_trace_and_can_be_repeated() {
 
 #[test]
 fn a_full_standby_that_is_needed_stops_growth_and_nothing_else() {
-    let Some(primary) = &Primary::new() else { return };
+    let primary = &Primary::new();
     shell(&primary.at, "seq 10000 | tee table >old");
     let table = File::options().write(true).open(primary.at.join("table")).unwrap();
     let standby = primary.journal.reader(primary.journal.head());
@@ -58,7 +56,7 @@ fn a_full_standby_that_is_needed_stops_growth_and_nothing_else() {
 
 #[test]
 fn the_journal_tells_whether_the_files_have_shrunk() {
-    let Some(primary) = &Primary::new() else { return };
+    let primary = &Primary::new();
     shell(&primary.at, "head -c 1M /dev/zero | tee a >b");
     let before = primary.journal.head();
     shell(&primary.at, "head -c 1500K /dev/zero >c; rm a");

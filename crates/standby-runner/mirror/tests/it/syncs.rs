@@ -13,11 +13,12 @@ use crate::rig::{Primary, shell, tmpfs};
 struct FailingDisk(TempDir);
 
 impl FailingDisk {
-    fn new() -> Option<Self> {
-        let dir = (testkit::can_mount() && Path::new("/dev/loop-control").exists()).then(TempDir::new)?;
+    fn new() -> Self {
+        testkit::needs::root();
+        let dir = TempDir::new();
         tmpfs(&dir, c"size=36m");
         shell(&dir, "truncate -s 32m image; mkfs.ext4 -q -b 4096 image; fallocate -l 32m image");
-        Some(Self(dir))
+        Self(dir)
     }
 
     fn mount(&self, at: &Path) {
@@ -47,8 +48,8 @@ impl Drop for FailingDisk {
 }
 
 fn fsync_reports_the_lost_write(other_work: &str) {
-    let Some(disk) = FailingDisk::new() else { return };
-    let Some(primary) = Primary::prepared(|data| disk.mount(data)) else { return };
+    let disk = FailingDisk::new();
+    let primary = Primary::prepared(|data| disk.mount(data));
     let table = File::create(primary.at.join("table")).unwrap();
     table.write_all_at(&[1; 4096], 0).unwrap();
     table.sync_all().unwrap();

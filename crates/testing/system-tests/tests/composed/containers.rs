@@ -26,11 +26,6 @@ const PORTS: [&str; 12] = [
     "GONE_RUNNER_2_PORT",
 ];
 
-/// Whether a Docker engine and Compose are available.
-pub(crate) fn can_be_had() -> bool {
-    quiet(Command::new("docker").arg("info")) && quiet(compose().arg("version"))
-}
-
 pub(crate) fn compose() -> Command {
     Command::new(root().join("scripts/compose"))
 }

@@ -8,9 +8,9 @@ use std::time::Duration;
 use serde_json::Value;
 use system_tests::root;
 use testkit::http::{ask, get};
-use testkit::{TempDir, binary, can_mount, eventually, free_port};
+use testkit::{TempDir, binary, eventually, free_port, needs};
 
-use crate::containers::{can_be_had, clear_stale, compose, docker, run, try_run};
+use crate::containers::{clear_stale, compose, docker, run, try_run};
 use crate::stage::SOON;
 
 /// The project. Dropping this removes its containers, volumes and images.
@@ -34,7 +34,17 @@ impl Group {
         run(script("secrets").arg(&*group.secrets).env("ENV_FILE", group.secrets.join("env")));
         // Under a tag of its own, the service's image stays cached for the next run.
         let context = root().join("deploy/standby").display().to_string();
-        docker(&["build", "--target", "service", "--tag", "muster/standby-service", &context]);
+        let base = format!("BASE={}", system_tests::base_image());
+        docker(&[
+            "build",
+            "--build-arg",
+            &base,
+            "--target",
+            "service",
+            "--tag",
+            "muster/standby-service",
+            &context,
+        ]);
         run(&mut group.compose("build"));
         let init =
             || try_run(&mut group.compose("run --rm -T files-1 init")).inspect_err(|why| eprintln!("{why}"));
@@ -90,9 +100,8 @@ async fn write(haproxy: SocketAddr, written: Arc<Mutex<Vec<String>>>) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_acknowledged_file_is_lost_with_a_primary() {
-    if !can_be_had() || !can_mount() {
-        return eprintln!("no Docker engine with Compose, or no FUSE: the standby-runners were not tried");
-    }
+    needs::root();
+    needs::docker();
     let group = Group::up().await;
     let written = Arc::new(Mutex::new(Vec::new()));
     let writer = tokio::spawn(write(group.haproxy, written.clone()));

@@ -1,9 +1,11 @@
 # A machine as users have it: systemd, a Docker engine, and services from Debian's packages.
-FROM debian:bookworm-slim
-# The file of Redis's package stays, since a test installs it again.
+ARG BASE
+FROM $BASE
+# The file of Redis's package stays, since a test installs it again. Debian 13 has Docker's client in a package of its own.
 RUN apt-get update \
     && apt-get install -y --no-install-recommends systemd systemd-sysv dbus iproute2 iptables procps libzmq5 \
         docker.io docker-compose etcd-server redis-server busybox-static \
+    && { command -v docker || apt-get install -y --no-install-recommends docker-cli; } \
     && cd /root && apt-get download redis-server \
     && rm -rf /var/lib/apt/lists/* /usr/sbin/policy-rc.d
 # A container's crash loses no cached write, and a member of etcd must not wait for the other tests' use of the disk.

@@ -30,7 +30,7 @@ async fn survive_all_faults(lab: &Lab) {
 
 #[tokio::test]
 async fn units_run_on_one_machine_through_all_faults() {
-    let Some(lab) = Lab::with_store().await else { return };
+    let lab = Lab::with_store().await;
     lab.on_each(&format!("{INSTALL_UNITS}\nsystemctl start redis-server"));
     start(&lab, "unit = ['beat', 'redis-server.service']");
 
@@ -42,7 +42,7 @@ async fn units_run_on_one_machine_through_all_faults() {
 
 #[tokio::test]
 async fn a_project_runs_on_one_machine_through_all_faults() {
-    let Some(lab) = Lab::with_store().await else { return };
+    let lab = Lab::with_store().await;
     lab.on_each(INSTALL_PROJECT);
     start(&lab, "compose = '/srv/notes/compose.yml'");
     survive_all_faults(&lab).await;

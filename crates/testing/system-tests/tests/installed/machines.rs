@@ -1,13 +1,12 @@
 //! Three machines and a client. Each is a container without a network of Docker's, and is wired to a bridge in the
 //! client's namespace. A machine runs systemd on cgroup v2, and can run a Docker engine of its own.
 
-use std::fs::File;
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
-use system_tests::root;
+use system_tests::{build_image, root};
 use testkit::beats::Beats;
-use testkit::{TempDir, binary, can_mount, scaled};
+use testkit::{TempDir, binary, needs, scaled};
 
 pub(crate) const CLIENT_V4: &str = "10.0.0.9";
 pub(crate) const CLIENT_V6: &str = "fd00::9";
@@ -49,13 +48,10 @@ pub(crate) struct Lab {
 }
 
 impl Lab {
-    /// `None` if this host cannot run the machines.
-    pub(crate) async fn new(count: usize) -> Option<Self> {
-        if !can_mount() || !docker(&["info"]).status.success() {
-            eprintln!("SKIPPED: it needs root and a Docker engine");
-            return None;
-        }
-        build_image();
+    pub(crate) async fn new(count: usize) -> Self {
+        needs::root();
+        needs::docker();
+        build_image(IMAGE, include_str!("Dockerfile"));
 
         let given = TempDir::new();
         succeeded(Command::new("cp").arg("-rT").arg(root().join(FILES)).arg(&*given));
@@ -70,14 +66,14 @@ impl Lab {
             lab.boot(&machine).await;
             lab.machines.push(machine);
         }
-        Some(lab)
+        lab
     }
 
     /// Three machines, each with a member of etcd.
-    pub(crate) async fn with_store() -> Option<Self> {
-        let lab = Self::new(3).await?;
+    pub(crate) async fn with_store() -> Self {
+        let lab = Self::new(3).await;
         lab.on_each(ETCD);
-        Some(lab)
+        lab
     }
 
     fn create_machine(&self, number: usize) -> Machine {
@@ -252,18 +248,6 @@ impl Drop for Machine {
         }
         docker(&["rm", "--force", "--volumes", &self.container]);
     }
-}
-
-/// The tests run side by side, and one build serves all.
-fn build_image() {
-    let dockerfile = root().join(FILES).join("Dockerfile");
-    let lock = File::open(&dockerfile).unwrap();
-    lock.lock().unwrap();
-    succeeded(
-        Command::new("docker")
-            .args(["build", "--quiet", "--tag", IMAGE, "-"])
-            .stdin(File::open(dockerfile).unwrap()),
-    );
 }
 
 fn docker(arguments: &[&str]) -> Output {

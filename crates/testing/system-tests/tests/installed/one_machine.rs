@@ -34,7 +34,7 @@ async fn ends_with_its_runner(lab: &Lab, runner: &str) -> String {
 
 #[tokio::test]
 async fn commands_that_call_docker_or_systemd_are_fenced() {
-    let Some(lab) = Lab::new(1).await else { return };
+    let lab = Lab::new(1).await;
     let machine = &lab.machines[0];
     machine.sh(&format!("{INSTALL_UNITS}\n{INSTALL_PROJECT}"));
     lab.given.write("stubborn", "");
@@ -76,7 +76,7 @@ async fn commands_that_call_docker_or_systemd_are_fenced() {
 
 #[tokio::test]
 async fn a_missing_requirement_is_named_before_anything_changes() {
-    let Some(lab) = Lab::new(1).await else { return };
+    let lab = Lab::new(1).await;
     let machine = &lab.machines[0];
     machine.sh(&format!("{INSTALL_UNITS}\n{INSTALL_PROJECT}\nsystemctl start redis-server"));
     machine.sh("umask 077 && echo 'a secret of more than sixteen bytes' >/run/secret");
@@ -123,7 +123,7 @@ umask 077 && echo 'a secret of more than sixteen bytes' >/run/secret"#;
 
 #[tokio::test]
 async fn all_kinds_of_units_keep_their_ports() {
-    let Some(lab) = Lab::new(1).await else { return };
+    let lab = Lab::new(1).await;
     let machine = &lab.machines[0];
     machine.sh(WEB_UNITS);
 
@@ -167,7 +167,7 @@ async fn all_kinds_of_units_keep_their_ports() {
 
 #[tokio::test]
 async fn a_command_sees_its_clients_if_asked_and_otherwise_gets_a_warning() {
-    let Some(lab) = Lab::new(1).await else { return };
+    let lab = Lab::new(1).await;
     let machine = &lab.machines[0];
     machine.sh("umask 077 && echo 'a secret of more than sixteen bytes' >/run/secret");
     machine.sh(&format!("standby-runner init {STANDBY} --min-copies 1"));

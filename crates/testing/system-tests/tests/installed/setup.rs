@@ -102,14 +102,14 @@ async fn to_three_machines_and_back(lab: &Lab, service: &str, has_kills: bool) {
 
 #[tokio::test]
 async fn a_unit_goes_to_three_machines_and_back() {
-    let Some(lab) = Lab::new(3).await else { return };
+    let lab = Lab::new(3).await;
     lab.on_each(&format!("{INSTALL_UNITS}\nsystemctl disable beat && systemctl start redis-server"));
     to_three_machines_and_back(&lab, "--unit redis-server", true).await;
 }
 
 #[tokio::test]
 async fn a_project_goes_to_three_machines_and_back() {
-    let Some(lab) = Lab::new(3).await else { return };
+    let lab = Lab::new(3).await;
     lab.on_each(&format!("{INSTALL_PROJECT}\ncd /srv/notes && sed -i '/^  beat:/,/beats:/d' compose.yml"));
 
     // As after a pull, the image is the same everywhere. On the last machine the project has never run.
@@ -123,7 +123,7 @@ async fn a_project_goes_to_three_machines_and_back() {
 
 #[tokio::test]
 async fn mistakes_are_explained_and_a_witness_makes_two_machines_enough() {
-    let Some(lab) = Lab::new(4).await else { return };
+    let lab = Lab::new(4).await;
     let [first, second, witness, late] = &lab.machines[..] else { unreachable!() };
     lab.on_each(&format!("{INSTALL_UNITS}\nsystemctl disable beat"));
     let setup = "standby-runner setup --unit redis-server --address $HERE";
@@ -187,7 +187,7 @@ systemctl start standby-runner@redis-server"#;
 
 #[tokio::test]
 async fn the_last_machine_goes_on_alone_and_gets_new_ones() {
-    let Some(lab) = Lab::new(5).await else { return };
+    let lab = Lab::new(5).await;
     let [first, second, survivor, new @ ..] = &lab.machines[..] else { unreachable!() };
     lab.on_each(&format!("{INSTALL_UNITS}\nsystemctl disable beat"));
     first.sh("systemctl start redis-server");
@@ -237,7 +237,7 @@ printf '[Service]\\nEnvironment=STANDBY_RUNNER_EXPIRY=15s\\n' >/etc/systemd/syst
 
 #[tokio::test]
 async fn groups_share_their_machines_and_one_uses_an_existing_store() {
-    let Some(lab) = Lab::with_store().await else { return };
+    let lab = Lab::with_store().await;
     let [first, second, third] = &lab.machines[..] else { unreachable!() };
     lab.on_each(INSTALL_INSTANCES);
     lab.on_each(LONGER_LEASES);

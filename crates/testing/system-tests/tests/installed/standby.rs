@@ -72,8 +72,8 @@ async fn survive_all_faults(lab: &Lab) {
     lab.beats.assert_one_at_a_time();
 }
 
-async fn group_of_units() -> Option<Lab> {
-    let lab = Lab::with_store().await?;
+async fn group_of_units() -> Lab {
+    let lab = Lab::with_store().await;
     lab.on_each(&format!("{INSTALL_UNITS}\nsystemctl start redis-server"));
     let first = &lab.machines[0];
     redis(&lab, first, "set old data");
@@ -89,12 +89,12 @@ async fn group_of_units() -> Option<Lab> {
 
     lab.start_runners(UNIT);
     assert!(until_whole(&lab).await.contains("there is nothing to do"));
-    Some(lab)
+    lab
 }
 
 #[tokio::test]
 async fn units_keep_their_data_through_all_faults() {
-    let Some(lab) = group_of_units().await else { return };
+    let lab = group_of_units().await;
     assert_sees_clients(&lab);
 
     // Redis writes this into its second directory.
@@ -106,7 +106,7 @@ async fn units_keep_their_data_through_all_faults() {
 
 #[tokio::test]
 async fn units_are_operated_as_on_one_server() {
-    let Some(lab) = group_of_units().await else { return };
+    let lab = group_of_units().await;
     let primary = lab.holder().await;
     let standby = lab.others(primary)[0];
 
@@ -156,7 +156,7 @@ async fn units_are_operated_as_on_one_server() {
 
 #[tokio::test]
 async fn a_project_keeps_its_data_through_all_faults() {
-    let Some(lab) = Lab::with_store().await else { return };
+    let lab = Lab::with_store().await;
     lab.on_each(&format!("{INSTALL_PROJECT}\ncd /srv/notes && docker-compose up --detach db"));
     let first = &lab.machines[0];
     lab.client.until(&redis_line(&first.ipv4(), "set old data")).await;

@@ -193,7 +193,7 @@ fn alerts_are_raised_when_they_should_be() {
     let rules = root().join("deploy/prometheus/rules.yml");
     let tests = folder.write("tests.yml", format!("rule_files: ['{}']{TESTS}", rules.display()));
     let output = Command::new("promtool").args(["test", "rules"]).arg(tests).output();
-    let output = output.expect("promtool (Debian: prometheus), which scripts/test installs");
+    let output = output.expect("promtool (Debian: prometheus), which scripts/test --all installs");
     let said = [output.stdout, output.stderr].concat();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&said));
 }

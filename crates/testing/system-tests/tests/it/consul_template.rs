@@ -11,7 +11,6 @@ use system_tests::{DAEMONS, blocks, files, read};
 use testkit::http::{ask, get};
 use testkit::{ConsulServer, Process, Program, TempDir, binary, eventually, free_port};
 
-use crate::demo::runnable;
 use crate::units::known_to_any_systemd;
 
 const PAGE: &str = "docs/guide/consul-template.md";
@@ -144,9 +143,7 @@ async fn every_command_of_the_page_holds_through_changes_a_restart_of_consul_and
     change(consul.addr(), 0).await;
     let address = consul.addr().to_string();
     let start = |(name, command): (&'static str, String)| Beside::start(name, &command, &folder, &address);
-    let runnable = runnable();
-    let mut all: Vec<Beside> =
-        commands().into_iter().filter(|(name, _)| runnable.contains(name)).map(start).collect();
+    let mut all: Vec<Beside> = commands().into_iter().map(start).collect();
     let mut begun = Vec::new();
     for one in &all {
         begun.push(

@@ -8,17 +8,12 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use system_tests::{DAEMONS, root};
-use testkit::{TempDir, binary, can_mount, free_port, scaled};
+use testkit::{TempDir, binary, free_port, needs, scaled};
 
 /// How many ports `scripts/run` takes.
 const PORTS: usize = 30;
 /// Seconds after which a call is killed. The script's own timeouts are shorter.
 const LIMIT: &str = "300";
-
-/// The daemons that can run on this machine.
-pub(crate) fn runnable() -> Vec<&'static str> {
-    DAEMONS.into_iter().filter(|name| *name != "standby-runner" || can_mount()).collect()
-}
 
 /// A running demo of all of Muster. Stopped on drop.
 pub(crate) struct Demo {
@@ -30,6 +25,7 @@ pub(crate) struct Demo {
 impl Demo {
     /// Starts the demo with `scripts/run --detach`, using this build's binaries.
     pub(crate) fn start() -> Self {
+        needs::fuse();
         let demo = Self::prepare();
         let output = demo.call("scripts/run --detach");
         assert!(output.status.success(), "scripts/run: {}", both(&output));

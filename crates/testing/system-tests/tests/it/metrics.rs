@@ -6,7 +6,7 @@ use serde_json::Value;
 use system_tests::{families, files, metrics_of, read, section};
 use testkit::http::{ask, get};
 
-use crate::demo::{Demo, runnable};
+use crate::demo::Demo;
 
 /// The metric families that each daemon exports after some traffic.
 async fn shown(demo: &Demo) -> BTreeMap<&'static str, BTreeSet<String>> {
@@ -16,7 +16,7 @@ async fn shown(demo: &Demo) -> BTreeMap<&'static str, BTreeSet<String>> {
     // Fails on purpose: a counter by status appears only after its first increment.
     get(demo.api("keyrouter"), "/service/none?key=a&min=1&max=1").await;
     let mut all = BTreeMap::new();
-    for name in runnable() {
+    for name in system_tests::DAEMONS {
         all.insert(name, families(&get(demo.first_api(name), "/metrics").await.text()));
     }
     all

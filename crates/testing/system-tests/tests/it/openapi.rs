@@ -11,7 +11,7 @@ use system_tests::{DAEMONS, read};
 use testkit::http::{Response, ask, get};
 use testkit::{Raw, binary, eventually};
 
-use crate::demo::{Demo, runnable};
+use crate::demo::Demo;
 use crate::schema::differences;
 
 /// A method and a path.
@@ -70,7 +70,7 @@ async fn listed(api: SocketAddr) -> BTreeSet<Operation> {
 async fn every_route_is_documented_and_answers_as_it_says() {
     let demo = Demo::start();
     let mut problems = Vec::new();
-    for name in runnable() {
+    for name in DAEMONS {
         let caller = Caller::new(&demo, name).await;
         let known = documented(&caller.document);
         let mut own = served(name);

@@ -67,7 +67,7 @@ fn the_package_has_programs_pages_and_completions_but_no_secrets() {
     // Skip the spell check of the binaries, which takes longer than all other checks together.
     let mut lintian = Command::new("lintian");
     lintian.args(["--allow-root", "--fail-on", "error,warning", "--dont-check-part", "binaries/spelling"]);
-    let output = lintian.arg(made).output().expect("lintian, which scripts/test installs");
+    let output = lintian.arg(made).output().expect("lintian, which scripts/test --all installs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
     let tree = sources.join("made/package/muster/usr");
     let share = tree.join("share");

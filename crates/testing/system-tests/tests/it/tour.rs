@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use system_tests::{blocks, read, tour};
-use testkit::{can_mount, scaled};
+use testkit::scaled;
 
 use crate::demo::Demo;
 
@@ -85,22 +85,19 @@ fn the_tour_shows_what_the_readme_says() {
     let quorums: Vec<&Value> = states.iter().map(|state| &state["data"]["quorum"]).collect();
     assert_eq!(quorums, [false, true], "{said}");
 
-    let mounts = has_standbys(&demo);
-    if mounts {
-        run("curl -fsS $standby_api_1/primary");
-        let (commands, output) = opening_example();
-        assert!(standby.ends_with(&commands), "the README begins with other commands:\n{commands}");
-        assert_eq!(run(standby), output);
-        assert_eq!(output, "created\nonly written once");
-        assert!(!demo.path("disk-1").exists());
-        // It returns without a disk, and is refilled.
-        run("scripts/run --start standby-runner-1 && cmp target/demo/disk-{1,2}/data/values");
-    }
+    run("curl -fsS $standby_api_1/primary");
+    let (commands, output) = opening_example();
+    assert!(standby.ends_with(&commands), "the README begins with other commands:\n{commands}");
+    assert_eq!(run(standby), output);
+    assert_eq!(output, "created\nonly written once");
+    assert!(!demo.path("disk-1").exists());
+    // It returns without a disk, and is refilled.
+    run("scripts/run --start standby-runner-1 && cmp target/demo/disk-{1,2}/data/values");
 
     let mut stranger = Stranger(Command::new("sleep").arg("600").spawn().unwrap());
     let running = demo.processes();
     // All but the gone-runner that was killed: Redis, three services, three standby-runners and seven other daemons.
-    assert_eq!(running.len(), if mounts { 14 } else { 11 }, "{running:?}");
+    assert_eq!(running.len(), 14, "{running:?}");
     // Simulate pid reuse: record its pid as that of an earlier process.
     let mut pids = std::fs::read_to_string(demo.path("pids")).unwrap();
     pids.push_str(&format!("stranger {} 1\n", stranger.0.id()));
@@ -128,21 +125,15 @@ fn endpoints_are_in_the_promised_shape() {
     assert!(all["redis"].as_str().is_some_and(|url| url.starts_with("redis://127.0.0.1:")), "{all}");
     let demos = all["demo"].as_array().expect("a list");
     assert!(demos.len() == 3 && demos.iter().all(http), "{all}");
-    let standbys = if has_standbys(&demo) { 3 } else { 0 };
-    for name in (1..=standbys).map(|number| format!("standby-runner-{number}")) {
+    for name in (1..=3).map(|number| format!("standby-runner-{number}")) {
         assert!(http(&all[&name]["api"]) && http(&all[&name]["service"]), "{name}: {all}");
     }
-    assert_eq!(all.as_object().map(serde_json::Map::len), Some(10 + standbys), "nothing else: {all}");
+    assert_eq!(all.as_object().map(serde_json::Map::len), Some(13), "nothing else: {all}");
 
     // A second start reports that the demo is running, and stops nothing.
     let again = demo.sh("! scripts/run --detach 2>&1");
     assert!(again.contains("already running"), "{again}");
     assert!(demo.processes().iter().all(|(_, pid)| lives(*pid)));
-}
-
-/// They must run where tests can mount. Elsewhere, fusermount3 may mount for them.
-fn has_standbys(demo: &Demo) -> bool {
-    !demo.endpoints()["standby-runner-1"].is_null() || can_mount()
 }
 
 /// Whether a process is running. A zombie does not count.

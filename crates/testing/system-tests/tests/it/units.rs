@@ -107,7 +107,7 @@ fn a_credential_is_taken_as_systemd_gives_it() {
 
 fn analyze(arguments: &[&str], path: &std::path::Path) -> (bool, String) {
     let output = Command::new("systemd-analyze").args(arguments).arg(path).output();
-    let output = output.expect("systemd-analyze (Debian: systemd), which scripts/test installs");
+    let output = output.expect("systemd-analyze (Debian: systemd), which scripts/test --all installs");
     let said = [output.stdout, output.stderr].concat();
     (output.status.success(), String::from_utf8_lossy(&said).into_owned())
 }

@@ -2,11 +2,10 @@
 
 #![expect(clippy::unwrap_used, reason = "a test that meets what it did not expect has failed")]
 
-use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
-use system_tests::{DAEMONS, code, read, root};
+use system_tests::{DAEMONS, build_image, code, read, root};
 use testkit::{TempDir, binary, free_port};
 
 const MANIFEST: &str = r#"[package]
@@ -104,8 +103,8 @@ scripts/run --stop
 cargo run -- "$PWD"
 "#;
 
-/// A shell in a bare Debian container with only the documented packages and no network, or on this host
-/// without Docker. It has this Rust toolchain and the tests' third-party crates, as sources and prebuilt.
+/// A shell in a bare Debian container with only the documented packages and no network.
+/// It has this Rust toolchain and the tests' third-party crates, as sources and prebuilt.
 fn shell(folder: &TempDir) -> Command {
     let rustc = Command::new("rustc").args(["--print", "sysroot"]).output().unwrap().stdout;
     let sysroot = PathBuf::from(String::from_utf8(rustc).unwrap().trim());
@@ -129,11 +128,7 @@ fn shell(folder: &TempDir) -> Command {
         ("INSTALL", std::env::var("MUSTER_INSTALL").unwrap_or_else(|_| INSTALL.to_owned())),
         ("MUSTER_RUN_PORTS", (0..30).map(|_| format!("{} ", free_port())).collect()),
     ];
-    let Some(image) = image() else {
-        let mut nice = Command::new("nice");
-        nice.args(["-n", "19", "bash"]).env_clear().env("HOME", home).envs(variables).current_dir(&**folder);
-        return nice;
-    };
+    let image = image();
     let mut docker = Command::new("docker");
     let user = format!("{}:{}", rustix::process::getuid(), rustix::process::getgid());
     // Low CPU priority, so that other tests go first.
@@ -152,26 +147,20 @@ fn shell(folder: &TempDir) -> Command {
     docker
 }
 
-/// Builds an image from the documented `apt install` line. `None` if Docker is unavailable.
-fn image() -> Option<&'static str> {
-    let info = Command::new("docker").arg("info").stdout(Stdio::null()).stderr(Stdio::null()).status();
-    if !info.is_ok_and(|status| status.success()) {
-        return None;
-    }
+/// Builds an image from the documented `apt install` line.
+fn image() -> &'static str {
     let page = read("docs/operations/system.md");
     let install = code(&page).find_map(|text| text.strip_prefix("apt install build-essential")).unwrap();
     let install = format!("apt-get install -y --no-install-recommends curl build-essential{install}");
-    let mut build = Command::new("docker");
-    build.args(["build", "--quiet", "--tag", "muster/build-test", "-"]);
-    let mut build = build.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
-    let text = format!("FROM debian:bookworm-slim\nRUN apt-get update && {install}\n");
-    build.stdin.take().unwrap().write_all(text.as_bytes()).unwrap();
-    assert!(build.wait().unwrap().success(), "no image to build in: {install}");
-    Some("muster/build-test")
+
+    let image = "muster/build-test";
+    build_image(image, &format!("ARG BASE\nFROM $BASE\nRUN apt-get update && {install}\n"));
+    image
 }
 
 #[test]
 fn daemons_and_libraries_build_from_the_sources_alone_and_work() {
+    testkit::needs::docker();
     let folder = TempDir::new();
     let url = repository(&folder);
     // With our profiles, the build can reuse the tests' artifacts.

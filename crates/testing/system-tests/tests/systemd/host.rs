@@ -1,13 +1,12 @@
 //! A test host: a container without a network that runs systemd as PID 1.
 
-use std::io::Write;
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Output};
 use std::time::Duration;
 
 use testkit::{TempDir, eventually, scaled};
 
-/// systemd provides credentials through its own mounts, which must propagate to the whole container.
-const START: &str = "mount --make-rshared / && exec /lib/systemd/systemd";
+/// It boots like the machines of the installer's tests, but does not wait for a network.
+const START: &str = concat!("touch /run/has-network\n", include_str!("../installed/boot.sh"));
 const OPTIONS: [&str; 14] = [
     "--detach",
     "--rm",
@@ -21,11 +20,12 @@ const OPTIONS: [&str; 14] = [
     "apparmor=unconfined",
     "--tmpfs",
     "/run:exec",
-    "--volume",
-    "/sys/fs/cgroup:/sys/fs/cgroup:rw",
+    "--cgroupns",
+    "private",
 ];
 const IMAGE: &str = "muster/systemd-test";
-const DOCKERFILE: &str = "FROM debian:bookworm-slim
+const DOCKERFILE: &str = "ARG BASE
+FROM $BASE
 RUN apt-get update && apt-get install -y --no-install-recommends curl libzmq5 systemd && rm -rf /var/lib/apt/lists/*
 RUN echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/no-syncs
 ";
@@ -36,23 +36,16 @@ const LONGEST_COMMAND: Duration = Duration::from_secs(600);
 pub(crate) struct Host(String);
 
 impl Host {
-    /// Starts the container. `None` if Docker is unavailable.
-    pub(crate) fn start(folder: &TempDir, with_fuse: bool) -> Option<Self> {
-        let info = Command::new("docker").arg("info").stdout(Stdio::null()).stderr(Stdio::null()).status();
-        if !info.is_ok_and(|status| status.success()) {
-            return None;
-        }
-        let mut build = Command::new("docker");
-        build.args(["build", "--quiet", "--tag", IMAGE, "-"]).stdin(Stdio::piped()).stdout(Stdio::null());
-        let mut build = build.spawn().unwrap();
-        build.stdin.take().unwrap().write_all(DOCKERFILE.as_bytes()).unwrap();
-        assert!(build.wait().unwrap().success(), "no image of systemd");
+    /// Starts the container.
+    pub(crate) fn start(folder: &TempDir) -> Self {
+        system_tests::build_image(IMAGE, DOCKERFILE);
+
         let mut run = Command::new("docker");
         run.arg("run").args(OPTIONS).arg("--volume").arg(format!("{}:/given:ro", folder.display()));
-        run.args(with_fuse.then_some("--device=/dev/fuse"));
+        run.arg("--device=/dev/fuse");
         let output = run.args([IMAGE, "sh", "-c", START]).output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        Some(Self(String::from_utf8(output.stdout).unwrap().trim().to_owned()))
+        Self(String::from_utf8(output.stdout).unwrap().trim().to_owned())
     }
 
     pub(crate) fn run(&self, command: &str) -> Output {

@@ -9,7 +9,7 @@ use std::process::Command;
 
 use host::Host;
 use system_tests::{DAEMONS, package, root};
-use testkit::{TempDir, binary, can_mount};
+use testkit::{TempDir, binary, needs};
 
 /// A minimal configuration for each daemon but standby-runner, whose unit is a template.
 const SETTINGS: [(&str, &str); 5] = [
@@ -45,6 +45,9 @@ const FILES: &str = "find /etc /opt /srv /usr /var -path /var/lib/dpkg -prune -o
 
 #[tokio::test]
 async fn the_package_installs_runs_and_leaves_nothing() {
+    needs::root();
+    needs::docker();
+
     let given = TempDir::new();
     let programs = DAEMONS.map(|name| binary(name, name));
     let made = package(programs[0].parent().unwrap(), &given);
@@ -55,10 +58,7 @@ async fn the_package_installs_runs_and_leaves_nothing() {
     for (name, settings) in SETTINGS {
         given.write(format!("{name}.toml"), settings);
     }
-    let mounts = can_mount();
-    let Some(host) = Host::start(&given, mounts) else {
-        return eprintln!("no Docker engine answers: the package was not tried");
-    };
+    let host = Host::start(&given);
     host.until("systemctl is-system-running | grep -qE 'running|degraded'").await;
     // At midnight, one of Debian's own would write backups that are not the package's.
     host.sh("systemctl stop '*.timer'");
@@ -94,17 +94,15 @@ async fn the_package_installs_runs_and_leaves_nothing() {
     host.sh("install -m 644 /given/gone-runner.toml /etc/gone-runner/mailer.toml &&
         gone-runner service install --name mailer --config /etc/gone-runner/mailer.toml --lock file:/var/lib/gone-runner-mailer/locks &&
         gone-runner service start --name mailer && systemctl is-active gone-runner-mailer");
-    if mounts {
-        standby::keeps_its_data_through_faults(&host).await;
-    }
+
+    standby::keeps_its_data_through_faults(&host).await;
     host.sh("systemctl start spawn-proxy && apt-get remove -y muster");
     host.sh("! systemctl is-active spawn-proxy && ! systemctl is-active gone-runner-mailer");
     host.sh("test -e /etc/keyrouter/services.toml && test -e /var/lib/spawn-proxy/");
     host.sh("apt-get purge -y muster && rm -r /etc/credstore /etc/systemd/system/gone-runner-mailer.service");
     host.sh("rm -r /var/lib/gone-runner-mailer /var/lib/private/gone-runner-mailer");
-    if mounts {
-        standby::has_stopped_and_left_its_data(&host);
-    }
+
+    standby::has_stopped_and_left_its_data(&host);
     let after = host.sh(FILES);
     let left: Vec<&str> = after.lines().filter(|path| !before.lines().any(|old| old == *path)).collect();
     assert!(left.is_empty(), "purged, the package leaves {left:?}");

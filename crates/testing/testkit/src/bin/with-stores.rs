@@ -1,4 +1,4 @@
-//! `with-stores COMMAND...`: runs a command beside one server of each store, for its tests to share.
+//! `with-stores [--only-redis] COMMAND...`: runs a command beside one server of each store, for its tests to share.
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, ExitCode};
@@ -10,14 +10,16 @@ use testkit::{Server, Store};
 
 #[expect(clippy::print_stderr, reason = "a test program says on stderr why it cannot start")]
 fn main() -> ExitCode {
-    let mut words = std::env::args_os().skip(1);
+    let mut words = std::env::args_os().skip(1).peekable();
+    let only_redis = words.next_if(|word| word == "--only-redis").is_some();
+    let stores: &[Store] = if only_redis { &[Store::Redis] } else { &Store::ALL };
     let Some(program) = words.next().filter(|word| !word.as_encoded_bytes().starts_with(b"-")) else {
-        eprintln!("usage: with-stores COMMAND...");
+        eprintln!("usage: with-stores [--only-redis] COMMAND...");
         return ExitCode::from(2);
     };
     // With handlers, this process outlives the command and cleans up.
     let mut signals = Signals::new([SIGHUP, SIGINT, SIGQUIT, SIGTERM]).expect("signals can be caught");
-    let mut servers = start_all();
+    let mut servers = start_all(stores);
     if signals.pending().next().is_some() {
         return ExitCode::FAILURE;
     }
@@ -58,12 +60,13 @@ fn main() -> ExitCode {
 }
 
 /// Leaves out a server that is not installed: only the tests that need it should fail.
-fn start_all() -> Vec<(Store, Box<dyn Server>)> {
-    let starting = Store::ALL.map(|store| {
+fn start_all(stores: &[Store]) -> Vec<(Store, Box<dyn Server>)> {
+    let start = |&store: &Store| {
         std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             (store, runtime.expect("a runtime can be made").block_on(store.start()))
         })
-    });
+    };
+    let starting: Vec<_> = stores.iter().map(start).collect();
     starting.into_iter().filter_map(|thread| thread.join().ok()).collect()
 }
