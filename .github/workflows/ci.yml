@@ -18,18 +18,29 @@ jobs:
     if: github.event_name != 'schedule'
     runs-on: ubuntu-24.04
     timeout-minutes: 120
-    # The tests take their servers from Debian 12, and need root, FUSE, loop devices and namespaces. This container
-    # has no Docker engine, so the tests that boot machines with systemd are skipped.
-    container:
-      image: rust:1.95-bookworm
-      options: --privileged --init --volume /dev:/dev
     steps:
       - uses: actions/checkout@v5
-      # scripts/test fetches Kubernetes' API server with it.
+      # scripts/test --all fetches Kubernetes' API server with it.
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      - run: bash .ci/run
+      - run: sudo modprobe --all fuse loop xfs btrfs
+      # The tests take their servers from Debian, so they run in a container. They start more containers beside it,
+      # which mount their files. So it shares the runner's engine, network and processes, and has the sources and Rust
+      # at paths that the engine sees too.
+      - name: The checks and scripts/test --all
+        run: |
+          docker run --rm --privileged --network host --pid host --workdir "$PWD" \
+            --volume "$PWD:$PWD" --volume /tmp:/tmp --volume /dev:/dev \
+            --volume /var/run/docker.sock:/var/run/docker.sock \
+            --volume "$(command -v micromamba):/usr/local/bin/micromamba:ro" \
+            --env RUSTUP_HOME=/tmp/rustup --env CARGO_HOME=/tmp/cargo \
+            rust:1.95-trixie bash -ec '
+              cp -a /usr/local/rustup /usr/local/cargo /tmp
+              git config --global safe.directory "$PWD"
+              apt-get update
+              apt-get install -y --no-install-recommends docker-cli docker-buildx docker-compose
+              bash .ci/run'
 
   advisories:
     runs-on: ubuntu-24.04

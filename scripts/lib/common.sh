@@ -60,7 +60,18 @@ apt_install() {
     # The lists may be old or absent on a fresh machine, and an update that partly fails may still do.
     "${as_root[@]}" apt-get update -q >&2 || say "apt-get update failed; trying with the lists that are there"
     # The first two variables keep the packages from starting their services, without systemd and with it.
-    "${as_root[@]}" env RUNLEVEL=1 SYSTEMD_OFFLINE=1 DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends "$@" >&2
+    local install=("${as_root[@]}" env RUNLEVEL=1 SYSTEMD_OFFLINE=1 DEBIAN_FRONTEND=noninteractive
+        apt-get install -y -q --no-install-recommends)
+    "${install[@]}" "$@" >&2 && return
+
+    # apt installs nothing at all if it does not know one of the names.
+    local package failed=()
+    for package in "$@"; do
+        "${install[@]}" "$package" >&2 || failed+=("$package")
+    done
+    [ "${#failed[@]}" -gt 0 ] || return 0
+    say "apt could not install ${failed[*]}: see its messages above, or install what this distribution has instead"
+    return 1
 }
 
 # need COMMAND=PACKAGE...: installs the packages of the commands that are not there, in one go.
@@ -91,6 +102,20 @@ need_crate() {
     find_cargo
     say "building $1 (some minutes, once)"
     cargo install --quiet --locked --root "$target/tools" "$1${2:+@$2}"
+}
+
+need_test_runner() {
+    need_build_tools
+    need_crate cargo-nextest || die "the tests need cargo-nextest:  cargo install --locked cargo-nextest"
+    need python3=python3 || die "the tests need python3"
+}
+
+has_root_and_docker() { [ "$(id -u)" -eq 0 ] && docker info >/dev/null 2>&1; }
+
+# use_seed NUMBER: the seed of the tests' random choices, unless the user has set SEED.
+use_seed() {
+    export SEED=${SEED:-$1}
+    [[ $SEED =~ ^[0-9]{1,18}$ ]] || die "SEED must be a whole number of up to 18 digits, and is '$SEED'"
 }
 
 # The image for programs that are linked on this machine. They need a C library that is no older than this machine's.

@@ -6,7 +6,6 @@ SEED, the number of faults from MUSTER_KILLS, and says `kills=N` when it is done
 
 import argparse
 import os
-import random
 import re
 import shutil
 import statistics
@@ -66,7 +65,7 @@ def arguments():
     parser.add_argument("--config", required=True, help=argparse.SUPPRESS)
     asked = parser.parse_args()
     if asked.seed is None:
-        asked.seed = random.randrange(1_000_000)
+        asked.seed = int(os.environ["SEED"])
     return asked
 
 

@@ -17,6 +17,7 @@ mod recipes;
 mod release;
 mod schema;
 mod session;
+mod test_script;
 mod tour;
 mod troubleshooting;
 mod units;

@@ -1,0 +1,124 @@
+"""Which command runs which tests, and which tests share the machine.
+
+The sets are filter expressions of nextest. A test that none of them names is run by plain `scripts/test`.
+"""
+
+from dataclasses import dataclass
+from typing import Literal
+
+
+def any_of(*filters: str) -> str:
+    return "(" + " | ".join(f"({each})" for each in filters) + ")"
+
+
+def tests_of(package: str, *beginnings: str) -> str:
+    """The integration tests of a package whose names begin with one of these regular expressions."""
+    return f"(package({package}) & kind(test) & test(/^({'|'.join(beginnings)})/))"
+
+
+# They keep a processor busy, and wait for no real lease.
+COMPUTES = any_of(
+    "not kind(test)",
+    "package(common) | package(translate) | package(http1) | package(mirror)",
+    "binary(/simulation|outside/)",
+    "test(/^((message_)?simulation|sim|fuzz|registration_state)::/)",
+    tests_of("system-tests", "package::"),
+)
+
+# They mount FUSE as any user can.
+FUSE = any_of(
+    tests_of("standby-runner", "faults::a_lost_primary", "faults::a_rolling_restart"),
+    tests_of("system-tests", "tour::the_tour_shows"),
+)
+
+# They need root, or a program that only --all installs.
+NEEDS_MORE = any_of(
+    # Stores other than Redis.
+    "kind(test) & test(/consul|etcd|zookeeper|exhibitor|postgres|psql|kubernetes|in_every_store/) - package(keyrouter)",
+    "kind(test) & (package(consul-client) | package(etcd-gateway))",
+    "package(reception) & test(/^backend::consul::presence::/)",
+    tests_of("gone", "anchored::"),
+    tests_of("gone-runner", "stores::"),
+    tests_of("reception-agent", "(faults|outages)::", "bounds::an_outage", "reload::a_file_of_all"),
+    tests_of("reception-agent", "elections::(a_command_is_not_ended|a_stopped_leaders|a_store_that|one_of_two)"),
+    tests_of("system-tests", ".*among_plain_processes"),
+    tests_of("testkit", "shares::"),
+    # Root, or namespaces.
+    f"kind(test) & (package(mirror) | package(standby-runner)) - test(/^fuzz::/) - {FUSE}",
+    tests_of("gone-runner", "children::as_pid_1"),
+    tests_of("spawn-proxy", "machines::", "copies::real::"),
+    tests_of("supervise", "the_child_has_its_user"),
+    tests_of("update-log", "real::.*file_system"),
+    # pyzmq.
+    tests_of("cluster-node", "(client|rolling)::"),
+    tests_of("gone", "message_compat::"),
+    tests_of("gone-runner", "compat::"),
+    tests_of("zmq-link", "python::"),
+    # A browser, other servers, and the tools that check our files.
+    "package(daemon) & test(/^systemd::unit::tests::(any_text_reaches|systemd_reads)/)",
+    tests_of("gone-runner", "irc::"),
+    tests_of("reception-agent", "templates::", "a_file_that_nginx"),
+    tests_of("spawn-proxy", "(panel|auth::directory|shared_log::balanced)::"),
+    tests_of("system-tests", "(alerts|package|pages|recipes)::", "units::systemd_finds", ".*from_the_sources"),
+)
+
+# Anyone could run them, but not within ten minutes.
+SLOW = any_of(
+    tests_of("spawn-proxy", "copies::linearizable::", "copies::equal::times_in_answers"),
+    tests_of("spawn-proxy", "(histories|order|shared_log::faults)::"),
+    f"{tests_of('system-tests', '(demo|metrics|openapi|tour)::')} - {FUSE}",
+)
+
+CONTAINERS = "binary(/^(composed|installed|systemd)$/) - test(among_plain_processes)"
+
+# Of the stories on whole machines, --all has one for a unit and one for a compose project.
+LONG_STORIES = "binary(installed) - test(/^setup::a_(unit|project)_goes_to_three_machines_and_back$/)"
+
+# What --quick leaves out of `scripts/test`: faults, waits for leases, and load.
+NOT_QUICK = "kind(test) & " + any_of(
+    r"test(/(^|::)(\w*faults|\w*kills|clones|crowds?|flow|held|leases|min_sequence|once|proxies|tour)::/)",
+    r"test(/(^|::)(conformance|redis\w*|shared_log)::/)",
+    "test(/(^|::)kills_/)",
+)
+
+
+@dataclass(frozen=True)
+class Stage:
+    """Tests that run at the same time."""
+
+    name: str
+    tests: str
+    # What its tests may expect of the machine. `testkit::needs` holds them to it.
+    offers: Literal["nothing", "fuse", "everything"]
+    # If so, few run at a time, and none gets a second try: their failures do not come from a busy machine.
+    computes: bool = False
+
+
+FOR_EVERYONE = [
+    Stage("units-and-simulations", "all()", offers="nothing", computes=True),
+    Stage("daemons", f"not {COMPUTES}", offers="nothing"),
+    Stage("fuse", FUSE, offers="fuse"),
+]
+FOR_CI = [
+    Stage("mounts-and-builds", any_of(NEEDS_MORE, SLOW), offers="everything", computes=True),
+    Stage("stores-and-services", f"{any_of(NEEDS_MORE, SLOW)} - {COMPUTES}", offers="everything"),
+    Stage("containers", CONTAINERS, offers="everything"),
+]
+FOR_SOAKS = [Stage("long-stories", LONG_STORIES, offers="everything")]
+
+LEVELS = {
+    "quick": [stage for stage in FOR_EVERYONE if stage.offers == "nothing"],
+    "default": FOR_EVERYONE,
+    "all": FOR_EVERYONE + FOR_CI,
+    "machines": FOR_SOAKS,
+}
+
+
+def filter_of(stage: Stage, level: str) -> str:
+    """A test belongs to the last stage that names it. The first names them all, so each test is in exactly one."""
+    stages = FOR_EVERYONE + FOR_CI + FOR_SOAKS
+    excluded = [later.tests for later in stages[stages.index(stage) + 1 :]]
+    if level == "quick":
+        excluded.append(NOT_QUICK)
+
+    return f"({stage.tests}) - {any_of('none()', *excluded)}"
