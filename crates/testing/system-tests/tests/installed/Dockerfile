@@ -4,7 +4,7 @@ FROM $BASE
 # The file of Redis's package stays, since a test installs it again. Debian 13 has Docker's client in a package of its own.
 RUN apt-get update \
     && apt-get install -y --no-install-recommends systemd systemd-sysv dbus iproute2 iptables procps libzmq5 \
-        docker.io docker-compose etcd-server redis-server busybox-static \
+        docker.io docker-compose etcd-server redis-server busybox-static python3 \
     && { command -v docker || apt-get install -y --no-install-recommends docker-cli; } \
     && cd /root && apt-get download redis-server \
     && rm -rf /var/lib/apt/lists/* /usr/sbin/policy-rc.d

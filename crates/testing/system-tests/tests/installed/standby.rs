@@ -163,8 +163,12 @@ async fn a_project_keeps_its_data_through_all_faults() {
 
     configure(&lab, &format!("compose = '/srv/notes/compose.yml'\ndirectories = ['{VOLUME}', '/srv/notes']"));
     lab.until_store_is_whole().await;
-    first.refuses(&format!("{RUNNER} init"), 1, "the service still runs: stop notes_db_1");
-    first.sh(&format!("docker stop notes_db_1 && {RUNNER} init"));
+
+    // Compose 1 joins the parts of a name with underscores, and Compose 2 with hyphens.
+    let db = first.sh("docker ps --format '{{.Names}}'");
+    let beat = db.replace("db", "beat");
+    first.refuses(&format!("{RUNNER} init"), 1, &format!("the service still runs: stop {db}"));
+    first.sh(&format!("docker stop {db} && {RUNNER} init"));
     lab.start_runners(UNIT);
 
     assert!(until_whole(&lab).await.contains("may write to the volume /beats,"));
@@ -179,8 +183,9 @@ async fn a_project_keeps_its_data_through_all_faults() {
 
     // Nothing can refuse a person's `compose up`, but the runner undoes it.
     let standby = lab.others(lab.holder().await)[0];
-    standby.sh("! docker start notes_beat_1 && cd /srv/notes && docker-compose up --detach --no-deps beat");
-    standby.until(&format!("{RUNNER} status | grep 'has stopped notes_beat_1'")).await;
+    standby
+        .sh(&format!("! docker start {beat} && cd /srv/notes && docker-compose up --detach --no-deps beat"));
+    standby.until(&format!("{RUNNER} status | grep 'has stopped {beat}'")).await;
     standby.sh("rm /beats/0-*");
     standby.sh("systemctl restart docker && test -z \"$(docker ps --quiet)\"");
 
