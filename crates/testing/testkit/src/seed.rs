@@ -17,8 +17,11 @@ pub fn seed() -> u64 {
 /// The seeds of a simulation's histories, counted up from [`seed()`]. `MUSTER_HISTORIES` replaces `count`, so
 /// `SEED=N MUSTER_HISTORIES=1` replays one history.
 pub fn seeds(count: u64) -> Range<u64> {
+    let count = number_in("MUSTER_HISTORIES").unwrap_or(count);
+    assert!(count > 0, "a simulation needs at least one history");
+
     let first = seed();
-    first..first + number_in("MUSTER_HISTORIES").unwrap_or(count)
+    first..first + count
 }
 
 fn number_in(variable: &str) -> Option<u64> {

@@ -202,8 +202,7 @@ impl World {
 
 #[test]
 fn ten_hosts_run_a_job_once_and_a_host_that_dies_stops_it_for_one_expiry_at_most() {
-    let first = testkit::seed();
-    for seed in first..first + 40 {
+    for seed in testkit::seeds(40) {
         let mut world = World::new(seed);
         for round in 0..25 {
             // The first round starts with a new id; every fifth leaves behind the lease of a dead host.

@@ -82,11 +82,10 @@ fn is_traced() -> bool {
 }
 
 fn simulate(weather: Weather) {
-    let first_seed = testkit::seed();
     let mut all = Vec::new();
     let mut failed = Vec::new();
 
-    for seed in first_seed..first_seed + history_count() {
+    for seed in testkit::seeds(history_count()) {
         match catch_unwind(|| history(seed, weather)) {
             Ok(counts) => all.push(counts),
             Err(_) => failed.push(seed),

@@ -6,12 +6,18 @@ use std::sync::Mutex;
 use super::script::Script;
 use super::*;
 
-/// A log after some random operations that all succeeded, and its disk.
+/// A log of several segments after some random operations that all succeeded, and its disk.
 fn built(seed: u64) -> (Script, MemDisk) {
     let mut script = Script::new(seed, options());
     for _ in 0..110 {
         script.step(false);
     }
+    // With some seeds, those steps have not filled the first segment.
+    until("there are two segments", || {
+        script.step(false);
+        (script.disk.files("log/").len() >= 2).then_some(())
+    });
+
     until("outcomes are written", || script.log.shared.core().outcomes.is_empty().then_some(()));
     let disk = script.disk.killed();
     (script, disk)
@@ -49,7 +55,7 @@ fn a_last_segment_cut_anywhere_opens_with_what_was_before_the_cut() {
             cuts += 1;
         }
         assert!(tails.is_sorted(), "seed {seed}: more was there before a later cut");
-        assert!(tails.last().is_none_or(|tail| tail + 2 >= script.next()));
+        assert!(tails.last().is_none_or(|tail| tail + 2 >= script.next()), "seed {seed}");
     }
     println!("{cuts} cuts");
 }
@@ -60,7 +66,7 @@ fn an_earlier_segment_cut_or_missing_is_refused() {
         let (_, disk) = built(seed);
         let mut files = disk.files("log/");
         files.pop();
-        assert!(!files.is_empty());
+        assert!(!files.is_empty(), "seed {seed}");
         for (name, bytes) in files {
             for cut in (0..bytes.len()).step_by(7) {
                 let image = disk.killed();

@@ -55,7 +55,7 @@ fn a_write_that_was_not_synced_is_never_read_and_its_file_never_used_again() {
     assert!(failed.load(Ordering::Relaxed));
     assert_eq!((log.tail().borrow().0, sequences(&log, "b")), (2, vec![1]));
     assert_eq!(append(&log, new_write("three", 100)), 2);
-    for seed in 0..50 {
+    for seed in seeds(50) {
         let log = open(&disk.crashed(&mut Dice(seed))).unwrap();
         assert_eq!(&*get(&log, "b", 2).id, "three");
         assert_eq!(sequences(&log, "a"), [2], "the outcome went with the file and was written again");
