@@ -31,7 +31,7 @@ FUSE = any_of(
     tests_of("system-tests", "tour::the_tour_shows"),
 )
 
-# They need root, or a program that only --all installs.
+# They need something that not every machine has.
 NEEDS_MORE = any_of(
     # Stores other than Redis.
     "kind(test) & test(/consul|etcd|zookeeper|exhibitor|postgres|psql|kubernetes|in_every_store/) - package(keyrouter)",
@@ -49,6 +49,9 @@ NEEDS_MORE = any_of(
     tests_of("spawn-proxy", "machines::", "copies::real::"),
     tests_of("supervise", "the_child_has_its_user"),
     tests_of("update-log", "real::.*file_system"),
+    # A network address, or 11,000 open files.
+    tests_of("cluster-node", "access::open_address_reveals"),
+    tests_of("spawn-proxy", "bad_input::crowd::"),
     # pyzmq.
     tests_of("cluster-node", "(client|rolling)::"),
     tests_of("gone", "message_compat::"),

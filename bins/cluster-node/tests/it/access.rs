@@ -109,10 +109,8 @@ fn other_address() -> Option<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn open_address_reveals_nothing_without_login() {
-    let Some(address) = other_address() else {
-        println!("this host has no address but loopback");
-        return;
-    };
+    testkit::needs::extra("an address other than loopback");
+    let address = other_address().expect("this test needs a host with a default route");
     let plan = Plan::of(1);
     let open = format!("{address}:0");
     let mut process = plan.lone(1).args(["--api", &open]).start();

@@ -8,8 +8,7 @@ use testkit::{Act, Program, Raw, RecorderNode, Rule, TempDir, eventually};
 use super::{before, proxy_before};
 use crate::harness::{Flags, Proxy, ProxyProcess, SOON};
 
-#[expect(clippy::print_stderr, reason = "what was not tested has to be in the output")]
-/// Raises the open file limit and returns how many of the `requested` connections it allows.
+/// Raises the limit of open files, checks that it allows the `requested` connections, and returns their number.
 fn connections(requested: usize) -> usize {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
@@ -17,11 +16,9 @@ fn connections(requested: usize) -> usize {
     let most = getrlimit(Resource::Nofile)
         .current
         .map_or(usize::MAX, |most| usize::try_from(most).unwrap_or(usize::MAX));
-    let possible = requested.min(most.saturating_sub(1_000));
-    if possible < requested {
-        eprintln!("only {possible} of {requested} connections: this system's limit is {most} open files");
-    }
-    possible
+    let needed = requested + 1_000;
+    assert!(most >= needed, "this test needs {needed} open files, and `ulimit -Hn` is {most}");
+    requested
 }
 
 /// Sends one read on each connection, in batches.
