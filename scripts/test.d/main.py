@@ -5,6 +5,7 @@
 
 import json
 import os
+import signal
 import subprocess
 import sys
 import tempfile
@@ -53,7 +54,7 @@ class Run:
 
     def everything(self) -> None:
         stages = LEVELS[self.level]
-        if not self.step("build", self.nextest(stages[0], "run", "--no-run")):
+        if self.is_whole and not self.step("build", self.nextest(stages[0], "run", "--no-run")):
             return
 
         if self.is_whole and self.level != "machines":
@@ -63,8 +64,12 @@ class Run:
             may_be_left_out = stage.offers == "fuse" and self.level == "default"
             if may_be_left_out and (obstacle := fuse.obstacle()):
                 self.leave_out(stage, obstacle)
-            else:
-                self.run_stage(stage)
+                continue
+
+            self.run_stage(stage)
+            # nextest did not get to the tests, as with a wrong argument or --no-run. The next stage would not either.
+            if not self.junit_of(stage).exists():
+                return
 
         if self.is_whole and self.level == "all":
             for name, options in SHORT_SOAKS.items():
@@ -127,13 +132,24 @@ class Run:
 
 
 def call(command: list[str]) -> int:
-    """Unlike `subprocess.call`, this does not kill the command at Ctrl-C, so that it can stop its servers."""
+    """Runs a command. A signal ends the run, but only after the command has stopped its tests and servers."""
     child = subprocess.Popen(command)
-    try:
-        return child.wait()
-    except KeyboardInterrupt:
-        child.wait()
-        sys.exit(130)
+    received: list[int] = []
+
+    def on_signal(number: int, _frame: object) -> None:
+        received.append(number)
+        # A terminal sends Ctrl-C to the command itself.
+        if number == signal.SIGTERM:
+            child.terminate()
+
+    handlers = {number: signal.signal(number, on_signal) for number in (signal.SIGINT, signal.SIGTERM)}
+    exit_code = child.wait()
+    for number, handler in handlers.items():
+        signal.signal(number, handler)
+
+    if received:
+        sys.exit(128 + received[0])
+    return exit_code
 
 
 def main() -> int:
@@ -145,6 +161,9 @@ def main() -> int:
     with tempfile.TemporaryDirectory() as scratch:
         run = Run(Path(target), level, arguments, Path(scratch))
         run.everything()
+
+    if {"--no-run", "--help", "-h"}.intersection(arguments):
+        return 1 if run.summary.failed else 0
 
     run.summary.show()
     if run.summary.failed:

@@ -66,12 +66,15 @@ fn a_test_that_is_left_out_is_named_and_does_not_count_as_passed() {
 }
 
 #[test]
-fn a_stage_that_fails_or_crashes_fails_the_run_and_the_next_stage_still_runs() {
-    for fault in ["FAILS", "CRASHES"] {
-        let printed =
-            Checkout::new().run(&format!("{fault}=units-and-simulations scripts/test --workspace"), 1);
-        assert!(printed.contains("1 passed, 1 failed"), "{printed}");
-    }
+fn a_test_that_fails_fails_the_run_and_the_next_stage_still_runs() {
+    let printed = Checkout::new().run("FAILS=units-and-simulations scripts/test --workspace", 1);
+    assert!(printed.contains("1 passed, 1 failed"), "{printed}");
+}
+
+#[test]
+fn a_stage_that_ends_without_results_fails_the_run() {
+    let printed = Checkout::new().run("CRASHES=daemons scripts/test --workspace", 1);
+    assert!(printed.contains("the step 'daemons', with exit code 7"), "{printed}");
 }
 
 #[test]
