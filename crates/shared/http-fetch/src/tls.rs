@@ -54,7 +54,8 @@ pub(crate) fn client_config(tls: Option<&Tls>) -> Result<ClientConfig, FetchErro
             let found = rustls_native_certs::load_native_certs();
             let (added, _) = roots.add_parsable_certificates(found.certs);
             if added == 0 {
-                return Err(wrong("the system has no CA certificates; specify a CA".into()));
+                let advice = "specify a CA, install ca-certificates, or check SSL_CERT_FILE";
+                return Err(wrong(format!("the system has no CA certificates; {advice}")));
             }
         }
     }
