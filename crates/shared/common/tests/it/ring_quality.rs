@@ -35,7 +35,8 @@ fn ring_keeps_its_bounds() {
 fn rendezvous_moves_only_the_nodes_own_keys() {
     let mut random = Random::new(seed("rendezvous"));
     for (n, sets) in [(3, 60), (10, 20), (66, 2)] {
-        let spread = quality::sets(Algorithm::Rendezvous, n, sets, 1000, &mut random);
+        // Each of 65 successors inherits about 60 keys. With 15, chance alone would often double a share.
+        let spread = quality::sets(Algorithm::Rendezvous, n, sets, 4000, &mut random);
         assert_eq!(spread.most[STRAY], 0.0, "{n} nodes");
         assert!(spread.most[PEAK] <= 1.25 && spread.most[REBUILT_PEAK] <= 2.0, "{n} nodes: {spread:?}");
     }
