@@ -69,7 +69,12 @@ fn a_save_that_fails_at_any_call_leaves_the_old_notes_or_the_new_and_is_made_up_
     let log = start(&disk);
     for failing in 0..24 {
         let old = model.clone();
+
+        // The writer saves too, when it trims. Halfway through, it would save notes that are neither old nor new.
+        let writer = log.writer.lock().unwrap();
         (0..600).for_each(|key| set(&log, &mut model, key + failing, (key % 9 != 0).then_some(failing)));
+        drop(writer);
+
         let mut calls = 0..;
         disk.faults(move |_, name| {
             (name.starts_with("notes") && calls.next() == Some(failing)).then_some(Fault::Error(EIO))
