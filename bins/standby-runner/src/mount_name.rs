@@ -2,9 +2,7 @@
 
 use mirror::MountInfo;
 use standby::Record;
-
-/// How the names of all our mounts begin.
-pub(crate) const PREFIX: &str = "standby-runner";
+pub(crate) use standby_setup::MOUNT_PREFIX as PREFIX;
 
 /// The name of the present primary's mount, by which `exec` finds it.
 pub(crate) fn mount_name(record: &Record) -> String {

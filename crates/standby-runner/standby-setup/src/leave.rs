@@ -8,7 +8,8 @@ use anyhow::{Context, bail, ensure};
 use serde::{Deserialize, Serialize};
 
 use crate::home::{Home, Role, remove_tree};
-use crate::restore::{below, move_content};
+use crate::linux::LocalDisk;
+use crate::restore::Restore;
 use crate::runner::{Machine, Status};
 use crate::settings::Settings;
 use crate::store::{self, Member, retry};
@@ -100,6 +101,15 @@ impl Leaving {
             .then(|| Member { home: &self.home, addresses: self.settings.addresses() })
     }
 
+    fn restore<'a>(&'a self, aside: &'a std::path::Path) -> Restore<'a> {
+        Restore {
+            disk: &LocalDisk,
+            directories: self.settings.directories(),
+            data: self.settings.state_dir().join("data"),
+            aside,
+        }
+    }
+
     async fn run(&self, is_confirmed: bool) -> anyhow::Result<Departure> {
         let departure = match self.home.read_json(DEPARTURE) {
             Some(interrupted) if !self.may_be_outdated(&interrupted).await => interrupted,
@@ -142,6 +152,9 @@ impl Leaving {
         );
 
         let (outcome, status) = self.find_outcome().await?;
+        if outcome == Outcome::Restored {
+            self.restore(&self.settings.state_dir().with_added_extension("before")).check()?;
+        }
 
         let name = &self.home.name;
         say(match outcome {
@@ -248,16 +261,12 @@ impl Leaving {
 
     async fn take(&self, step: Step, departure: &Departure) -> anyhow::Result<()> {
         let Self { home, settings } = self;
-        let mut directories = settings.directories().iter();
-        let data = settings.state_dir().join("data");
+        let restore = self.restore(&departure.aside);
 
         match (step, departure.outcome) {
             (Step::StopRunner, outcome) => self.stop_runner(outcome).await,
-            (Step::SetOriginalAside, Outcome::Restored) => directories
-                .try_for_each(|directory| move_content(directory, &below(&departure.aside, directory))),
-            (Step::PutDataBack, Outcome::Restored) => {
-                directories.try_for_each(|directory| move_content(&below(&data, directory), directory))
-            }
+            (Step::SetOriginalAside, Outcome::Restored) => restore.set_originals_aside(),
+            (Step::PutDataBack, Outcome::Restored) => restore.put_data_back().map(drop),
             (Step::ReleaseService, Outcome::Restored) => settings.plan()?.resume_alone(),
             (Step::ReleaseService, Outcome::Retired) => settings.plan()?.retire(),
             (Step::SetOriginalAside | Step::PutDataBack | Step::ReleaseService, _) => Ok(()),
@@ -277,16 +286,7 @@ impl Leaving {
         units::remove(&self.home.runner_unit())?;
 
         if outcome == Outcome::Restored {
-            // Files that are moved out of a dead mount's place would go nowhere.
-            for directory in self.settings.directories() {
-                mirror::remove_stale_mount(directory)?;
-            }
-            let data = self.settings.state_dir().join("data");
-            let missing =
-                self.settings.directories().iter().find(|directory| !below(&data, directory).is_dir());
-            return missing.map_or(Ok(()), |missing| {
-                bail!("the group has no {}: remove it from `directories`", missing.display())
-            });
+            return Ok(());
         }
 
         // This is refused for as long as the group counts on this copy, which is deleted afterwards.

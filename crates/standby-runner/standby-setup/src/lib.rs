@@ -17,11 +17,14 @@
 #![forbid(unsafe_code)]
 
 mod accounts;
+mod aside;
 mod certificates;
+mod disk;
 mod home;
 mod invite;
 mod join;
 mod leave;
+mod linux;
 mod protocol;
 mod requirements;
 mod restore;
@@ -40,6 +43,7 @@ pub use indicatif::{HumanBytes, ProgressBar};
 pub use invite::{invite, print_token};
 pub use join::{JoinOptions, join};
 pub use leave::leave;
+pub use linux::MOUNT_PREFIX;
 pub use requirements::size_of;
 pub use setup::{SetupOptions, setup};
 pub use terminal::{byte_bar, byte_counter, spinner};

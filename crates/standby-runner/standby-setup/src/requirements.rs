@@ -63,7 +63,13 @@ struct Usage {
 impl Usage {
     fn of(directories: &[PathBuf]) -> Self {
         let mut usage = Self::default();
+        let mut linked = BTreeSet::new();
         for (_, file) in walk(directories).take(MOST_FILES) {
+            let is_counted = file.is_file() && file.nlink() > 1 && !linked.insert((file.dev(), file.ino()));
+            if is_counted {
+                continue;
+            }
+
             usage.bytes += file.blocks() * 512;
             usage.uids.insert(file.uid());
             usage.gids.insert(file.gid());

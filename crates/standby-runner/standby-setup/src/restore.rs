@@ -1,111 +1,230 @@
-//! Puts the group's data back into the service's own directories. Each step can be repeated after a crash.
+//! Puts the group's data back into the service's own directories. The group's copy is only read, so each step can be
+//! repeated after a crash, whatever has appeared in those directories meanwhile.
 
-use std::fs;
-use std::io::ErrorKind;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use anyhow::Context;
-use managed_service::{Tool, sync_file_system};
+use anyhow::{Context, bail, ensure};
+use indicatif::HumanBytes;
 
-use crate::home::remove_tree;
+use crate::aside::{UNFINISHED, content, discard, ensure_equal, set_aside};
+use crate::disk::{Disk, Kind};
 
-/// Where a copy across file systems is made, and where its source goes before it is deleted.
-const UNFINISHED: &str = ".standby-runner-unfinished";
+/// The same files may take a little more room on another file system.
+const SPARE_PERCENT: u64 = 2;
 
 /// The same directory below another top.
 pub(crate) fn below(top: &Path, directory: &Path) -> PathBuf {
     top.join(directory.strip_prefix("/").unwrap_or(directory))
 }
 
-/// Moves what is in a directory into another, which also gets its owner and mode. The directories themselves stay,
-/// since either may be a mount point.
-pub(crate) fn move_content(from: &Path, to: &Path) -> anyhow::Result<()> {
-    if !from.exists() {
-        return Ok(());
-    }
+pub(crate) struct Restore<'a> {
+    pub(crate) disk: &'a dyn Disk,
+    /// The service's directories.
+    pub(crate) directories: &'a [PathBuf],
+    /// The group's copy, which has each of them under its whole path.
+    pub(crate) data: PathBuf,
+    /// Where this machine's own files go.
+    pub(crate) aside: &'a Path,
+}
 
-    let moved = || {
-        fs::create_dir_all(to)?;
-        remove_tree(&from.join(UNFINISHED))?;
-        let names = from
-            .read_dir()?
-            .map(|entry| entry.map(|entry| entry.file_name()))
-            .collect::<Result<Vec<_>, _>>()?;
-        for name in names.iter().filter(|name| *name != "lost+found") {
-            move_entry(&from.join(name), &to.join(name))?;
+impl Restore<'_> {
+    /// Finds what would stop the restore halfway. The service may still be running.
+    pub(crate) fn check(&self) -> anyhow::Result<()> {
+        let mut bytes_by_device = BTreeMap::new();
+        for directory in self.directories {
+            let source = self.source_of(directory)?;
+            let measures = self.disk.measure(&[source, directory.clone(), self.aside.to_owned()])?;
+            let [copy, own, aside] = &measures[..] else { bail!("cannot measure {}", directory.display()) };
+            if let Some(inner) = &own.inner_mount {
+                bail!(
+                    "a file system is mounted at {}, inside the service's directory: stop the runner, unmount it, \
+                     and start the runner again",
+                    inner.display()
+                );
+            }
+
+            let moved_out = if own.volume.is_same_mount(aside.volume) { 0 } else { own.used_bytes };
+            let moved_in = if copy.volume.is_same_mount(own.volume) { 0 } else { copy.used_bytes };
+            let growth = moved_in.saturating_sub(moved_out);
+
+            for (place, volume, bytes) in
+                [(self.aside, aside.volume, moved_out), (directory, own.volume, growth)]
+            {
+                let needed: &mut u64 = bytes_by_device.entry(volume.device).or_default();
+                *needed += bytes + bytes / 100 * SPARE_PERCENT;
+                ensure!(
+                    *needed <= volume.free_bytes,
+                    "{} needs {} more, and its disk has {} free: make room",
+                    place.display(),
+                    HumanBytes(*needed),
+                    HumanBytes(volume.free_bytes)
+                );
+            }
         }
-
-        // With the directory empty, this copies only its attributes.
-        copy(&from.join("."), to)?;
-        sync_file_system(from)?;
-        sync_file_system(to)
-    };
-    moved().with_context(|| format!("cannot move the files of {} to {}", from.display(), to.display()))
-}
-
-fn move_entry(from: &Path, to: &Path) -> anyhow::Result<()> {
-    match fs::rename(from, to) {
-        Err(error) if error.kind() == ErrorKind::CrossesDevices => {}
-        renamed => return Ok(renamed?),
+        Ok(())
     }
 
-    // It gets its name only when it is whole, so one that has its name is from an attempt that came that far.
-    if to.symlink_metadata().is_err() {
-        let unfinished = to.with_file_name(UNFINISHED);
-        remove_tree(&unfinished)?;
-        copy(from, &unfinished)?;
-        sync_file_system(to.parent().unwrap_or(to))?;
-        fs::rename(unfinished, to)?;
-        sync_file_system(to.parent().unwrap_or(to))?;
+    /// Empties the service's directories.
+    pub(crate) fn set_originals_aside(&self) -> anyhow::Result<()> {
+        for directory in self.directories {
+            self.disk.uncover(directory)?;
+            set_aside(self.disk, directory, |_| true, |number| below(&self.place(number), directory))?;
+        }
+        Ok(())
     }
 
-    let discarded = from.with_file_name(UNFINISHED);
-    fs::rename(from, &discarded)?;
-    remove_tree(&discarded)
-}
+    /// Returns the parts of the group's copy that are now on disk in the service's directories, and were compared there.
+    pub(crate) fn put_data_back(&self) -> anyhow::Result<Vec<PathBuf>> {
+        let put_back = |directory: &PathBuf| {
+            let source = self.source_of(directory)?;
+            self.fill(directory, &source).with_context(|| {
+                format!(
+                    "cannot copy the data to {}, so it stays in {}",
+                    directory.display(),
+                    source.display()
+                )
+            })?;
+            Ok(source)
+        };
+        self.directories.iter().map(put_back).collect()
+    }
 
-fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
-    let paths = [from, to].map(|path| path.display().to_string());
-    Tool::new("cp")
-        .with(["--archive", "--no-target-directory", "--"])
-        .with(paths)
-        .output_without_timeout()
-        .map(drop)
+    /// The first is for this machine's own files, and the others for what appears between two attempts.
+    fn place(&self, number: usize) -> PathBuf {
+        match number {
+            1 => self.aside.to_owned(),
+            _ => self.aside.join(format!("later-{}", number - 1)),
+        }
+    }
+
+    fn source_of(&self, directory: &Path) -> anyhow::Result<PathBuf> {
+        let source = below(&self.data, directory);
+        ensure!(
+            self.disk.kind(&source)? == Some(Kind::Directory),
+            "the group's copy has no {}: mount the disk of {} if it is missing, or remove that from `directories`",
+            directory.display(),
+            self.data.display()
+        );
+        Ok(source)
+    }
+
+    fn fill(&self, directory: &Path, source: &Path) -> anyhow::Result<()> {
+        let disk = self.disk;
+        disk.uncover(directory)?;
+        disk.create_directory(directory)?;
+        self.clear_the_way(directory, source)?;
+
+        let unfinished = directory.join(UNFINISHED);
+        disk.copy(source, &unfinished)?;
+        disk.sync(directory)?;
+
+        let names = content(disk, source)?;
+        for name in &names {
+            disk.rename(&unfinished.join(name), &directory.join(name))?;
+        }
+        disk.remove(&unfinished)?;
+        disk.copy_attributes(source, directory)?;
+        disk.sync(directory)?;
+
+        names.iter().try_for_each(|name| ensure_equal(disk, &source.join(name), &directory.join(name)))
+    }
+
+    /// An entry that exists may be from an earlier attempt, or from a program such as systemd-tmpfiles. Its name does
+    /// not tell which.
+    ///
+    /// Names that the copy lacks are left alone. Version 0.4 moved the entries, so after its interrupted `leave` they
+    /// are a part of the data.
+    fn clear_the_way(&self, directory: &Path, source: &Path) -> anyhow::Result<()> {
+        let disk = self.disk;
+        let names: BTreeSet<_> = content(disk, source)?.into_iter().collect();
+
+        for name in &names {
+            let entry = directory.join(name);
+            if disk.exists(&entry)? && self.adds_nothing(&entry, &source.join(name))? {
+                discard(disk, &entry, directory)?;
+            }
+        }
+        set_aside(
+            disk,
+            directory,
+            |name| names.contains(name),
+            |number| below(&self.place(number + 1), directory),
+        )
+    }
+
+    fn adds_nothing(&self, entry: &Path, in_copy: &Path) -> anyhow::Result<bool> {
+        let is_empty = self.disk.kind(entry)? == Some(Kind::Directory) && self.disk.names(entry)?.is_empty();
+        Ok(is_empty || self.disk.difference(in_copy, entry)?.is_none())
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::{MetadataExt, PermissionsExt};
+    use std::fs;
+    use std::process::Command;
 
-    use testkit::{Snapshot, TempDir, snapshot};
+    use testkit::{TempDir, snapshot};
 
     use super::*;
+    use crate::linux::LocalDisk;
 
-    /// Moving its entries changes the time of the directory itself.
-    fn below_top(top: &Path) -> Snapshot {
-        let mut files = snapshot(top);
-        files.0.remove(Path::new("."));
-        files
+    const DATA: &str = "mkdir a b; echo 1 >a/file; ln a/file b/link; ln -s nowhere c; mkfifo d; truncate -s 3M e; chmod 750 .";
+
+    fn run_in(directory: &Path, line: &str) {
+        fs::create_dir_all(directory).unwrap();
+        assert!(Command::new("sh").args(["-ec", line]).current_dir(directory).status().unwrap().success());
+    }
+
+    /// Runs a test with the service's directory on the copy's file system, and on another.
+    fn on_both_file_systems(test: impl Fn(&Restore<'_>, &Path)) {
+        let near = TempDir::new();
+        let far = Path::new("/dev/shm").join(format!("restore-test-{:x}", rand::random::<u64>()));
+
+        for directory in [near.join("service"), far] {
+            let state = TempDir::new();
+            let restore = Restore {
+                disk: &LocalDisk,
+                directories: std::slice::from_ref(&directory),
+                data: state.join("data"),
+                aside: &state.join("before"),
+            };
+            run_in(&below(&restore.data, &directory), DATA);
+
+            test(&restore, &directory);
+            fs::remove_dir_all(&directory).unwrap();
+        }
     }
 
     #[test]
-    fn a_move_can_be_repeated_also_across_file_systems() {
-        let other_file_system = Path::new("/dev/shm").join(format!("restore-test-{}", std::process::id()));
-        let near = TempDir::new();
+    fn what_appears_between_two_attempts_is_kept_and_not_taken_for_the_data() {
+        on_both_file_systems(|restore, directory| {
+            run_in(directory, "mkdir a; echo old >a/file; ln a/file own");
+            let original = snapshot(directory).without_times();
+            let data = snapshot(&below(&restore.data, directory)).without_times();
 
-        for to in [near.join("to"), other_file_system] {
-            let from = TempDir::new();
-            fs::create_dir(from.join("a")).unwrap();
-            from.write("a/file", "1");
-            from.write("b", "2");
-            fs::set_permissions(&*from, fs::Permissions::from_mode(0o750)).unwrap();
-            let before = below_top(&from);
+            restore.check().unwrap();
+            restore.set_originals_aside().unwrap();
+            run_in(directory, "mkdir a b; echo new >a/stranger");
+            restore.put_data_back().unwrap();
+            restore.put_data_back().unwrap();
+            fs::remove_dir_all(&restore.data).unwrap();
 
-            move_content(&from, &to).unwrap();
-            move_content(&from, &to).unwrap();
-            assert_eq!((below_top(&to), to.metadata().unwrap().mode() & 0o777), (before, 0o750));
-            assert_eq!(from.read_dir().unwrap().count(), 0);
-            remove_tree(&to).unwrap();
-        }
+            assert_eq!(snapshot(directory).without_times(), data);
+            assert_eq!(snapshot(&below(restore.aside, directory)).without_times(), original);
+            assert!(below(&restore.place(2), directory).join("a/stranger").exists());
+            assert!(!restore.place(3).exists());
+        });
+    }
+
+    #[test]
+    fn what_version_0_4_has_moved_already_stays() {
+        on_both_file_systems(|restore, directory| {
+            run_in(directory, "echo moved >early");
+            run_in(&below(&restore.data, directory), &format!("mkdir {UNFINISHED}"));
+
+            restore.put_data_back().unwrap();
+            assert_eq!(LocalDisk.names(directory).unwrap(), ["a", "b", "c", "d", "e", "early"]);
+        });
     }
 }

@@ -1,0 +1,181 @@
+//! The file systems of this machine.
+
+use std::ffi::OsString;
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, chown};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, ensure};
+use daemon::durable;
+use managed_service::{Tool, sync_file_system};
+use rustix::fs::{AtFlags, CWD, StatxFlags, XattrFlags};
+
+use super::compare::{difference, extended_attributes, sorted_names};
+use super::uncovered::{UncoveredView, is_covered};
+use crate::disk::{Disk, Kind, Measure, Volume};
+use crate::requirements::size_of;
+
+pub(crate) struct LocalDisk;
+
+impl Disk for LocalDisk {
+    fn read(&self, file: &Path) -> anyhow::Result<Option<String>> {
+        unless_absent(fs::read_to_string(file), file)
+    }
+
+    fn write(&self, file: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
+        durable::write_with_directories(file, text.as_bytes(), mode)
+            .with_context(|| format!("cannot write {}", file.display()))
+    }
+
+    fn kind(&self, path: &Path) -> anyhow::Result<Option<Kind>> {
+        let found = unless_absent(path.symlink_metadata(), path)?;
+        Ok(found.map(|found| if found.is_dir() { Kind::Directory } else { Kind::File }))
+    }
+
+    fn names(&self, directory: &Path) -> anyhow::Result<Vec<OsString>> {
+        Ok(unless_absent(sorted_names(directory), directory)?.unwrap_or_default())
+    }
+
+    fn create_directory(&self, directory: &Path) -> anyhow::Result<()> {
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(directory);
+        created.with_context(|| format!("cannot create {}", directory.display()))
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> anyhow::Result<()> {
+        ensure!(
+            !self.exists(to)?,
+            "{} has appeared just now: stop the program that writes there",
+            to.display()
+        );
+        fs::rename(from, to).with_context(|| format!("cannot rename {} to {}", from.display(), to.display()))
+    }
+
+    fn remove(&self, path: &Path) -> anyhow::Result<()> {
+        let removed = match self.kind(path)? {
+            None => Ok(()),
+            Some(Kind::Directory) => fs::remove_dir_all(path),
+            Some(Kind::File) => fs::remove_file(path),
+        };
+        removed.with_context(|| format!("cannot remove {}", path.display()))
+    }
+
+    fn sync(&self, path: &Path) -> anyhow::Result<()> {
+        sync_file_system(nearest_existing(path)?)
+    }
+
+    fn copy(&self, from: &Path, to: &Path) -> anyhow::Result<()> {
+        let cp = |options: &[&str]| {
+            let paths = [from, to].map(|path| path.display().to_string());
+            let tool = Tool::new("cp").with(options).with(["--archive", "--no-target-directory", "--"]);
+            tool.with(paths).output_without_timeout().map(drop)
+        };
+        ensure!(!self.exists(to)?, "cannot copy to {}, which exists", to.display());
+
+        // Links can fail within one mount too, as between two projects with quotas.
+        if self.volume(from)?.is_same_mount(self.volume(to)?) && cp(&["--link"]).is_ok() {
+            return Ok(());
+        }
+        self.remove(to)?;
+        cp(&[])
+    }
+
+    fn copy_attributes(&self, from: &Path, to: &Path) -> anyhow::Result<()> {
+        let copy = || {
+            let model = from.metadata()?;
+            chown(to, Some(model.uid()), Some(model.gid()))?;
+            for (name, value) in extended_attributes(&from.canonicalize()?)? {
+                rustix::fs::setxattr(to, name, &value, XattrFlags::empty())?;
+            }
+            fs::set_permissions(to, model.permissions())
+        };
+        copy().with_context(|| format!("cannot give {} the attributes of {}", to.display(), from.display()))
+    }
+
+    fn difference(&self, original: &Path, copy: &Path) -> anyhow::Result<Option<PathBuf>> {
+        difference(original, copy)
+    }
+
+    fn volume(&self, path: &Path) -> anyhow::Result<Volume> {
+        let path = nearest_existing(path)?;
+        let failed = || format!("cannot read the file system of {}", path.display());
+        let space = rustix::fs::statvfs(path).with_context(failed)?;
+        let found =
+            rustix::fs::statx(CWD, path, AtFlags::empty(), StatxFlags::MNT_ID).with_context(failed)?;
+
+        Ok(Volume {
+            device: rustix::fs::makedev(found.stx_dev_major, found.stx_dev_minor),
+            mount: found.stx_mnt_id,
+            free_bytes: space.f_bavail.saturating_mul(space.f_frsize),
+        })
+    }
+
+    fn measure(&self, directories: &[PathBuf]) -> anyhow::Result<Vec<Measure>> {
+        let places =
+            directories.iter().map(|directory| real_path(directory)).collect::<anyhow::Result<Vec<_>>>()?;
+        let view = UncoveredView::of(&places)?;
+
+        let measure = |place: &PathBuf| {
+            Ok(Measure {
+                volume: self.volume(&view.path_of(place))?,
+                used_bytes: size_of(&[view.path_of(place)]),
+                inner_mount: view.mount_inside(place)?,
+            })
+        };
+        places.iter().map(measure).collect()
+    }
+
+    fn uncover(&self, directory: &Path) -> anyhow::Result<()> {
+        let shown = directory.display();
+        mirror::remove_stale_mount(directory)
+            .with_context(|| format!("{shown} is a stale mount: run `umount -l {shown}`"))?;
+        ensure!(!is_covered(&real_path(directory)?)?, "a runner still has {shown} mounted: stop it");
+        Ok(())
+    }
+}
+
+fn unless_absent<T>(result: io::Result<T>, path: &Path) -> anyhow::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some).with_context(|| format!("cannot read {}", path.display())),
+    }
+}
+
+fn nearest_existing(path: &Path) -> anyhow::Result<&Path> {
+    for ancestor in path.ancestors() {
+        if unless_absent(ancestor.metadata(), ancestor)?.is_some() {
+            return Ok(ancestor);
+        }
+    }
+    Ok(Path::new("."))
+}
+
+/// Resolves the links in the part that exists.
+fn real_path(path: &Path) -> anyhow::Result<PathBuf> {
+    let existing = nearest_existing(path)?;
+    let mut real = existing.canonicalize().with_context(|| format!("cannot read {}", existing.display()))?;
+    real.extend(path.strip_prefix(existing).unwrap_or(path));
+    Ok(real)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_does_not_exist_is_absent() {
+        let top = testkit::TempDir::new();
+        let missing = top.join("missing/file");
+        assert_eq!(LocalDisk.read(&missing).unwrap(), None);
+        assert!(LocalDisk.names(&missing).unwrap().is_empty());
+        LocalDisk.remove_durably(&missing).unwrap();
+
+        // Not even root can read through this.
+        std::os::unix::fs::symlink("circle", top.join("circle")).unwrap();
+        let unreadable = top.join("circle/file");
+        assert!(LocalDisk.read(&unreadable).unwrap_err().to_string().contains("circle/file"));
+        assert!(LocalDisk.names(&unreadable).is_err());
+        assert!(LocalDisk.exists(&unreadable).is_err());
+        assert!(LocalDisk.remove(&unreadable).is_err());
+    }
+}
