@@ -2,9 +2,12 @@
 
 use daemon::settings::key;
 use daemon::{Failure, Start};
+use standby_setup::InstalledGroup;
+use tokio::runtime::Handle;
 
 use crate::commands::{backup, exec, init, pause, primary, record, status};
 use crate::config::Config;
+use crate::own_program::this_machine;
 use crate::run;
 
 /// Runs the subcommand.
@@ -17,13 +20,22 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
     }
     // One worker, so that an answer and its acknowledgements meet without waking another thread.
     let runtime = threads::runtime(1)?;
-    let (config, values) = (&start.config, start.loaded.values());
+    let values = start.loaded.values();
+    let installed = installed_group(&start, runtime.handle());
+    let installed = installed.as_ref();
+
+    let mut config = start.config.clone();
+    if let Some(lock) = installed.and_then(InstalledGroup::working_lock) {
+        config.lock = gone::lock::dial(&lock)?;
+    }
+    let config = &config;
+
     let argument = |name| start.arguments.get(name).unwrap_or_default();
     let ended = runtime.block_on(async {
         match start.subcommand.unwrap_or_default() {
             "run" => run::run(&start).await,
             "init" => init::run(config, values).await,
-            "status" => status::run(config, values).await,
+            "status" => status::run(config, installed, values).await,
             "exec" => exec::run(config, values, start.arguments.all("job")).await,
             "backup" => {
                 backup::run(config, argument("dir").as_ref(), values.opt_path(key!("share-with")).as_deref())
@@ -34,7 +46,7 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
             "resume" => pause::resume(config).await,
             "verify" => primary::verify(config).await,
             "reload" => primary::reload(config, values).await,
-            "remove" => record::remove(config, argument("address")).await,
+            "remove" => record::remove(config, installed, argument("address")).await,
             "min-copies" => record::set_min_copies(config, argument("number")).await,
             "promote" => record::promote(config, values).await,
             _ => Err(Failure::usage("the subcommand must come first: see standby-runner --help").into()),
@@ -42,5 +54,15 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
     });
     // Blocking work that hangs on a disk or a resolver must not delay the exit.
     runtime.shutdown_background();
-    ended
+    ended.map_err(|error| status::with_way_out(error, installed))
+}
+
+/// The commands of such a group turn to another machine's member of etcd if this one's is down. That is not for the
+/// daemon, which would go on depending on that machine, nor for the commands that create a record.
+fn installed_group(start: &Start<Config>, runtime: &Handle) -> Option<InstalledGroup> {
+    if matches!(start.subcommand, Some("run" | "init" | "promote")) {
+        return None;
+    }
+    let lock = start.loaded.values().opt_text(key!("lock"))?;
+    InstalledGroup::find(&this_machine(runtime, false), start.config.id.as_str(), &lock)
 }

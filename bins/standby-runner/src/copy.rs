@@ -14,6 +14,7 @@ use mirror::{Change, Journal, Operation, OwnChanges, Time, Trail, Tree};
 use parking_lot::Mutex;
 use standby::{Halt, Id, Integrity, Local, Marks, Position, Record};
 
+use crate::known_machines;
 use crate::marks_file::{MARKS, Stored};
 use crate::reached::{self, Reached};
 use crate::reserve::{self, Reserve};
@@ -23,6 +24,9 @@ pub(crate) const DATA: &str = "data";
 /// Holds versions of files that a repair has overwritten.
 pub(crate) const OUTVOTED: &str = "outvoted";
 const TRAIL: &str = "trail";
+/// The runner's own entries in the state directory. Any other may have data of the service.
+pub(crate) const BOOKKEEPING: [&str; 5] =
+    [MARKS, TRAIL, known_machines::FILE_NAME, reached::FILE_NAME, reserve::FILE_NAME];
 /// How long a start looks for files that were changed after the last stop.
 const LONGEST_CHECK: Duration = Duration::from_secs(10);
 
@@ -68,13 +72,11 @@ impl LocalCopy {
         let (dir, data) = (StateDir::open(path)?, path.join(DATA));
         dir.check_format("standby-runner", FORMAT)?;
         // A service that found the plain files could change them behind the mirror's back.
-        dir.restrict(|name| {
-            [DATA, MARKS, OUTVOTED, TRAIL, reached::FILE_NAME, reserve::FILE_NAME].contains(&name)
-        });
+        dir.restrict(|name| [DATA, OUTVOTED].contains(&name) || BOOKKEEPING.contains(&name));
         fs::create_dir_all(&data).with_context(|| format!("cannot create {}", data.display()))?;
 
         let cannot_write = || format!("cannot write to {}", path.display());
-        let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim().to_owned();
+        let boot = present_boot()?;
         let mut stored = Stored::of(&dir, &data, is_empty(&data)?)?;
         let (trail, own_changes) =
             Trail::open(&dir.file(TRAIL), &data, stored.ending(&boot)).with_context(cannot_write)?;
@@ -297,6 +299,10 @@ impl LocalCopy {
     fn blame(&self, error: &io::Error) -> io::Error {
         io::Error::new(error.kind(), format!("cannot write to {}: {error}", self.path().display()))
     }
+}
+
+pub(crate) fn present_boot() -> io::Result<String> {
+    Ok(fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim().to_owned())
 }
 
 /// The clock from which files get their times. It lags behind the usual one by up to a tick.

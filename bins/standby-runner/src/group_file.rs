@@ -12,7 +12,7 @@ pub(crate) fn find(
         return Ok(None);
     }
 
-    let mut groups = standby_setup::groups_on_this_machine();
+    let mut groups = standby_setup::groups_on_this_machine().map_err(|error| format!("{error:#}"))?;
     let wanted = given("id");
     groups.retain(|(id, _)| wanted.as_ref().is_none_or(|wanted| wanted == id));
     match &groups[..] {

@@ -1,15 +1,24 @@
-//! Passes `setup`, `join`, `token` and `leave` to the crate `standby-setup`. They need no group's settings to begin with.
+//! Passes the installer's subcommands to the crate `standby-setup`. They need no group's settings to begin with.
 
-use std::net::IpAddr;
-use std::path::PathBuf;
+use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
 
-use daemon::settings::{Problems, Values, key};
+use anyhow::ensure;
+use daemon::settings::{Key, Problems, Values, key};
 use daemon::{Failure, Start};
 use managed_service::Service;
-use standby_setup::{JoinOptions, SetupOptions};
+use runner::api::ApiConfig;
+use standby_setup::{Choices, JoinOptions, SetupOptions};
+
+use crate::copy::real_path;
+use crate::own_program::this_machine;
+use crate::peer::Keys;
 
 /// The subcommands of the installer.
-pub const SUBCOMMANDS: [&str; 5] = ["setup", "join", "token", "leave", "invite"];
+pub const SUBCOMMANDS: [&str; 7] = ["setup", "join", "token", "leave", "recover", "invite", "dismiss"];
+
+const FILES_OF_API: [Key; 4] =
+    [key!("api.token-file"), key!("tls.cert"), key!("tls.key"), key!("tls.client-ca")];
 
 /// What the table of settings cannot check by itself.
 #[derive(Debug)]
@@ -21,16 +30,29 @@ pub struct Config {
 
 impl daemon::settings::Config for Config {
     fn from_values(values: &Values, problems: &mut Problems) -> Option<Self> {
-        let mut ip = |key| {
+        let mut ip = |key, parse: fn(&str) -> Option<IpAddr>| {
             let text = values.knows(key).then(|| values.opt_text(key))??;
-            let not_an_ip = |_| problems.report(values, key, format!("'{text}' is not an IP address"));
-            text.parse().map_err(not_an_ip).ok()
+            let ip = parse(&text);
+            if ip.is_none() {
+                problems.report(values, key, format!("'{text}' is not an IP address"));
+            }
+            ip
         };
-        let address = ip(key!("address"));
-        let replaced = ip(key!("replace"));
+        let address = ip(key!("address"), |text| text.parse().ok());
+        let replaced = ip(key!("replace"), crate::commands::ip_of);
 
-        let service =
-            values.knows(key!("unit")).then(|| runner::service::read_installed(values, problems)).flatten();
+        let is_setup = values.knows(key!("unit"));
+        let service = is_setup.then(|| runner::service::read_installed(values, problems)).flatten();
+
+        // The runner would find a bad file only once the machine has been changed.
+        if is_setup || values.knows(key!("replace")) {
+            ApiConfig::from_values(values, problems);
+        }
+        if is_setup
+            && let Some(Err(error)) = values.opt_path(key!("secret-file")).map(|file| Keys::secrets(&file))
+        {
+            problems.report(values, key!("secret-file"), error.to_string());
+        }
         Some(Self { service, address, replaced })
     }
 }
@@ -40,41 +62,105 @@ impl daemon::settings::Config for Config {
 /// # Errors
 /// Why it failed, in one sentence.
 pub fn run(start: Start<Config>) -> anyhow::Result<()> {
-    if start.subcommand != Some("invite") {
+    let subcommand = start.subcommand.unwrap_or_default();
+    if !matches!(subcommand, "invite" | "dismiss") {
         start.one_shot();
     }
+
+    let config = &start.config;
     let values = start.loaded.values();
-    let Config { service, address, replaced } = &start.config;
-    let is_confirmed = values.knows(key!("yes")) && values.switch(key!("yes"));
+    let runtime = threads::runtime(1)?;
+    let host = || {
+        ensure!(rustix::process::geteuid().is_root(), "this changes units and files in /etc: run it as root");
+        Ok(this_machine(runtime.handle(), values.knows(key!("yes")) && values.switch(key!("yes"))))
+    };
     let group = || values.opt_text(key!("id")).ok_or(Failure::running("no group is set up on this machine"));
 
-    threads::runtime(1)?.block_on(async {
-        match start.subcommand.unwrap_or_default() {
-            "setup" => {
-                let options = SetupOptions {
-                    service: service
-                        .clone()
-                        .ok_or(Failure::usage("name the service with --unit or --compose"))?,
-                    name: values.opt_text(key!("id")),
-                    directories: values.texts(key!("directories")).into_iter().map(PathBuf::from).collect(),
-                    address: *address,
-                    lock: values.opt_text(key!("lock")),
-                    is_confirmed,
-                };
-                standby_setup::setup(options).await
-            }
-            "join" => {
-                let token = start.arguments.get("token").unwrap_or_default();
-                let is_witness = values.switch(key!("witness"));
-                standby_setup::join(
-                    token,
-                    JoinOptions { address: *address, replaced: *replaced, is_witness, is_confirmed },
-                )
-                .await
-            }
-            "token" => standby_setup::print_token(&group()?).await,
-            "leave" => standby_setup::leave(&group()?, is_confirmed).await,
-            _ => standby_setup::invite(&group()?).await,
+    let ended = match subcommand {
+        "setup" => {
+            let options = setup_options(config, values)?;
+            standby_setup::setup(&host()?, &options)
         }
+        "join" => {
+            let options = join_options(config, values)?;
+            standby_setup::join(&host()?, start.arguments.get("token").unwrap_or_default(), &options)
+        }
+        "token" => standby_setup::print_token(&host()?, &group()?),
+        "leave" => standby_setup::leave(&host()?, &group()?, values.switch(key!("force"))),
+        "recover" => standby_setup::recover(&host()?, &group()?, config.address),
+        "dismiss" => standby_setup::dismiss(&host()?, &group()?),
+        _ => standby_setup::invite(&host()?, &group()?),
+    };
+    // A response to a joining machine may still wait for this runtime, and must not see it end.
+    std::mem::forget(runtime);
+    ended
+}
+
+fn setup_options(config: &Config, values: &Values) -> anyhow::Result<SetupOptions> {
+    let service =
+        config.service.clone().ok_or(Failure::usage("name the service with --unit or --compose"))?;
+    let advertised = advertised_address(config, values)?;
+
+    let mut choices = choices_of_machine(values)?;
+    choices.extend(values.opt_text(key!("lock")).map(|lock| ("lock", lock)));
+    choices.extend(chosen_file(values, key!("secret-file"))?);
+
+    Ok(SetupOptions {
+        service,
+        name: values.opt_text(key!("id")),
+        directories: values.texts(key!("directories")).into_iter().map(PathBuf::from).collect(),
+        address: config.address.or(advertised.map(|address| address.ip())),
+        first_port: advertised.map(|address| address.port()),
+        choices,
     })
+}
+
+fn advertised_address(config: &Config, values: &Values) -> anyhow::Result<Option<SocketAddr>> {
+    let Some(given) = values.opt_address(key!("advertise")) else { return Ok(None) };
+    let needs_ip =
+        |_| Failure::usage(format!("--advertise {given} has a name, and `setup` needs an IP address"));
+    let address: SocketAddr = given.to_string().parse().map_err(needs_ip)?;
+
+    ensure!(
+        config.address.is_none_or(|ip| ip == address.ip()),
+        Failure::usage("--advertise and --address name different addresses: leave one out")
+    );
+    Ok(Some(address))
+}
+
+fn join_options(config: &Config, values: &Values) -> anyhow::Result<JoinOptions> {
+    let is_witness = values.switch(key!("witness"));
+    let choices = choices_of_machine(values)?;
+    ensure!(
+        !is_witness || choices.is_empty(),
+        Failure::usage(
+            "a witness has no copy and no API: leave out --state-dir, --api, --api-token-file, --tls-cert, --tls-key and --tls-client-ca"
+        )
+    );
+    Ok(JoinOptions { address: config.address, replaced: config.replaced, is_witness, choices })
+}
+
+/// The settings that each machine may choose for itself.
+fn choices_of_machine(values: &Values) -> anyhow::Result<Choices> {
+    let mut choices = Choices::new();
+    if let Some(directory) = values.opt_path(key!("state-dir")) {
+        choices.push(("state-dir", text_of(&real_path(&directory)?)));
+    }
+    choices
+        .extend(values.opt_address(key!("api.address")).map(|address| ("api.address", address.to_string())));
+
+    for key in FILES_OF_API {
+        choices.extend(chosen_file(values, key)?);
+    }
+    Ok(choices)
+}
+
+/// Links stay as they are, since a renewal of a certificate points them at another file.
+fn chosen_file(values: &Values, key: Key) -> anyhow::Result<Option<(&'static str, String)>> {
+    let Some(file) = values.opt_path(key) else { return Ok(None) };
+    Ok(Some((key.name(), text_of(&std::path::absolute(file)?))))
+}
+
+fn text_of(path: &Path) -> String {
+    path.display().to_string()
 }

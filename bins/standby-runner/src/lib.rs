@@ -9,7 +9,7 @@
 //! | `layout`, `port` | the service's directories and ports |
 //! | [`app`] | chooses the subcommand |
 //! | `run` | the daemon |
-//! | [`installer`] | passes `setup`, `join`, `token` and `leave` to the crate `standby-setup` |
+//! | [`installer`], `own_program` | passes `setup`, `join` and their like to the crate `standby-setup`; what that needs of this one |
 //! | `commands` | all other subcommands |
 //! | `copy`, `store` | the state directory; the group's record |
 //! | [`protocol`], `peer` | what machines say to each other; how it travels |
@@ -24,10 +24,12 @@ mod config;
 mod copy;
 mod group_file;
 pub mod installer;
+mod known_machines;
 mod layout;
 mod marks_file;
 mod mount_name;
 pub mod mount_watchdog;
+mod own_program;
 mod peer;
 mod port;
 pub mod protocol;

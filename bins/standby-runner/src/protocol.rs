@@ -12,6 +12,7 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use mirror::{Checksum, History, Milestone, Point, Region, RelativePath, Scope};
 use serde::{Deserialize, Serialize};
+pub use standby::status::{Comparison, Progress};
 use standby::{Hello, Id, Position, Report, Room};
 
 pub use crate::service_details::{ServiceDetails, ServiceState};
@@ -193,20 +194,6 @@ impl StandbyDetails {
     pub(crate) fn differs_at(&self) -> Option<&str> {
         self.comparison.as_ref()?.differs_at.as_deref()
     }
-}
-
-/// How far a refill has come.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub struct Progress {
-    pub compared_bytes: u64,
-    pub sent_bytes: u64,
-}
-
-/// The last comparison with the primary, and when it ended, in seconds since 1970.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Comparison {
-    pub time: u64,
-    pub differs_at: Option<String>,
 }
 
 /// Appends a message of a mirror as one frame.

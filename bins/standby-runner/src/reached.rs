@@ -8,6 +8,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use anyhow::Context;
 use parking_lot::Mutex;
 use standby::Position;
 
@@ -39,6 +40,18 @@ impl Reached {
 
         *self.noted.lock() = Some(position);
         Ok(())
+    }
+}
+
+/// What the file says in a directory that a runner may be using.
+pub(crate) fn peek(state_dir: &Path) -> anyhow::Result<Option<Position>> {
+    let path = state_dir.join(FILE_NAME);
+    match std::fs::read(&path) {
+        Ok(bytes) => Ok(parse(&String::from_utf8_lossy(&bytes))),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => {
+            Err(error).with_context(|| format!("cannot read {}: delete it to go on without", path.display()))
+        }
     }
 }
 

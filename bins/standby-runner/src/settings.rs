@@ -13,8 +13,8 @@ pub static PROGRAM: Program = Program {
     settings: SETTINGS,
     shared: &[runner::api::SETTINGS],
     subcommands: &[
-        SETUP, JOIN, TOKEN, LEAVE, INVITE, INIT, RUN, STATUS, SWITCHOVER, PAUSE, RESUME, EXEC, RELOAD,
-        BACKUP, VERIFY, REMOVE, MIN_COPIES, PROMOTE,
+        SETUP, JOIN, TOKEN, LEAVE, RECOVER, INVITE, DISMISS, INIT, RUN, STATUS, SWITCHOVER, PAUSE, RESUME,
+        EXEC, RELOAD, BACKUP, VERIFY, REMOVE, MIN_COPIES, PROMOTE,
     ],
     subcommand_required: true,
     find_config: Some(crate::group_file::find),
@@ -228,7 +228,12 @@ const SETUP: Subcommand = Subcommand {
 
 const JOIN: Subcommand = Subcommand {
     settings: &[
-        option("replace", Kind::Text, "Take the place of this lost machine").value_name("IP"),
+        option(
+            "replace",
+            Kind::Text,
+            "Take the place of this machine: a lost one, or this one as it was before",
+        )
+        .value_name("IP"),
         option(
             "witness",
             Kind::Switch,
@@ -244,12 +249,31 @@ const JOIN: Subcommand = Subcommand {
 const TOKEN: Subcommand = subcommand("token", "Print a new line with which a machine can join");
 
 const LEAVE: Subcommand = Subcommand {
-    settings: &[YES],
+    settings: &[
+        option(
+            "force",
+            Kind::Switch,
+            "Ask neither the store nor another machine, and keep this machine's copy",
+        ),
+        YES,
+    ],
     ..subcommand("leave", "Take this machine out of its group; the last one runs the service as before")
 };
 
 const INVITE: Subcommand =
     subcommand("invite", "Serve the machines that join; `setup` and `token` start it as a unit");
+
+const RECOVER: Subcommand = Subcommand {
+    settings: &[ADDRESS.default_note("its address so far, if it still has that"), YES],
+    ..subcommand("recover", "Go on with this machine alone, from its copy, with a new store and new secrets")
+};
+
+const DISMISS: Subcommand = Subcommand {
+    ..subcommand(
+        "dismiss",
+        "Stop the machines that were left behind, if they return; `recover` starts it as a unit",
+    )
+};
 
 const INIT: Subcommand = Subcommand {
     settings: &[
@@ -332,7 +356,7 @@ const VERIFY: Subcommand = subcommand("verify", "Compare all copies now, and ref
 
 const REMOVE: Subcommand = Subcommand {
     arguments: &[Argument::required("address", "Its address, as status shows it")],
-    ..subcommand("remove", "Forget a machine that is gone for good")
+    ..subcommand("remove", "Forget a machine that is gone for good, and its member of the group's etcd")
 };
 
 const MIN_COPIES: Subcommand = Subcommand {

@@ -1,15 +1,18 @@
 //! The group's record in the store, as JSON.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
-use gone::lock::Register;
+use gone::lock::{Id, Lock, Register};
 use serde_json::Value;
 use standby::Record;
 
 use crate::config::Config;
 
 const FORMAT: u64 = 1;
+/// Only the record of a group that `recover` has ended has this field.
+const RECOVERED_ON: &str = "recovered_on";
 /// How often a command tries to write between two writes of the floor.
 const ATTEMPTS: usize = 3;
 /// How long a command waits for the store.
@@ -24,9 +27,13 @@ pub(crate) struct Store {
 
 impl Store {
     pub(crate) fn new(config: &Config, timeout: Duration) -> anyhow::Result<Self> {
-        let (id, address) = (&config.id, config.lock.address());
+        Self::at(config.lock.as_ref(), &config.id, timeout)
+    }
+
+    pub(crate) fn at(lock: &dyn Lock, id: &Id, timeout: Duration) -> anyhow::Result<Self> {
+        let address = lock.address();
         let register =
-            config.lock.register(id, timeout).with_context(|| format!("{address} cannot keep a record"))?;
+            lock.register(id, timeout).with_context(|| format!("{address} cannot keep a record"))?;
         let missing = format!(
             "{address} has no group '{id}': check --id and --lock, or create it with `standby-runner init` on the \
              machine with the data; if the store has lost it, use `standby-runner promote`"
@@ -35,10 +42,9 @@ impl Store {
     }
 
     pub(crate) async fn read(&mut self) -> anyhow::Result<Option<Record>> {
-        let stored =
-            self.register.read().await.map_err(|error| anyhow!("cannot reach the store: {error}"))?;
+        let stored = self.register.read().await.map_err(|error| Unreachable(error.to_string()))?;
         self.version = stored.as_ref().map_or(0, |stored| stored.version);
-        stored.map(|stored| parse(&stored.text).context("cannot read the group's record")).transpose()
+        stored.map(|stored| parse(&stored.text)).transpose()
     }
 
     pub(crate) async fn existing(&mut self) -> anyhow::Result<Record> {
@@ -51,7 +57,24 @@ impl Store {
 
     /// Returns false if the record has changed since it was last read or written.
     pub(crate) async fn write(&mut self, record: &Record) -> anyhow::Result<bool> {
-        let mut json = serde_json::to_value(record)?;
+        self.write_json(serde_json::to_value(record)?).await
+    }
+
+    /// Ends the group for good. To older versions, what is left looks like the record of another group, at which
+    /// their runners stop too.
+    pub(crate) async fn dismiss(&mut self, recovered_on: IpAddr) -> anyhow::Result<()> {
+        match self.read().await {
+            Ok(Some(_)) => {}
+            Ok(None) => return Ok(()),
+            Err(error) if error.is::<Dismissed>() => return Ok(()),
+            Err(error) => return Err(error),
+        }
+
+        ensure!(self.write_json(dismissal(recovered_on)?).await?, "the group has changed just now");
+        Ok(())
+    }
+
+    async fn write_json(&mut self, mut json: Value) -> anyhow::Result<bool> {
         json["format"] = FORMAT.into();
         let written = self.register.write(self.version, &json.to_string()).await;
         let version = written.map_err(|error| anyhow!("cannot write to the store: {error}"))?;
@@ -77,18 +100,59 @@ impl Store {
     }
 }
 
+fn dismissal(recovered_on: IpAddr) -> anyhow::Result<Value> {
+    let nobody = standby::Id(0);
+    let mut json = serde_json::to_value(Record::new(nobody, nobody, 1))?;
+    json[RECOVERED_ON] = recovered_on.to_string().into();
+    Ok(json)
+}
+
 fn parse(text: &str) -> anyhow::Result<Record> {
-    let format = &serde_json::from_str::<Value>(text)?["format"];
+    const FAILED: &str = "cannot read the group's record";
+    let json: Value = serde_json::from_str(text).context(FAILED)?;
+    let format = &json["format"];
     ensure!(
         *format == FORMAT,
-        "it has format {format}, and this version knows {FORMAT}: use a newer version"
+        "{FAILED}: it has format {format}, and this version knows {FORMAT}: use a newer version"
     );
-    Ok(serde_json::from_str(text)?)
+
+    match json[RECOVERED_ON].as_str() {
+        Some(address) => Err(Dismissed(address.to_owned()).into()),
+        None => serde_json::from_str(text).context(FAILED),
+    }
 }
+
+/// The store has responded, and does not have the group.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct NoGroup(String);
+
+#[derive(Debug, thiserror::Error)]
+#[error("cannot reach the store: {0}")]
+pub(crate) struct Unreachable(String);
+
+/// `recover` has ended the group in this store.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the group was recovered on {0} without this machine, whose copy is untouched: run `standby-runner token` there, \
+     and here the line that it prints, with --replace and this machine's address"
+)]
+pub(crate) struct Dismissed(String);
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_dismissal_stops_the_runners_of_every_version() {
+        let mut json = dismissal("10.0.0.3".parse().unwrap()).unwrap();
+        json["format"] = FORMAT.into();
+        assert!(parse(&json.to_string()).unwrap_err().is::<Dismissed>());
+
+        let as_older_versions_read_it: Record = serde_json::from_str(&json.to_string()).unwrap();
+        let marks = standby::Marks { group: Some(standby::Id(7)), ..standby::Marks::new(standby::Id(1)) };
+        assert_eq!(marks.objection(Some(&as_older_versions_read_it)), Some(standby::Halt::OtherGroup));
+    }
 
     #[test]
     fn format_1_is_read_and_a_later_one_is_refused() {
@@ -99,8 +163,3 @@ mod tests {
         assert!(parse(r#"{"format":2}"#).unwrap_err().to_string().contains("use a newer version"));
     }
 }
-
-/// The store has responded, and does not have the group.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub(crate) struct NoGroup(String);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::io::{self, Write};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -30,6 +30,19 @@ pub(super) fn is_loopback(host: &str) -> bool {
 pub(super) fn share_host(one: &str, other: &str) -> bool {
     let [one, other] = [one, other].map(|address| address.rsplit_once(':').map_or(address, |(host, _)| host));
     one == other || is_loopback(one) && is_loopback(other)
+}
+
+/// The IP address of a machine, which an operator may name with its port or without.
+pub(crate) fn ip_of(address: &str) -> Option<IpAddr> {
+    let with_port = address.parse().map(|address: SocketAddr| address.ip());
+    with_port.or(address.trim_matches(['[', ']']).parse()).ok()
+}
+
+pub(crate) async fn ask_machine(keys: &Keys, address: &str) -> Answer<Details> {
+    let answer = within(ANSWER_TIMEOUT, async {
+        Peer::connect(keys, address, Purpose::Calls).await?.call(&Call::Status).await
+    });
+    answer.await.map(|(details, _)| details).map_err(|error| error.to_string())
 }
 
 pub(super) struct Group {
@@ -69,12 +82,7 @@ pub(super) struct Survey {
 
 impl Survey {
     pub(super) async fn take(keys: &Keys, record: Record) -> Self {
-        let ask = async |address: &String| {
-            let answer = within(ANSWER_TIMEOUT, async {
-                Peer::connect(keys, address, Purpose::Calls).await?.call(&Call::Status).await
-            });
-            (address.clone(), answer.await.map(|(details, _)| details).map_err(|error| error.to_string()))
-        };
+        let ask = async |address: &String| (address.clone(), ask_machine(keys, address).await);
         let addresses: BTreeSet<_> = record.copies.values().collect();
         Self { machines: join_all(addresses.into_iter().map(ask)).await, record }
     }

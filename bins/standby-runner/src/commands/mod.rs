@@ -12,3 +12,5 @@ pub(crate) mod record;
 pub(crate) mod status;
 mod store_members;
 mod takeover;
+
+pub(crate) use group::{ask_machine, ip_of};

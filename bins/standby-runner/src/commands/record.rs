@@ -1,19 +1,21 @@
 //! The commands that change the group's record: `remove`, `min-copies` and `promote`.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 
 use anyhow::{Context, bail, ensure};
 use daemon::Failure;
 use daemon::settings::{Values, key};
 use daemon::state_dir::StateDirError;
 use standby::{Halt, Integrity, Marks, Record};
+use standby_setup::InstalledGroup;
 
 use super::advice::candidate;
-use super::group::{Group, Survey, say};
+use super::group::{Group, Survey, ip_of, say};
 use crate::config::Config;
 use crate::copy::LocalCopy;
 use crate::protocol::unix_time;
-use crate::store::{COMMAND_TIMEOUT, Store};
+use crate::store::{COMMAND_TIMEOUT, NoGroup, Store};
 
 pub(super) const RISK_OF_ONE_COPY: &str =
     "With min-copies 1, a primary without a standby answers alone, and those writes are lost with its disk.";
@@ -23,19 +25,68 @@ async fn write(store: &mut Store, record: &Record) -> anyhow::Result<()> {
     Ok(())
 }
 
-pub(crate) async fn remove(config: &Config, address: &str) -> anyhow::Result<()> {
-    let mut group = Group::find(config).await?;
-    match group.survey().await.machines.iter().find(|(known, _)| known == address) {
-        None => bail!("the group has no machine {address}: `standby-runner status` lists them"),
-        Some((_, Ok(_))) => bail!("{address} is running, and would join again: stop its runner first"),
-        Some(_) => group.record.copies.retain(|_, known| known != address),
+pub(crate) async fn remove(
+    config: &Config,
+    installed: Option<&InstalledGroup>,
+    address: &str,
+) -> anyhow::Result<()> {
+    let had_copy = match remove_copy(config, address).await {
+        // A machine can be lost between its `join` and the group's start.
+        Err(error) if error.is::<NoGroup>() && installed.is_some() => false,
+        removed => removed?,
+    };
+    let had_seat = match installed.cloned().zip(ip_of(address)) {
+        Some((installed, ip)) => {
+            threads::blocking(move || installed.remove_store_member(ip, had_copy)).await?
+        }
+        None => false,
+    };
+
+    ensure!(had_copy || had_seat, "the group has no machine {address}: `standby-runner status` lists them");
+    say(format!("Removed {address}."))?;
+    if had_seat {
+        say("Its member of etcd is removed too. To come back, it has to join again.")?;
     }
-    ensure!(
-        group.record.in_sync.iter().all(|copy| group.record.copies.contains_key(copy)),
-        "{address} is one of the last machines with the latest data: add another one first, or lower min-copies"
-    );
+    Ok(())
+}
+
+/// Returns whether the record had this machine.
+async fn remove_copy(config: &Config, given: &str) -> anyhow::Result<bool> {
+    let mut group = Group::find(config).await?;
+    let survey = group.survey().await;
+    let on_that_host: Vec<_> = survey
+        .machines
+        .iter()
+        .filter(|(known, _)| known == given || ip_of(given).is_some_and(|ip| ip_of(known) == Some(ip)))
+        .collect();
+
+    let has_port = given.parse::<SocketAddr>().is_ok();
+    let (address, answer) = match on_that_host[..] {
+        [] => return Ok(false),
+        [only] if !has_port => only,
+        _ => on_that_host.iter().find(|(known, _)| known == given).with_context(|| {
+            format!("the group has no machine {given}: `standby-runner status` lists them")
+        })?,
+    };
+    ensure!(answer.is_err(), "{address} is running, and would join again: stop its runner first");
+
+    group.record.copies.retain(|_, known| known != address);
+    if !group.record.in_sync.iter().all(|copy| group.record.copies.contains_key(copy)) {
+        bail!("{address} is one of the last machines with the latest data: {}", way_to_do_without(&survey));
+    }
     write(&mut group.store, &group.record).await?;
-    say(format!("Removed {address}."))
+    Ok(true)
+}
+
+/// Only a primary takes a machine out of the in-sync set, and only down to `min-copies`.
+fn way_to_do_without(survey: &Survey) -> String {
+    match survey.answering().filter(|machine| survey.is_in_sync(machine)).count() {
+        0 => "another one has to lead first, and `standby-runner status` says how".to_owned(),
+        in_sync if in_sync < survey.record.min_copies => {
+            format!("add another one first, or lower min-copies with `standby-runner min-copies {in_sync}`")
+        }
+        _ => "try again in a moment, when the primary has noticed its loss".to_owned(),
+    }
 }
 
 pub(crate) async fn set_min_copies(config: &Config, number: &str) -> anyhow::Result<()> {

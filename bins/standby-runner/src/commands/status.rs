@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use daemon::settings::{Values, key};
-use serde::Serialize;
-use serde_json::json;
-use standby::{Integrity, Local, Record};
+use gone::lock::Member;
+use standby::status::{Activity, Row, Status, StoreMember};
+use standby::{Integrity, Record};
+use standby_setup::InstalledGroup;
 
 use super::advice::advice;
 use super::group::{Group, Survey, say};
@@ -16,27 +17,10 @@ use super::takeover;
 use crate::config::Config;
 use crate::peer::Keys;
 use crate::protocol::{Answer, Comparison, Details, Progress, unix_time};
-use crate::store::NoGroup;
+use crate::store::{NoGroup, Unreachable};
 
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
-const AWAITS_MACHINES: &str = "the service still runs on the first machine alone: run `standby-runner join` until \
-                               the group has three machines; `standby-runner token` on the first prints the line";
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
-
-#[derive(Default, Serialize)]
-struct Row<'a> {
-    address: &'a str,
-    role: &'static str,
-    in_sync: bool,
-    lag: Option<u64>,
-    refill: Option<Progress>,
-    comparison: Option<&'a Comparison>,
-    copy: Option<Local>,
-    problems: &'a [String],
-    warnings: &'a [String],
-    /// Why the service could not start there.
-    obstacle: Option<String>,
-}
 
 /// Whether `status` would exit with 0.
 pub(crate) async fn can_lose_machine(config: &Config, keys: &Keys, record: Record) -> bool {
@@ -44,23 +28,27 @@ pub(crate) async fn can_lose_machine(config: &Config, keys: &Keys, record: Recor
     advice(&survey, &members).is_ok()
 }
 
-pub(crate) async fn run(config: &Config, values: &Values) -> anyhow::Result<()> {
+pub(crate) async fn run(
+    config: &Config,
+    installed: Option<&InstalledGroup>,
+    values: &Values,
+) -> anyhow::Result<()> {
     let as_json = values.switch(key!("json"));
     if values.switch(key!("watch")) {
-        return watch(config, as_json).await;
+        return watch(config, installed, as_json).await;
     }
 
-    let (text, verdict) = look(config, as_json).await;
+    let (text, verdict) = look(config, installed, as_json).await;
     text.map_or(Ok(()), say)?;
     verdict
 }
 
 /// On a terminal each new state replaces the last. Elsewhere it follows it.
-async fn watch(config: &Config, as_json: bool) -> anyhow::Result<()> {
+async fn watch(config: &Config, installed: Option<&InstalledGroup>, as_json: bool) -> anyhow::Result<()> {
     let start = if std::io::stdout().is_terminal() && !as_json { CLEAR_SCREEN } else { "" };
     let mut shown = String::new();
     loop {
-        let (text, verdict) = look(config, as_json).await;
+        let (text, verdict) = look(config, installed, as_json).await;
         let text = text.or(verdict.err().map(|error| format!("{error:#}"))).unwrap_or_default();
         if text != shown {
             say(format!("{start}{text}{}", if as_json { "" } else { "\n" }))?;
@@ -70,83 +58,117 @@ async fn watch(config: &Config, as_json: bool) -> anyhow::Result<()> {
     }
 }
 
+/// In a group that the installer has made, says what to do about a store that is away or lacks the group.
+pub(crate) fn with_way_out(error: anyhow::Error, installed: Option<&InstalledGroup>) -> anyhow::Error {
+    let lacks_group = error.is::<NoGroup>();
+    let Some(installed) = installed.filter(|_| lacks_group || error.is::<Unreachable>()) else {
+        return error;
+    };
+
+    match installed.check_is_complete(lacks_group) {
+        Err(next_step) => next_step,
+        Ok(()) if lacks_group => error,
+        Ok(()) => anyhow!(
+            "{error:#}; start the store's machines; if they are lost for good or have new addresses, run \
+             `standby-runner recover` on the machine with the latest data"
+        ),
+    }
+}
+
 /// What to print, and how to exit.
-async fn look(config: &Config, as_json: bool) -> (Option<String>, anyhow::Result<()>) {
-    let (id, store) = (config.id.as_str(), config.lock.address());
+async fn look(
+    config: &Config,
+    installed: Option<&InstalledGroup>,
+    as_json: bool,
+) -> (Option<String>, anyhow::Result<()>) {
+    let id = config.id.as_str();
+    let store = config.lock.address();
+    let to_json = |status: &Status| serde_json::to_string(status).expect("a status has no map");
+
     let (survey, members) = match Group::find(config).await {
         Ok(group) => tokio::join!(group.survey(), StoreMembers::ask(config)),
         Err(error) => {
             let exists = error.is::<NoGroup>().then_some(false);
-            let is_early = exists.is_some() && standby_setup::awaits_machines(id);
-            let error = if is_early { anyhow!(AWAITS_MACHINES) } else { error };
-
-            let report = json!({
-                "id": id, "store": store, "exists": exists, "primary": null, "machines": [], "advice": format!("{error:#}"),
-            });
-            return (as_json.then(|| report.to_string()), Err(error));
+            let error = with_way_out(error, installed);
+            let status = Status { exists, ..Status::unknown(id, &store, format!("{error:#}")) };
+            return (as_json.then(|| to_json(&status)), Err(error));
         }
     };
 
-    let rows: Vec<_> =
-        survey.machines.iter().map(|(address, answer)| row(&survey, address, answer)).collect();
     let Record { epoch, min_copies, paused, .. } = survey.record;
     let advice = advice(&survey, &members);
-    let (Ok(sentence) | Err(sentence)) = &advice;
+    let status = Status {
+        id: id.to_owned(),
+        store: store.clone(),
+        exists: Some(true),
+        epoch: Some(epoch),
+        min_copies: Some(min_copies),
+        paused: Some(paused),
+        primary: survey.primary().map(|primary| primary.address.clone()),
+        machines: survey.machines.iter().map(|(address, answer)| row(&survey, address, answer)).collect(),
+        store_members: members.list().map(|members| members.iter().cloned().map(store_member).collect()),
+        can_lose_machine: advice.is_ok(),
+        advice: advice.unwrap_or_else(|sentence| sentence),
+    };
 
     let text = if as_json {
-        let primary = survey.primary().map(|primary| &primary.address);
-        let report = json!({
-            "id": id, "store": store, "exists": true, "epoch": epoch, "min_copies": min_copies, "paused": paused,
-            "primary": primary, "machines": rows, "advice": sentence, "store_members": members.list(),
-        });
-        report.to_string()
+        to_json(&status)
     } else {
+        let has_own_store = installed.is_some_and(InstalledGroup::has_own_store);
         format!(
-            "{id} in {store}: epoch {epoch}, min-copies {min_copies}\n\n{}\n{}\n{sentence}",
-            table(&rows),
-            members.summary()
+            "{id} in {store}: epoch {epoch}, min-copies {min_copies}\n\n{}\n{}{}\n{}",
+            table(&status.machines),
+            members.summary(),
+            way_back_into_store(&status).filter(|_| has_own_store).unwrap_or_default(),
+            status.advice
         )
     };
-    (Some(text), advice.map(drop).map_err(|_| anyhow!(daemon::Failure::silent(1))))
+    (Some(text), if status.can_lose_machine { Ok(()) } else { Err(daemon::Failure::silent(1).into()) })
 }
 
-fn row<'a>(survey: &'a Survey, address: &'a str, answer: &'a Answer<Details>) -> Row<'a> {
+fn way_back_into_store(status: &Status) -> Option<String> {
+    let ip = status.store_members.as_ref()?.iter().find(|member| !member.is_healthy)?.ip()?;
+    Some(format!(
+        "\nIf {ip} has a new address or a damaged store, run `standby-runner join TOKEN --replace {ip}` there; \
+         `standby-runner token` on another machine prints the token."
+    ))
+}
+
+fn store_member(Member { name, host, is_healthy, is_in_address }: Member) -> StoreMember {
+    StoreMember { name, host, is_healthy, is_in_address }
+}
+
+fn row(survey: &Survey, address: &str, answer: &Answer<Details>) -> Row {
     let machine = match answer {
         Ok(machine) => machine,
-        Err(why) => {
-            return Row {
-                address,
-                role: "unreachable",
-                problems: std::slice::from_ref(why),
-                ..Row::default()
-            };
-        }
+        Err(why) => return Row { problems: vec![why.clone()], ..Row::unreachable(address) },
     };
-    let (lag, refill, comparison) =
-        survey.standby(machine).map(|one| (one.lag, one.refill, one.comparison.as_ref())).unwrap_or_default();
+
+    let standby = survey.standby(machine);
+    let lag = standby.and_then(|standby| standby.lag);
+    let refill = standby.and_then(|standby| standby.refill);
     let role = match (lag, refill) {
-        _ if survey.is_primary(machine) => "primary",
-        (Some(_), _) => "standby",
-        (_, Some(_)) => "refilling",
-        _ => "waiting",
+        _ if survey.is_primary(machine) => Activity::Primary,
+        (Some(_), _) => Activity::Standby,
+        (_, Some(_)) => Activity::Refilling,
+        _ => Activity::Waiting,
     };
-    let (in_sync, copy) = (survey.is_in_sync(machine), Some(machine.report.local));
-    let obstacle = takeover::obstacle(survey, machine);
+
     Row {
-        address,
+        address: address.to_owned(),
         role,
-        in_sync,
+        in_sync: survey.is_in_sync(machine),
         lag,
         refill,
-        comparison,
-        copy,
-        problems: &machine.problems,
-        warnings: machine.warnings(),
-        obstacle,
+        comparison: standby.and_then(|standby| standby.comparison.clone()),
+        copy: Some(machine.report.local),
+        problems: machine.problems.clone(),
+        warnings: machine.warnings().to_vec(),
+        obstacle: takeover::obstacle(survey, machine),
     }
 }
 
-fn table(rows: &[Row<'_>]) -> String {
+fn table(rows: &[Row]) -> String {
     let width = rows.iter().map(|row| row.address.len()).fold(7, usize::max);
     let line = |[machine, role, in_sync, lag, copy]: [&str; 5]| {
         format!("{machine:width$}  {role:11}  {in_sync:7}  {lag:5}  {copy}\n")
@@ -154,8 +176,13 @@ fn table(rows: &[Row<'_>]) -> String {
     let mut text = line(["MACHINE", "ROLE", "IN SYNC", "LAG", "COPY"]);
     for row in rows {
         let lag = row.lag.map_or("-".to_owned(), |lag| lag.to_string());
-        text +=
-            &line([row.address, row.role, if row.in_sync { "yes" } else { "no" }, &lag, &state_of_copy(row)]);
+        text += &line([
+            &row.address,
+            row.role.name(),
+            if row.in_sync { "yes" } else { "no" },
+            &lag,
+            &state_of_copy(row),
+        ]);
         text.extend(row.problems.iter().map(|problem| format!("  {problem}\n")));
         text.extend(row.warnings.iter().map(|warning| format!("  warning: {warning}\n")));
         text.extend(row.obstacle.iter().map(|why| format!("  the service could not start, because {why}\n")));
@@ -163,14 +190,14 @@ fn table(rows: &[Row<'_>]) -> String {
     text
 }
 
-fn state_of_copy(row: &Row<'_>) -> String {
+fn state_of_copy(row: &Row) -> String {
     if row.copy.is_some_and(|copy| !copy.has_room) {
         return "disk full".to_owned();
     }
     if let Some(Progress { compared_bytes, sent_bytes }) = row.refill {
         return format!("{} MiB compared, {} MiB sent", compared_bytes >> 20, sent_bytes >> 20);
     }
-    if let Some(Comparison { time, differs_at }) = row.comparison {
+    if let Some(Comparison { time, differs_at }) = &row.comparison {
         let result = differs_at.as_ref().map_or("equal".to_owned(), |path| format!("differs at {path}"));
         return format!("compared {} min ago: {result}", unix_time().saturating_sub(*time) / 60);
     }

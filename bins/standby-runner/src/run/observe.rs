@@ -14,9 +14,10 @@ use tokio::time::{sleep, timeout};
 use super::checks::probe;
 use super::state::node::{Node, Topic};
 use crate::copy::LocalCopy;
+use crate::known_machines;
 use crate::peer::{Peer, Purpose, within};
 use crate::protocol::Call;
-use crate::store::Store;
+use crate::store::{Dismissed, Store};
 
 const TICK: Duration = Duration::from_millis(100);
 /// A new primary announces itself by its reports, so the record need not be read often.
@@ -43,6 +44,9 @@ pub(super) async fn keep_record(node: Arc<Node>, mut store: Store) {
         match use_store(&node, &mut store).await {
             Ok(()) => {}
             Err(halt) if halt.is::<Failure>() => return node.fail(halt),
+            Err(end) if end.is::<Dismissed>() => {
+                return node.fail(Failure::configuration(end.to_string()).into());
+            }
             Err(error) => {
                 node.update(Machine::store_failed);
                 node.lasting_problem(Topic::Store, format!("{error:#}"));
@@ -135,6 +139,21 @@ fn explain(node: &Node, halt: Halt) -> Failure {
             format!("{store} has an older record of '{id}' than before, as after a restore: {way_back}")
         }
     })
+}
+
+/// Keeps the addresses of the record on disk. A failed write is repeated, and the probes report the disk.
+pub(super) async fn remember_machines(node: Arc<Node>) {
+    let mut written = Vec::new();
+    loop {
+        let addresses: Vec<_> =
+            node.record().into_iter().flat_map(|record| record.copies.into_values()).collect();
+        if addresses != written && !addresses.is_empty() {
+            let state_dir = node.copy.path().to_owned();
+            let write = move || known_machines::write(&state_dir, &addresses).map(|()| addresses);
+            written = threads::blocking(write).await.unwrap_or_default();
+        }
+        sleep(READ_EVERY).await;
+    }
 }
 
 /// Keeps one task for each other machine of the record.

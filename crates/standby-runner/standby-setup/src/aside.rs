@@ -60,7 +60,7 @@ pub(crate) fn set_aside(
 
 /// A name that was gathered before and has appeared again is left for the next place.
 fn gather(disk: &dyn Disk, directory: &Path, names: &[OsString], gathered: &Path) -> anyhow::Result<()> {
-    disk.create_directory(gathered)?;
+    disk.create_directory(gathered, 0o700)?;
     for name in names {
         if !disk.exists(&gathered.join(name))? {
             disk.rename(&directory.join(name), &gathered.join(name))?;
@@ -71,7 +71,8 @@ fn gather(disk: &dyn Disk, directory: &Path, names: &[OsString], gathered: &Path
 }
 
 fn move_directory(disk: &dyn Disk, from: &Path, to: &Path) -> anyhow::Result<()> {
-    disk.create_directory(parent(to))?;
+    // The directories above the old place may have been what kept other users out.
+    disk.create_directory(parent(to), 0o700)?;
     if disk.volume(from)?.is_same_mount(disk.volume(to)?) {
         return disk.rename(from, to);
     }

@@ -11,18 +11,18 @@ use rcgen::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::home::Home;
-
 pub(crate) const AUTHORITY: &str = "authority.pem";
-const AUTHORITY_KEY: &str = "authority.key";
+pub(crate) const AUTHORITY_KEY: &str = "authority.key";
 pub(crate) const CERTIFICATE: &str = "machine.pem";
 pub(crate) const KEY: &str = "machine.key";
+/// What a member or a client needs.
+pub(crate) const CREDENTIALS: [&str; 3] = [AUTHORITY, CERTIFICATE, KEY];
 
 /// A group's certificate authority, in PEM.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Authority {
-    certificate: String,
-    key: String,
+    pub(crate) certificate: String,
+    pub(crate) key: String,
 }
 
 impl Authority {
@@ -31,26 +31,23 @@ impl Authority {
         Ok(Self { certificate: authority_parameters().self_signed(&key)?.pem(), key: key.serialize_pem() })
     }
 
-    pub(crate) fn read(home: &Home) -> anyhow::Result<Self> {
-        Ok(Self { certificate: home.read(AUTHORITY)?, key: home.read(AUTHORITY_KEY)? })
-    }
-
-    /// Stores it on this machine, with a certificate for the machine's address.
-    pub(crate) fn install(&self, home: &Home, ip: IpAddr) -> anyhow::Result<()> {
+    /// A certificate for the machine with this address and this key.
+    pub(crate) fn sign(&self, ip: IpAddr, key: &str) -> anyhow::Result<String> {
         let mut parameters = CertificateParams::new([ip.to_string(), Ipv4Addr::LOCALHOST.to_string()])?;
         parameters.distinguished_name.push(DnType::CommonName, ip.to_string());
         parameters.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
 
-        // A repeated run keeps the key, so that the two files match at every moment.
-        let key = home.read(KEY).map_or_else(|_| KeyPair::generate(), |pem| KeyPair::from_pem(&pem))?;
         let issuer = Issuer::new(authority_parameters(), KeyPair::from_pem(&self.key)?);
-        let certificate = timeless(parameters).signed_by(&key, &issuer)?;
+        Ok(timeless(parameters).signed_by(&KeyPair::from_pem(key)?, &issuer)?.pem())
+    }
+}
 
-        home.write(KEY, &key.serialize_pem())?;
-        home.write(CERTIFICATE, &certificate.pem())?;
-        home.write(AUTHORITY_KEY, &self.key)?;
-        home.write(AUTHORITY, &self.certificate)
+/// A repeated run keeps the machine's key, so that it matches the certificate at every moment.
+pub(crate) fn usable_key(earlier: Option<String>) -> anyhow::Result<String> {
+    match earlier.filter(|pem| KeyPair::from_pem(pem).is_ok()) {
+        Some(pem) => Ok(pem),
+        None => Ok(KeyPair::generate()?.serialize_pem()),
     }
 }
 

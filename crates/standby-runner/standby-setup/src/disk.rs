@@ -1,7 +1,9 @@
 //! What the installer does with files.
 
+use std::any::Any;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 /// The file systems of one machine. Only [`Disk::write`] is durable by itself: a power cut may undo any other change
 /// until its file system is synced. A path that cannot be read is an error, and never counts as absent.
@@ -18,8 +20,8 @@ pub(crate) trait Disk: Send + Sync {
     /// Empty if there is no such directory.
     fn names(&self, directory: &Path) -> anyhow::Result<Vec<OsString>>;
 
-    /// Creates its missing parents too. Only root can enter what this creates.
-    fn create_directory(&self, directory: &Path) -> anyhow::Result<()>;
+    /// Creates its missing parents too, with the same mode.
+    fn create_directory(&self, directory: &Path, mode: u32) -> anyhow::Result<()>;
 
     /// Fails if `to` exists, or is on another [mount](Volume::mount).
     fn rename(&self, from: &Path, to: &Path) -> anyhow::Result<()>;
@@ -47,6 +49,12 @@ pub(crate) trait Disk: Send + Sync {
 
     /// Removes the mount of a runner that was killed. Fails if a runner still has this directory mounted.
     fn uncover(&self, directory: &Path) -> anyhow::Result<()>;
+
+    /// The file that was written last, to show to the operator. In a huge tree, it is only an estimate.
+    fn newest_file(&self, directory: &Path) -> Option<(PathBuf, SystemTime)>;
+
+    /// Locks a file until the result is dropped. `None` if another process has it.
+    fn lock(&self, file: &Path) -> anyhow::Result<Option<Box<dyn Any>>>;
 
     fn exists(&self, path: &Path) -> anyhow::Result<bool> {
         Ok(self.kind(path)?.is_some())

@@ -1,16 +1,17 @@
 //! Where a group has its files on one machine.
 
-use std::fs::{self, DirBuilder, File};
+use std::any::Any;
+use std::collections::BTreeMap;
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
-use daemon::durable;
-use managed_service::sync_file_system;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
+use crate::disk::Disk;
+use crate::host::Host;
 use crate::settings::Settings;
 
 const SETTINGS: &str = "/etc/standby-runner";
@@ -18,11 +19,26 @@ const DATA: &str = "/var/lib/standby-runner";
 const LONGEST_NAME: usize = 64;
 
 pub(crate) const SECRET: &str = "secret";
-/// The file that says how this machine has come into the group.
+/// The inviting machine's, on a machine that has none of its own.
+pub(crate) const API_TOKEN: &str = "api-token";
+
+/// How this machine has come into the group.
 const ROLE: &str = "role.json";
+/// This machine's token, and who has used it.
+pub(crate) const INVITATION: &str = "invitation.json";
+/// On the founder: each machine that has joined so far, and whether it is a witness.
+pub(crate) const JOINED: &str = "joined.json";
+/// Exists from the first step of a switch to the last, so that it is completed after a crash.
+pub(crate) const SWITCHING: &str = "switching.json";
+/// How far `leave` has come.
+pub(crate) const DEPARTURE: &str = "departure.json";
+/// Exists while `recover` replaces the store and the secrets, and has the address that it has chosen.
+pub(crate) const RECOVERY: &str = "recovery.json";
+/// The notes of commands that are under way.
+pub(crate) const NOTES: [&str; 5] = [INVITATION, JOINED, SWITCHING, DEPARTURE, RECOVERY];
 
 /// What a machine is to its group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, serde::Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Role {
     /// It has run `setup`, and its service still runs as before.
@@ -34,93 +50,140 @@ pub(crate) enum Role {
 }
 
 /// One group on this machine.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct Home {
+    pub(crate) host: Host,
     pub(crate) name: String,
 }
 
 impl Home {
-    pub(crate) fn new(name: &str) -> anyhow::Result<Self> {
+    pub(crate) fn new(host: &Host, name: &str) -> anyhow::Result<Self> {
         let is_plain =
             name.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c)) && !name.starts_with('-');
         ensure!(
             is_plain && (1..=LONGEST_NAME).contains(&name.len()),
             "{name:?} cannot be the name of a group's files and units: choose one of letters, digits, - and _ with --id"
         );
-        ensure!(rustix::process::geteuid().is_root(), "this changes units and files in /etc: run it as root");
-        Ok(Self { name: name.to_owned() })
+        Ok(Self { host: host.clone(), name: name.to_owned() })
     }
 
     /// A group that `setup` or `join` has made.
-    pub(crate) fn existing(name: &str) -> anyhow::Result<(Self, Settings)> {
-        let home = Self::new(name)?;
+    pub(crate) fn existing(host: &Host, name: &str) -> anyhow::Result<(Self, Settings)> {
+        let home = Self::new(host, name)?;
         let Some(settings) = home.settings()? else { bail!("this machine is not in the group {name}") };
-        ensure!(
-            home.role().is_some(),
-            "the group {name} was set up by hand, so its machines join and leave by hand too"
-        );
         Ok((home, settings))
+    }
+
+    pub(crate) fn disk(&self) -> &dyn Disk {
+        &*self.host.disk
     }
 
     pub(crate) fn settings_file(&self) -> PathBuf {
         Path::new(SETTINGS).join(format!("{}.toml", self.name))
     }
 
+    /// `None` if this machine is not in the group.
     pub(crate) fn settings(&self) -> anyhow::Result<Option<Settings>> {
         let path = self.settings_file();
-        match fs::read_to_string(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            text => {
-                Settings::parse(&text?).map(Some).with_context(|| format!("cannot read {}", path.display()))
-            }
-        }
+        let Some(text) = self.disk().read(&path)? else { return Ok(None) };
+        ensure!(
+            self.has(ROLE)?,
+            "the group {} was set up by hand, so its machines join and leave by hand too",
+            self.name
+        );
+
+        let advice = || format!("cannot use {}: correct it by that of another machine", path.display());
+        Settings::parse(&text).map(Some).with_context(advice)
     }
 
     pub(crate) fn write_settings(&self, settings: &Settings) -> anyhow::Result<()> {
-        write_durably(&self.settings_file(), settings.text(), 0o600)
+        self.disk().write(&self.settings_file(), settings.text(), 0o600)
     }
 
-    pub(crate) fn role(&self) -> Option<Role> {
-        self.read_json(ROLE)
+    pub(crate) fn role(&self) -> anyhow::Result<Role> {
+        self.read_json(ROLE)?.with_context(|| format!("this machine is not in the group {}", self.name))
     }
 
     pub(crate) fn set_role(&self, role: Role) -> anyhow::Result<()> {
         self.write_json(ROLE, &role)
     }
 
-    /// A file among its secrets and notes.
-    pub(crate) fn file(&self, name: &str) -> PathBuf {
-        Path::new(SETTINGS).join(&self.name).join(name)
+    pub(crate) fn joined(&self) -> anyhow::Result<BTreeMap<IpAddr, bool>> {
+        Ok(self.read_json(JOINED)?.unwrap_or_default())
     }
 
-    pub(crate) fn read(&self, name: &str) -> anyhow::Result<String> {
-        fs::read_to_string(self.file(name))
-            .with_context(|| format!("cannot read {}", self.file(name).display()))
+    /// The command that was interrupted here, and has to be finished before the machine works again.
+    pub(crate) fn unfinished_command(&self) -> anyhow::Result<Option<&'static str>> {
+        if self.has(DEPARTURE)? {
+            return Ok(Some("leave"));
+        }
+        Ok(self.has(RECOVERY)?.then_some("recover"))
+    }
+
+    pub(crate) fn check_nothing_is_unfinished(&self) -> anyhow::Result<()> {
+        match self.unfinished_command()? {
+            Some(command) => {
+                bail!("`{command}` has not finished on this machine: run `standby-runner {command}` again")
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// The directory of its secrets and notes.
+    pub(crate) fn directory(&self) -> PathBuf {
+        Path::new(SETTINGS).join(&self.name)
+    }
+
+    pub(crate) fn file(&self, name: &str) -> PathBuf {
+        self.directory().join(name)
+    }
+
+    pub(crate) fn has(&self, name: &str) -> anyhow::Result<bool> {
+        self.disk().exists(&self.file(name))
+    }
+
+    pub(crate) fn read(&self, name: &str) -> anyhow::Result<Option<String>> {
+        self.disk().read(&self.file(name))
     }
 
     pub(crate) fn write(&self, name: &str, text: &str) -> anyhow::Result<()> {
-        fs::create_dir_all(SETTINGS)?;
-        DirBuilder::new().recursive(true).mode(0o700).create(self.file(""))?;
-        write_durably(&self.file(name), text, 0o600)
+        self.disk().create_directory(Path::new(SETTINGS), 0o755)?;
+        self.disk().create_directory(&self.directory(), 0o700)?;
+        self.disk().write(&self.file(name), text, 0o600)
     }
 
-    pub(crate) fn read_json<T: DeserializeOwned>(&self, name: &str) -> Option<T> {
-        serde_json::from_str(&self.read(name).ok()?).ok()
+    pub(crate) fn delete(&self, names: &[&str]) -> anyhow::Result<()> {
+        names.iter().try_for_each(|name| self.disk().remove(&self.file(name)))?;
+        self.disk().sync(&self.directory())
+    }
+
+    pub(crate) fn read_json<T: DeserializeOwned>(&self, name: &str) -> anyhow::Result<Option<T>> {
+        let Some(text) = self.read(name)? else { return Ok(None) };
+        match serde_json::from_str(&text) {
+            Ok(value) => Ok(Some(value)),
+            Err(error) => bail!(
+                "{} is damaged ({error}): `standby-runner leave --force` takes this machine out, and keeps its copy",
+                self.file(name).display()
+            ),
+        }
     }
 
     pub(crate) fn write_json(&self, name: &str, value: &impl Serialize) -> anyhow::Result<()> {
         self.write(name, &serde_json::to_string_pretty(value)?)
     }
 
+    pub(crate) fn write_new_secret(&self) -> anyhow::Result<()> {
+        let secret: String = rand::random::<[u8; 32]>().iter().map(|byte| format!("{byte:02x}")).collect();
+        self.write(SECRET, &format!("{secret}\n"))
+    }
+
     /// Keeps a second installer of this group out, until the result is dropped.
-    pub(crate) fn lock(&self) -> anyhow::Result<File> {
-        let lock = File::create(format!("/run/standby-runner-{}.lock", self.name))?;
-        ensure!(
-            lock.try_lock().is_ok(),
-            "another setup, join or leave of {} runs on this machine: wait for it",
-            self.name
-        );
-        Ok(lock)
+    pub(crate) fn lock(&self) -> anyhow::Result<Box<dyn Any>> {
+        let name = &self.name;
+        let lock = self.disk().lock(Path::new(&format!("/run/standby-runner-{name}.lock")))?;
+        lock.with_context(|| {
+            format!("another setup, join, leave or recover of {name} runs on this machine: wait for it")
+        })
     }
 
     /// The runner's state directory, unless the operator changes that.
@@ -128,62 +191,58 @@ impl Home {
         Path::new(DATA).join(&self.name)
     }
 
-    /// Removes the settings last, since they are how a repeated `leave` finds the group.
+    /// A repeated `leave` needs the settings, the role and its own note, so those go last. If the last two are left
+    /// behind, the next `setup` or `join` replaces them.
     pub(crate) fn remove(&self) -> anyhow::Result<()> {
-        for entry in self
-            .file("")
-            .read_dir()?
-            .flatten()
-            .filter(|entry| !entry.file_name().to_string_lossy().ends_with(".json"))
-        {
-            fs::remove_file(entry.path())?;
+        let disk = self.disk();
+        for name in disk.names(&self.directory())? {
+            if name != ROLE && name != DEPARTURE {
+                disk.remove(&self.directory().join(name))?;
+            }
         }
-        fs::remove_file(self.settings_file())?;
-        remove_tree(&self.file(""))?;
-        sync_file_system(Path::new(SETTINGS))
+        disk.sync(&self.directory())?;
+
+        disk.remove_durably(&self.settings_file())?;
+        disk.remove_durably(&self.directory())
+    }
+
+    /// The settings of the other groups that have `directories`.
+    pub(crate) fn other_groups(&self) -> anyhow::Result<Vec<Settings>> {
+        let mut others = Vec::new();
+        for file in settings_files(self.disk())? {
+            let settings = self.disk().read(&file)?.and_then(|text| Settings::parse(&text).ok());
+            others.extend(settings.filter(|settings| settings.id() != self.name));
+        }
+        Ok(others)
     }
 }
 
-/// The id and the file of each group that has settings in the usual place.
-pub fn groups_on_this_machine() -> Vec<(String, PathBuf)> {
-    let files = fs::read_dir(SETTINGS).into_iter().flatten().flatten().map(|entry| entry.path());
+fn settings_files(disk: &dyn Disk) -> anyhow::Result<Vec<PathBuf>> {
+    let files = disk.names(Path::new(SETTINGS))?.into_iter().map(|name| Path::new(SETTINGS).join(name));
+    Ok(files.filter(|file| file.extension().is_some_and(|extension| extension == "toml")).collect())
+}
+
+/// The id and the file of each group that this user may read. A damaged file counts under its own name, so that no
+/// command takes another group for the only one.
+pub(crate) fn groups(disk: &dyn Disk) -> anyhow::Result<Vec<(String, PathBuf)>> {
+    let files = match settings_files(disk) {
+        Err(error) if is_forbidden(&error) => Vec::new(),
+        files => files?,
+    };
+
     let id_in = |file: &Path| {
-        let settings: toml::Table = fs::read_to_string(file).ok()?.parse().ok()?;
-        settings.get("id")?.as_str().map(str::to_owned)
+        let text = disk.read(file).transpose()?;
+        match text.and_then(|text| Ok(text.parse::<toml::Table>()?)) {
+            Ok(settings) => Some(settings.get("id")?.as_str()?.to_owned()),
+            Err(error) if is_forbidden(&error) => None,
+            Err(_) => Some(file.file_stem()?.to_string_lossy().into_owned()),
+        }
     };
-
-    let mut groups: Vec<_> = files
-        .filter(|file| file.extension().is_some_and(|extension| extension == "toml"))
-        .filter_map(|file| Some((id_in(&file)?, file)))
-        .collect();
+    let mut groups: Vec<_> = files.into_iter().filter_map(|file| Some((id_in(&file)?, file))).collect();
     groups.sort();
-    groups
+    Ok(groups)
 }
 
-/// The settings of those groups that the installer can read.
-pub(crate) fn settings_on_this_machine() -> Vec<Settings> {
-    let read = |(_, file): (String, PathBuf)| Settings::parse(&fs::read_to_string(file).ok()?).ok();
-    groups_on_this_machine().into_iter().filter_map(read).collect()
-}
-
-/// Whether this machine has run `setup` or `join` for a group that has not taken its service over yet.
-pub fn awaits_machines(name: &str) -> bool {
-    Home::existing(name)
-        .is_ok_and(|(home, settings)| home.role() == Some(Role::Founder) || !settings.has_copy())
-}
-
-/// After a power cut, the file has its old content or its new one.
-pub(crate) fn write_durably(path: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
-    durable::write_with_directories(path, text.as_bytes(), mode)
-        .with_context(|| format!("cannot write {}", path.display()))
-}
-
-/// Removes a file or a directory, if it exists.
-pub(crate) fn remove_tree(path: &Path) -> anyhow::Result<()> {
-    let removed = match path.symlink_metadata() {
-        Err(_) => return Ok(()),
-        Ok(found) if found.is_dir() => fs::remove_dir_all(path),
-        Ok(_) => fs::remove_file(path),
-    };
-    removed.with_context(|| format!("cannot remove {}", path.display()))
+fn is_forbidden(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
 }

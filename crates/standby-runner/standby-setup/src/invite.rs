@@ -1,78 +1,81 @@
 //! Serves the machines that join with this machine's token. It runs as a unit, for as long as the token is valid.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use parking_lot::Mutex;
 use serde_json::{Value, to_value};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Mutex, Notify, Semaphore, watch};
-use tokio::time::{sleep, timeout};
 
-use crate::certificates::Authority;
-use crate::home::{Home, Role};
-use crate::protocol::{
-    self, HANDSHAKE_TIMEOUT, Inviter, Offer, RESPONSE_TIMEOUT, Request, Secrets, Stage, Step,
-};
-use crate::requirements::Requirements;
+use crate::home::{Home, INVITATION, JOINED, Role, SWITCHING};
+use crate::host::{Desk, Host, MOMENT};
+use crate::inviter::Inviter;
+use crate::protocol::{Offer, Request, Secrets, Stage, Step};
 use crate::settings::{Addresses, Settings};
-use crate::store::{self, Member, retry};
-use crate::switch;
-use crate::terminal::say;
+use crate::state_dir::StateDir;
+use crate::store::Member;
 use crate::token::{Invitation, Token};
+use crate::{place, switch};
 
-const INVITATION: &str = "invitation.json";
-/// On the founder: each machine that has joined so far, and whether it is a witness.
-const JOINED: &str = "joined.json";
 /// With the founder, these make the three machines that a store needs.
 const MACHINES_TO_BEGIN: usize = 2;
-const MOST_CONNECTIONS: usize = 64;
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Enough for the store to start, or to elect a leader.
+const WAIT_FOR_STORE: Duration = Duration::from_secs(15);
 
 /// `token`: replaces this machine's token, and prints the line to join with.
 ///
 /// # Errors
 /// If this machine cannot let another in.
-pub async fn print_token(name: &str) -> anyhow::Result<()> {
-    let (home, settings) = Home::existing(name)?;
-    let role = home.role();
+pub fn print_token(host: &Host, name: &str) -> anyhow::Result<()> {
+    let (home, settings) = Home::existing(host, name)?;
+    let role = home.role()?;
     ensure!(
-        role != Some(Role::Witness),
+        role != Role::Witness,
         "a witness does not know what the service needs: run this on another machine"
     );
-    if role == Some(Role::Member) {
-        let status = home.status().await?;
-        ensure!(
-            status.exists != Some(false),
-            "the group is not complete yet: run this on the machine that ran `setup`"
-        );
-    }
+    home.check_nothing_is_unfinished()?;
 
-    let line = new_token(&home, &settings).await?;
-    say(format!(
+    let exists = host.retry_for(WAIT_FOR_STORE, || {
+        let status = home.status();
+        let exists = status.exists.with_context(|| format!("no machine can join now: {}", status.advice))?;
+        let is_reachable = place::has_address(host, settings.addresses().ip());
+        ensure!(
+            is_reachable && Member::of(&home, &settings).is_none_or(|member| member.works()),
+            "this machine has a new address, or its member of etcd does not work: run `standby-runner token` on another machine"
+        );
+        Ok(exists)
+    })?;
+    ensure!(
+        exists || role == Role::Founder,
+        "the group is not complete yet: run this on the machine that ran `setup`"
+    );
+
+    let line = new_token(&home, &settings)?;
+    host.say(format!(
         "Run this on the new machine within an hour. It replaces any earlier token of this machine.\n\n{line}"
     ));
     Ok(())
 }
 
 /// Returns the line to join with, once it works.
-pub(crate) async fn new_token(home: &Home, settings: &Settings) -> anyhow::Result<String> {
+pub(crate) fn new_token(home: &Home, settings: &Settings) -> anyhow::Result<String> {
+    let host = &home.host;
     let addresses = settings.addresses();
-    let token = Token::new(addresses.invitations(), SystemTime::now());
-    let seats = if home.role() == Some(Role::Founder) { MACHINES_TO_BEGIN } else { 1 };
+    let token = Token::new(addresses.invitations(), host.clock.date());
+    let seats = if home.role()? == Role::Founder { MACHINES_TO_BEGIN } else { 1 };
     home.write_json(INVITATION, &Invitation { token: token.clone(), seats, admitted: Vec::new() })?;
 
     // It may just be ending, because its last token has expired.
-    let inviter = Inviter::new(token.clone(), addresses.ip())?;
-    home.start_invitations()?;
-    let responds = async || match inviter.ask::<Stage>(Step::Progress).await {
-        Err(error) => home.start_invitations().and(Err(error)),
-        stage => stage,
+    let inviter = Inviter { host, token: token.clone(), machine: addresses.ip() };
+    let responds = || {
+        home.start_invitations()?;
+        inviter.ask::<Stage>(Step::Progress)
     };
-    retry(responds)
-        .await
+    host.retry(responds)
         .with_context(|| format!("no machine could join: see `journalctl -u {}`", home.invite_unit()))?;
     Ok(format!("standby-runner join {token}"))
 }
@@ -81,95 +84,171 @@ pub(crate) async fn new_token(home: &Home, settings: &Settings) -> anyhow::Resul
 ///
 /// # Errors
 /// If it cannot listen, or the switch cannot be completed. Its unit then starts it again.
-pub async fn invite(name: &str) -> anyhow::Result<()> {
-    let (home, settings) = Home::existing(name)?;
-    let stage = match home.role() {
-        Some(Role::Founder) if are_enough(&joined(&home)) => Stage::Switching,
-        Some(Role::Founder) => Stage::Waiting,
-        _ => Stage::Switched,
-    };
-    let host = Arc::new(Host {
-        home,
-        stage: watch::Sender::new(stage),
-        changing: Mutex::default(),
-        joined: Notify::new(),
-    });
-
-    let address = settings.addresses().invitations();
-    let listener = TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))?;
-    tokio::spawn(accept_all(host.clone(), listener));
-
-    host.joined.notify_one();
-    while host.invitation().is_ok_and(|invitation| !invitation.token.has_expired(SystemTime::now()))
-        || switch::has_begun(&host.home)
-    {
-        if timeout(LOOK_EVERY, host.joined.notified()).await.is_ok() {
-            host.switch_if_complete().await?;
-        }
+pub fn invite(host: &Host, name: &str) -> anyhow::Result<()> {
+    let invitations = Invitations::open(host, name)?;
+    while invitations.is_needed()? {
+        invitations.advance()?;
+        host.clock.sleep(MOMENT);
     }
     Ok(())
 }
 
-async fn accept_all(host: Arc<Host>, listener: TcpListener) {
-    let connections = Arc::new(Semaphore::new(MOST_CONNECTIONS));
-    let mut known_keys = None;
-    while let Ok(permit) = connections.clone().acquire_owned().await {
-        let accepted = listener.accept().await;
-        let (Ok((socket, from)), Ok(Invitation { token, .. })) = (accepted, host.invitation()) else {
-            sleep(LOOK_EVERY).await;
-            continue;
-        };
-
-        // `token` may have replaced it. Deriving keys is slow on purpose, so a stranger must not cause that.
-        if known_keys.as_ref().is_none_or(|(known, _)| *known != token) {
-            known_keys = token.keys().ok().map(|keys| (token, keys));
-        }
-        let Some((token, keys)) = known_keys.clone() else { continue };
-
-        let host = host.clone();
-        tokio::spawn(async move {
-            let served = async {
-                let mut stream = timeout(HANDSHAKE_TIMEOUT, keys.accept(socket)).await??;
-                let request = timeout(HANDSHAKE_TIMEOUT, protocol::receive(&mut stream)).await??;
-                let response = host.respond(&token, request).await.map_err(|error| format!("{error:#}"));
-                timeout(RESPONSE_TIMEOUT, protocol::send(&mut stream, &response)).await?
-            };
-            if let Err(error) = served.await {
-                tracing::debug!(%from, %error, "a connection has failed");
-            }
-            drop(permit);
-        });
-    }
-}
-
-struct Host {
+pub(crate) struct Invitations {
     home: Home,
-    stage: watch::Sender<Stage>,
+    stage: Mutex<Stage>,
     /// Held while a file is read, changed and written.
     changing: Mutex<()>,
-    joined: Notify,
+    /// A machine has joined since the last look at whether there are enough.
+    has_news: AtomicBool,
 }
 
-impl Host {
+impl Invitations {
+    /// Begins to respond in the background.
+    pub(crate) fn open(host: &Host, name: &str) -> anyhow::Result<Arc<Self>> {
+        let (home, settings) = Home::existing(host, name)?;
+        let stage = match home.role()? {
+            Role::Founder if are_enough(&home.joined()?) => Stage::Switching,
+            Role::Founder => Stage::Waiting,
+            Role::Member | Role::Witness => Stage::Switched,
+        };
+        let invitations = Arc::new(Self {
+            home,
+            stage: Mutex::new(stage),
+            changing: Mutex::default(),
+            has_news: AtomicBool::new(true),
+        });
+
+        if invitations.is_needed()? {
+            host.network.serve(settings.addresses().invitations(), invitations.clone())?;
+        }
+        Ok(invitations)
+    }
+
+    pub(crate) fn is_needed(&self) -> anyhow::Result<bool> {
+        if self.home.has(SWITCHING)? {
+            return Ok(true);
+        }
+        let invitation: Option<Invitation> = self.home.read_json(INVITATION)?;
+        Ok(invitation.is_some_and(|invitation| !invitation.token.has_expired(self.home.host.clock.date())))
+    }
+
+    /// Takes the founder's switch as far as it can go now.
+    pub(crate) fn advance(&self) -> anyhow::Result<()> {
+        if self.has_news.swap(false, Ordering::SeqCst) {
+            self.switch_if_complete()?;
+        }
+        if self.home.has(SWITCHING)? {
+            switch::try_to_finish(&self.home)?;
+        }
+        Ok(())
+    }
+
+    fn switch_if_complete(&self) -> anyhow::Result<()> {
+        let has_begun = self.home.has(SWITCHING)?;
+        if self.home.role()? != Role::Founder && !has_begun {
+            return Ok(());
+        }
+
+        let settings = self.settings()?;
+        let mut present = self.home.joined()?;
+        present.retain(|ip, _| self.responds(settings.addresses().at(*ip)));
+        if !are_enough(&present) && !has_begun {
+            *self.stage.lock() = Stage::Waiting;
+            return Ok(());
+        }
+
+        *self.stage.lock() = Stage::Switching;
+        let reached = switch::run(&self.home, &settings)?;
+        *self.stage.lock() = reached;
+        Ok(())
+    }
+
     fn invitation(&self) -> anyhow::Result<Invitation> {
-        self.home.read_json(INVITATION).context("this machine has no token")
+        self.home.read_json(INVITATION)?.context("this machine has no token")
     }
 
     fn settings(&self) -> anyhow::Result<Settings> {
-        Home::existing(&self.home.name).map(|(_, settings)| settings)
+        self.home.settings()?.context("this machine has left the group")
     }
 
-    /// `proved` is the token that the other end has shown.
-    async fn respond(&self, proved: &Token, Request { machine, step }: Request) -> anyhow::Result<Value> {
-        let changing = self.changing.lock().await;
+    fn secrets(&self) -> anyhow::Result<Secrets> {
+        let settings = self.settings()?;
+        let missing = |what: &str| {
+            format!("the inviting machine has lost {what}: run `standby-runner token` on another")
+        };
+        let read = |file: &PathBuf| {
+            self.home.disk().read(file)?.with_context(|| missing(&file.display().to_string()))
+        };
+        let authority = |member: Member<'_>| member.authority()?.with_context(|| missing("its certificates"));
+
+        Ok(Secrets {
+            secret: read(settings.secret_file())?,
+            authority: Member::of(&self.home, &settings).map(authority).transpose()?,
+            api_token: settings.api_token_file().map(read).transpose()?,
+        })
+    }
+
+    fn offer(&self) -> anyhow::Result<Offer> {
+        let home = &self.home;
+        let settings = self.settings()?;
+        let seated = match Member::of(home, &settings) {
+            Some(member) => member.machines()?,
+            None => Vec::new(),
+        };
+
+        let copies = home.status().machines;
+        let known: BTreeSet<IpAddr> =
+            copies.iter().filter_map(|machine| machine.ip()).chain(seated.clone()).collect();
+        let alive = known.into_iter().filter(|ip| self.responds(settings.addresses().at(*ip))).collect();
+
+        let top = match home.role()? {
+            Role::Founder => PathBuf::from("/"),
+            Role::Member | Role::Witness => StateDir::of(&home.host, &settings).data(),
+        };
+        let requirements = home.host.service.requirements(&settings, &top)?;
+        Ok(Offer { settings: settings.text().to_owned(), requirements, seated, alive })
+    }
+
+    fn note_joined(&self, machine: IpAddr, is_witness: bool) -> anyhow::Result<()> {
+        if self.home.role()? != Role::Founder {
+            return Ok(());
+        }
+
+        let mut joined = self.home.joined()?;
+        joined.insert(machine, is_witness);
+        self.home.write_json(JOINED, &joined)?;
+
+        // Before the response, so that the last machine does not take the group for incomplete.
+        let mut stage = self.stage.lock();
+        if are_enough(&joined) && *stage != Stage::Switched {
+            *stage = Stage::Switching;
+        }
+        self.has_news.store(true, Ordering::SeqCst);
+        Ok(())
+    }
+
+    /// Whether the runner or the store's member of a machine takes connections.
+    fn responds(&self, machine: Addresses) -> bool {
+        let network = &self.home.host.network;
+        network.connects(machine.runner) || network.connects(machine.store_peers())
+    }
+}
+
+impl Desk for Invitations {
+    fn token(&self) -> anyhow::Result<Token> {
+        Ok(self.invitation()?.token)
+    }
+
+    fn respond(&self, proved: &Token, &Request { machine, step }: &Request) -> anyhow::Result<Value> {
+        let changing = self.changing.lock();
         let mut invitation = self.invitation()?;
         ensure!(invitation.token == *proved, "the token was replaced just now: use the new one");
-        invitation.check(machine, SystemTime::now()).map_err(anyhow::Error::msg)?;
+        invitation.check(machine, self.home.host.clock.date()).map_err(anyhow::Error::msg)?;
 
         match step {
             Step::Describe => {
                 drop(changing);
-                Ok(to_value(self.offer().await?)?)
+                Ok(to_value(self.offer()?)?)
             }
             Step::Admit => {
                 if !invitation.admitted.contains(&machine) {
@@ -184,91 +263,11 @@ impl Host {
                 self.note_joined(machine, is_witness)?;
                 Ok(Value::Null)
             }
-            Step::Progress => Ok(to_value(self.stage.borrow().clone())?),
+            Step::Progress => Ok(to_value(&*self.stage.lock())?),
         }
     }
-
-    fn secrets(&self) -> anyhow::Result<Secrets> {
-        let settings = self.settings()?;
-        let authority =
-            store::is_managed(&self.home, &settings).then(|| Authority::read(&self.home)).transpose()?;
-        Ok(Secrets { secret: std::fs::read_to_string(settings.secret_file())?, authority })
-    }
-
-    async fn offer(&self) -> anyhow::Result<Offer> {
-        let settings = self.settings()?;
-        let addresses = settings.addresses();
-        let seated = match store::is_managed(&self.home, &settings) {
-            true => Member { home: &self.home, addresses }.machines().await?,
-            false => Vec::new(),
-        };
-
-        let copies = self.home.status().await?.machines;
-        let mut alive = Vec::new();
-        for ip in seated.iter().copied().chain(copies.iter().filter_map(|machine| machine.ip())) {
-            if !alive.contains(&ip) && responds(addresses.at(ip)).await {
-                alive.push(ip);
-            }
-        }
-
-        let is_founder = self.home.role() == Some(Role::Founder);
-        let described = settings.clone();
-        let requirements =
-            threads::blocking(move || Requirements::of_this_machine(&described, is_founder)).await?;
-        Ok(Offer { settings: settings.text().to_owned(), requirements, seated, alive })
-    }
-
-    fn note_joined(&self, machine: IpAddr, is_witness: bool) -> anyhow::Result<()> {
-        if self.home.role() != Some(Role::Founder) {
-            return Ok(());
-        }
-
-        let mut joined = joined(&self.home);
-        joined.insert(machine, is_witness);
-        self.home.write_json(JOINED, &joined)?;
-
-        // Before the response, so that the last machine does not take the group for incomplete.
-        if are_enough(&joined) {
-            self.stage.send_replace(Stage::Switching);
-        }
-        self.joined.notify_one();
-        Ok(())
-    }
-
-    async fn switch_if_complete(&self) -> anyhow::Result<()> {
-        if self.home.role() != Some(Role::Founder) && !switch::has_begun(&self.home) {
-            return Ok(());
-        }
-
-        let settings = self.settings()?;
-        let mut present = BTreeMap::new();
-        for (ip, is_witness) in joined(&self.home) {
-            if responds(settings.addresses().at(ip)).await {
-                present.insert(ip, is_witness);
-            }
-        }
-        if !are_enough(&present) && !switch::has_begun(&self.home) {
-            self.stage.send_replace(Stage::Waiting);
-            return Ok(());
-        }
-
-        self.stage.send_replace(Stage::Switching);
-        let copies = 1 + joined(&self.home).values().filter(|is_witness| !**is_witness).count();
-        switch::run(&self.home, &settings, copies, &self.stage).await
-    }
-}
-
-fn joined(home: &Home) -> BTreeMap<IpAddr, bool> {
-    home.read_json(JOINED).unwrap_or_default()
 }
 
 fn are_enough(joined: &BTreeMap<IpAddr, bool>) -> bool {
     joined.len() >= MACHINES_TO_BEGIN && joined.values().any(|is_witness| !is_witness)
-}
-
-/// Whether the runner or the store's member of a machine takes connections.
-async fn responds(machine: Addresses) -> bool {
-    let connects =
-        async |address| matches!(timeout(LOOK_EVERY, TcpStream::connect(address)).await, Ok(Ok(_)));
-    connects(machine.runner).await || connects(machine.store_peers()).await
 }

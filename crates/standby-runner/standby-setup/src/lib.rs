@@ -1,36 +1,51 @@
 //! Puts an installed service under standby-runner on several machines, and takes it out again.
 //!
-//! It writes what an operator would write by hand, and then calls the runner's own commands. The daemon knows nothing
-//! of it. Every step first looks at what is there, so a command that was interrupted can be run again.
-//! `docs/design/setup.md` has the reasons.
+//! It writes what an operator would write by hand, and then calls the runner's own commands. Every step first looks
+//! at what is there, so a command that was interrupted can be run again. **Data is deleted only by a run that has
+//! seen another copy of it. Otherwise it is kept aside.** `docs/design/setup.md` has the reasons.
 //!
 //! | module | what it does |
 //! | --- | --- |
-//! | `setup`, `join`, `leave` | the commands |
-//! | `invite`, `token`, `protocol` | lets the holder of a token in |
-//! | `switch`, `restore` | moves the data under the runner; moves it back |
-//! | `survey`, `requirements`, `accounts` | what the service uses; whether another machine has that |
+//! | `setup`, `switch` | begins a group; moves the data under the runner |
+//! | `join`, `earlier`, `arrival` | adds a machine; ends its earlier membership; waits until it has the data |
+//! | `invite`, `inviter`, `token`, `protocol` | lets the holder of a token in |
+//! | `leave`, `departure`, `restore` | takes a machine out; decides whether it may go; moves the data back |
+//! | `recover`, `dismiss` | goes on with one machine; stops the ones that were left behind |
+//! | `state_dir`, `aside` | the only places that delete data, or move it out of the way |
+//! | `survey`, `requirements`, `accounts`, `place` | what the service uses; whether a machine has that |
 //! | `home`, `settings`, `units` | a group's files on one machine |
 //! | `store`, `certificates` | its etcd |
-//! | `runner`, `terminal` | the runner's commands; the operator |
+//! | `runner`, `installed` | what it asks of the runner's commands; what they ask of it |
+//! | `host`, `disk` | the interfaces to a machine |
+//! | `linux`, `terminal`, `simulation` | a real machine and its operator; simulated ones, for the tests |
 
 #![forbid(unsafe_code)]
 
 mod accounts;
+mod arrival;
 mod aside;
 mod certificates;
+mod departure;
 mod disk;
+mod dismiss;
+mod earlier;
 mod home;
+mod host;
+mod installed;
 mod invite;
+mod inviter;
 mod join;
 mod leave;
 mod linux;
+mod place;
 mod protocol;
+mod recover;
 mod requirements;
 mod restore;
 mod runner;
 mod settings;
 mod setup;
+mod state_dir;
 mod store;
 mod survey;
 mod switch;
@@ -38,12 +53,16 @@ mod terminal;
 mod token;
 mod units;
 
-pub use home::{awaits_machines, groups_on_this_machine};
+pub use dismiss::dismiss;
+pub use host::{CopyState, Host, Runner};
 pub use indicatif::{HumanBytes, ProgressBar};
+pub use installed::InstalledGroup;
 pub use invite::{invite, print_token};
 pub use join::{JoinOptions, join};
 pub use leave::leave;
-pub use linux::MOUNT_PREFIX;
+pub use linux::{MOUNT_PREFIX, groups_on_this_machine, this_machine};
+pub use recover::recover;
 pub use requirements::size_of;
+pub use settings::Choices;
 pub use setup::{SetupOptions, setup};
 pub use terminal::{byte_bar, byte_counter, spinner};

@@ -5,23 +5,19 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, bail, ensure};
-use indicatif::HumanBytes;
+use anyhow::bail;
 use managed_service::{Description, Service, Tool};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use transparent_relay::{PrivatePort, Rebinding};
 
 use crate::accounts::{self, Account, Kind};
-use crate::home::settings_on_this_machine;
 use crate::settings::Settings;
+use crate::terminal::{list, say};
 
 /// Beyond these, the size of the data and its owners are only an estimate.
-const MOST_FILES: usize = 2_000_000;
+pub(crate) const MOST_FILES: usize = 2_000_000;
 const MOST_SETTINGS_FILES: usize = 2000;
 const LARGEST_SETTINGS_FILE: u64 = 1 << 20;
-/// For the store, and for the runner's own files.
-const SPARE_BYTES: u64 = 256 << 20;
 /// systemd gives these ids to dynamic users, and changes the owner of their files at each start.
 const DYNAMIC_IDS: std::ops::RangeInclusive<u32> = 61184..=65519;
 const MOST_NAMED_FILES: usize = 8;
@@ -84,7 +80,7 @@ pub fn size_of(directories: &[PathBuf]) -> u64 {
 }
 
 /// Everything in and below these paths, without following links.
-fn walk(tops: &[PathBuf]) -> impl Iterator<Item = (PathBuf, fs::Metadata)> {
+pub(crate) fn walk(tops: &[PathBuf]) -> impl Iterator<Item = (PathBuf, fs::Metadata)> {
     let mut pending = tops.to_vec();
     std::iter::from_fn(move || {
         loop {
@@ -98,62 +94,10 @@ fn walk(tops: &[PathBuf]) -> impl Iterator<Item = (PathBuf, fs::Metadata)> {
     })
 }
 
-/// Checks that the file system of a directory, which need not exist yet, has room for a copy.
-pub(crate) fn check_room(directory: &Path, bytes: u64) -> anyhow::Result<()> {
-    let Some(disk) = directory.ancestors().find_map(|path| rustix::fs::statvfs(path).ok()) else {
-        return Ok(());
-    };
-    let (free, needed) = (disk.f_bavail * disk.f_frsize, bytes.saturating_add(SPARE_BYTES));
-
-    ensure!(
-        free >= needed,
-        "{} needs {}, and its disk has {} free: make room",
-        directory.display(),
-        HumanBytes(needed),
-        HumanBytes(free)
-    );
-    Ok(())
-}
-
-/// Checks what the runner itself needs of this machine. It would find that out only after the service was stopped.
-pub(crate) fn check_host(settings: &Settings) -> anyhow::Result<()> {
-    let fuse = fs::File::options().read(true).write(true).open("/dev/fuse");
-    fuse.context("cannot open /dev/fuse: run `modprobe fuse`")?;
-    check_directories_are_free(settings)?;
-
-    let Some(port) = settings.port_numbers().next() else { return Ok(()) };
-    let refusal = || format!("the runner could not pass clients to port {port}");
-    transparent_relay::check_routing().with_context(refusal)?;
-    if matches!(settings.service(), Service::Units(_)) {
-        let programs = PrivatePort::reserve(port).and_then(|private| Rebinding::load(port, &private));
-        programs.with_context(refusal)?;
-    }
-    Ok(())
-}
-
-/// The mount of one group would hide that of the other.
-fn check_directories_are_free(settings: &Settings) -> anyhow::Result<()> {
-    for other in settings_on_this_machine().iter().filter(|other| other.id() != settings.id()) {
-        let overlaps = |ours: &&PathBuf| {
-            other.directories().iter().any(|theirs| ours.starts_with(theirs) || theirs.starts_with(ours))
-        };
-        if let Some(directory) = settings.directories().iter().find(overlaps) {
-            bail!(
-                "the group {} mirrors files in {} already: give each service a directory of its own, or put both \
-                 into one group",
-                other.id(),
-                directory.display()
-            );
-        }
-    }
-    Ok(())
-}
-
 impl Requirements {
-    /// The founder has the data in the service's own directories, and any other machine in its copy. It blocks.
-    pub(crate) fn of_this_machine(settings: &Settings, is_founder: bool) -> anyhow::Result<Self> {
+    /// This machine has the service's directories below `top`. It blocks.
+    pub(crate) fn of_this_machine(settings: &Settings, top: &Path) -> anyhow::Result<Self> {
         let description = settings.plan()?.describe()?;
-        let top = if is_founder { PathBuf::from("/") } else { settings.state_dir().join("data") };
         let below_top = |directory: &PathBuf| top.join(directory.strip_prefix("/").unwrap_or(directory));
         let usage = Usage::of(&settings.directories().iter().map(below_top).collect::<Vec<_>>());
 
@@ -182,8 +126,6 @@ impl Requirements {
             description => description?,
         };
 
-        check_host(settings)?;
-
         for (image, id) in self.images.iter().filter(|(_, id)| id.is_some()) {
             match description.images.get(image) {
                 Some(None) => bail!("the image {image} is missing: run `docker pull {image}`"),
@@ -209,7 +151,7 @@ impl Requirements {
             "The service's files have owners with other ids than on {inviter}. These commands change that. Another account \
              that they move must have no running process, and its service needs a restart."
         );
-        crate::terminal::say_list(&heading, std::iter::once(stop).chain(fixes));
+        say(list(&heading, std::iter::once(stop).chain(fixes)).unwrap_or_default());
         bail!("nothing was changed: give the users and groups the same ids, and run this again")
     }
 

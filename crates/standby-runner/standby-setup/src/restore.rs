@@ -112,7 +112,7 @@ impl Restore<'_> {
     fn fill(&self, directory: &Path, source: &Path) -> anyhow::Result<()> {
         let disk = self.disk;
         disk.uncover(directory)?;
-        disk.create_directory(directory)?;
+        disk.create_directory(directory, 0o755)?;
         self.clear_the_way(directory, source)?;
 
         let unfinished = directory.join(UNFINISHED);

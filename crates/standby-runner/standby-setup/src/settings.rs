@@ -1,13 +1,15 @@
 //! A group's settings file. It is the only record of what the group runs, so an operator's changes reach the machines
 //! that join later.
 
-use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
-use anyhow::{Context, bail};
+use anyhow::{bail, ensure};
 use managed_service::Service;
 use serde::Deserialize;
-use toml_edit::{Array, DocumentMut, Value, value};
+use toml_edit::{Array, DocumentMut, Value, table, value};
 
 const FIRST_PORT: u16 = 7160;
 const PORTS_OF_A_GROUP: u16 = 10;
@@ -20,15 +22,19 @@ pub(crate) struct Addresses {
 }
 
 impl Addresses {
-    /// The first ports that are free here, and that no other group of this machine has.
-    pub(crate) fn choose(ip: IpAddr, taken: &[u16]) -> anyhow::Result<Self> {
-        let ports = (0..MOST_GROUPS)
-            .map(|group| FIRST_PORT + group * PORTS_OF_A_GROUP)
-            .filter(|port| !taken.contains(port));
-        let mut candidates = ports.map(|port| Self { runner: SocketAddr::new(ip, port) });
-        candidates
-            .find(|candidate| candidate.first_busy().is_none())
-            .with_context(|| format!("cannot listen on {ip} at port {FIRST_PORT} or above: check --address"))
+    /// Those of the first group on a machine, of the second, and so on.
+    pub(crate) fn usual(ip: IpAddr) -> impl Iterator<Item = Self> {
+        (0..MOST_GROUPS)
+            .map(move |group| Self { runner: SocketAddr::new(ip, FIRST_PORT + group * PORTS_OF_A_GROUP) })
+    }
+
+    pub(crate) fn beginning_at(runner: SocketAddr) -> anyhow::Result<Self> {
+        let highest = u16::MAX - PORTS_OF_A_GROUP;
+        ensure!(
+            (1..=highest).contains(&runner.port()),
+            "a group needs several ports in a row: give --advertise one from 1 to {highest}"
+        );
+        Ok(Self { runner })
     }
 
     pub(crate) fn ip(self) -> IpAddr {
@@ -64,11 +70,13 @@ impl Addresses {
         format!("{} to {}", self.runner.port(), self.invitations().port())
     }
 
-    pub(crate) fn first_busy(self) -> Option<SocketAddr> {
-        let all = [self.runner, self.api(), self.store_clients(), self.store_peers(), self.invitations()];
-        all.into_iter().find(|address| TcpListener::bind(address).is_err())
+    pub(crate) fn all(self) -> [SocketAddr; 5] {
+        [self.runner, self.api(), self.store_clients(), self.store_peers(), self.invitations()]
     }
 }
+
+/// The settings that the operator has given as flags: each key as in the file, such as `api.token-file`, and its value.
+pub type Choices = Vec<(&'static str, String)>;
 
 /// The keys that the installer needs.
 #[derive(Clone, Debug, Deserialize)]
@@ -85,6 +93,17 @@ struct Keys {
     directories: Vec<PathBuf>,
     #[serde(default)]
     ports: Vec<String>,
+    #[serde(default)]
+    api: ApiKeys,
+    #[serde(default)]
+    tls: BTreeMap<String, PathBuf>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+struct ApiKeys {
+    address: Option<toml::Value>,
+    token_file: Option<PathBuf>,
 }
 
 #[derive(Clone, Debug)]
@@ -160,9 +179,20 @@ impl Settings {
         &self.keys.state_dir
     }
 
-    /// Whether this machine's state directory has any files of the service.
-    pub(crate) fn has_copy(&self) -> bool {
-        self.state_dir().join("data").read_dir().is_ok_and(|mut entries| entries.next().is_some())
+    pub(crate) fn api_token_file(&self) -> Option<&PathBuf> {
+        self.keys.api.token_file.as_ref()
+    }
+
+    /// By their keys within the table `tls`.
+    pub(crate) fn tls_files(&self) -> &BTreeMap<String, PathBuf> {
+        &self.keys.tls
+    }
+
+    /// Where the group's own programs listen on this machine.
+    pub(crate) fn listeners(&self) -> impl Iterator<Item = SocketAddr> {
+        let addresses = self.addresses();
+        let api = self.keys.api.address.as_ref().and_then(|address| address.as_str()?.parse().ok());
+        addresses.all().into_iter().filter(move |address| *address != addresses.api()).chain(api)
     }
 
     pub(crate) fn directories(&self) -> &[PathBuf] {
@@ -186,6 +216,37 @@ impl Settings {
     /// The service as the runner would run it. It fails if this machine cannot, and changes nothing.
     pub(crate) fn plan(&self) -> anyhow::Result<managed_service::Plan> {
         plan_of(self.id(), &self.service())
+    }
+
+    /// The same settings, with this text for one key.
+    pub(crate) fn with(&self, key: &str, text: impl Display) -> anyhow::Result<Self> {
+        let mut file: DocumentMut = self.text.parse()?;
+        let setting = match key.split_once('.') {
+            Some((outer, inner)) => &mut file.entry(outer).or_insert(table())[inner],
+            None => &mut file[key],
+        };
+        *setting = value(text.to_string());
+
+        Self::parse(&file.to_string())
+    }
+
+    pub(crate) fn with_choices(self, choices: &Choices) -> anyhow::Result<Self> {
+        choices.iter().try_fold(self, |settings, (key, text)| settings.with(key, text))
+    }
+
+    /// Keeps what a machine may have chosen for itself when it joined before.
+    pub(crate) fn with_choices_of(&self, earlier: &Self) -> anyhow::Result<Self> {
+        let mut settings = self.with("state-dir", earlier.state_dir().display())?;
+        if let Some(address) = earlier.keys.api.address.as_ref().and_then(toml::Value::as_str) {
+            settings = settings.with("api.address", address)?;
+        }
+        if let Some(file) = earlier.api_token_file() {
+            settings = settings.with("api.token-file", file.display())?;
+        }
+        for (key, file) in earlier.tls_files() {
+            settings = settings.with(&format!("tls.{key}"), file.display())?;
+        }
+        Ok(settings)
     }
 
     /// The same settings for the machine with this address.

@@ -1,55 +1,58 @@
 //! The group's own etcd: one member on each machine, from the distribution's program.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use etcd_gateway::{Etcd, EtcdUrl, Limits, Seat};
-use tokio::time::{Instant, sleep};
+use etcd_gateway::Seat;
 
-use crate::certificates::{AUTHORITY, CERTIFICATE, KEY};
-use crate::home::{Home, remove_tree};
+use crate::certificates::{AUTHORITY, AUTHORITY_KEY, Authority, CERTIFICATE, CREDENTIALS, KEY, usable_key};
+use crate::home::Home;
+use crate::host::Etcd;
 use crate::settings::{Addresses, Settings};
-use crate::units::{self, STORE_ENVIRONMENT};
+use crate::units::STORE_ENVIRONMENT;
 
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-const LARGEST_RESPONSE: usize = 1 << 20;
-/// etcd refuses a change of members for five seconds after the last one, and while a new member catches up.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// etcd has room for one learner. One that is still there after this time belongs to a `join` that was given up.
 const ABANDONED_AFTER: Duration = Duration::from_secs(30);
-const RETRY: Duration = Duration::from_millis(250);
 
 /// The value of `lock`. Each runner talks to its own machine's member, so no settings change when members do.
 pub(crate) fn lock_url(home: &Home, addresses: Addresses) -> String {
-    url(home, &[addresses.at(Ipv4Addr::LOCALHOST.into())])
+    url(&home.directory(), addresses.at(Ipv4Addr::LOCALHOST.into()))
 }
 
-fn url(home: &Home, members: &[Addresses]) -> String {
-    let hosts: Vec<String> = members.iter().map(|member| member.store_clients().to_string()).collect();
-    let [ca, cert, key] = [AUTHORITY, CERTIFICATE, KEY].map(|name| home.file(name).display().to_string());
-    format!("etcd://{}?tls=1&ca={ca}&cert={cert}&key={key}", hosts.join(","))
+/// Leads to one machine's member, with the certificates in this directory.
+pub(crate) fn url(directory: &Path, machine: Addresses) -> String {
+    let [ca, cert, key] = CREDENTIALS.map(|name| directory.join(name).display().to_string());
+    format!("etcd://{}?tls=1&ca={ca}&cert={cert}&key={key}", machine.store_clients())
 }
 
-/// Whether the group has its own etcd, and not a store that `--lock` has named.
-pub(crate) fn is_managed(home: &Home, settings: &Settings) -> bool {
-    settings.lock() == lock_url(home, settings.addresses())
-}
+/// The other machines that this one knows of without a store. Some may have left since. A witness has no runner, and
+/// a runner of version 0.4 notes nothing, so this adds the machines that were there at `setup` or `join`.
+pub(crate) fn remembered_machines(home: &Home, settings: &Settings) -> anyhow::Result<BTreeSet<IpAddr>> {
+    let environment = home.read(STORE_ENVIRONMENT)?.unwrap_or_default();
+    let first_cluster = environment.lines().filter_map(|line| line.strip_prefix("ETCD_INITIAL_CLUSTER="));
+    let entries = first_cluster.flat_map(|cluster| cluster.split(','));
 
-pub(crate) fn find_etcd() -> anyhow::Result<PathBuf> {
-    let mut candidates = ["/usr/local/bin/etcd", "/usr/bin/etcd"].into_iter().map(PathBuf::from);
-    candidates
-        .find(|path| path.is_file())
-        .context("etcd is not installed: run `apt install etcd-server`, or the like")
+    let mut machines: BTreeSet<IpAddr> =
+        entries.filter_map(|entry| ip_in(entry.split_once('=')?.1)).collect();
+    machines.extend(home.joined()?.into_keys());
+    machines.extend(home.host.runner.known_machines(settings.state_dir())?);
+    machines.remove(&settings.addresses().ip());
+    Ok(machines)
 }
 
 fn peer_url(addresses: Addresses) -> String {
     format!("https://{}", addresses.store_peers())
 }
 
-fn ip_of(seat: &Seat) -> Option<IpAddr> {
-    Some(seat.peer_url.strip_prefix("https://")?.parse::<SocketAddr>().ok()?.ip())
+pub(crate) fn ip_in(peer_url: &str) -> Option<IpAddr> {
+    Some(peer_url.strip_prefix("https://")?.parse::<SocketAddr>().ok()?.ip())
+}
+
+fn seat_of(seats: &[Seat], ip: IpAddr) -> Option<&Seat> {
+    seats.iter().find(|seat| ip_in(&seat.peer_url) == Some(ip))
 }
 
 /// This machine's member.
@@ -58,103 +61,198 @@ pub(crate) struct Member<'a> {
     pub(crate) addresses: Addresses,
 }
 
-impl Member<'_> {
-    fn client(&self, members: &[IpAddr]) -> anyhow::Result<Etcd> {
-        let members: Vec<Addresses> = members.iter().map(|ip| self.addresses.at(*ip)).collect();
-        let limits = Limits { connect: REQUEST_TIMEOUT, body: LARGEST_RESPONSE };
-        Ok(Etcd::new(EtcdUrl::parse(&url(self.home, &members), "")?.config(REQUEST_TIMEOUT, limits))?)
+impl<'a> Member<'a> {
+    /// `None` if the group has a store that `--lock` has named.
+    pub(crate) fn of(home: &'a Home, settings: &Settings) -> Option<Self> {
+        let addresses = settings.addresses();
+        (settings.lock() == lock_url(home, addresses)).then_some(Self { home, addresses })
     }
 
-    pub(crate) fn has_data(&self) -> bool {
-        self.home.store_directories()[0].join("member/wal").exists()
+    fn etcd(&self) -> &dyn Etcd {
+        &*self.home.host.etcd
     }
 
-    /// The addresses of the machines whose members have ever started.
-    pub(crate) async fn machines(&self) -> anyhow::Result<Vec<IpAddr>> {
-        let seats = self.client(&[self.addresses.ip()])?.seats().await?;
-        Ok(seats.iter().filter(|seat| !seat.name.is_empty()).filter_map(ip_of).collect())
+    fn url_of(&self, ip: IpAddr) -> String {
+        url(&self.home.directory(), self.addresses.at(ip))
+    }
+
+    fn first_working(&self, machines: impl IntoIterator<Item = IpAddr>) -> anyhow::Result<String> {
+        let urls: Vec<_> = machines.into_iter().map(|ip| self.url_of(ip)).collect();
+        self.etcd().first_working(&urls).context("no member of etcd has a quorum")
+    }
+
+    pub(crate) fn works(&self) -> bool {
+        self.works_at(self.addresses.ip())
+    }
+
+    pub(crate) fn works_at(&self, ip: IpAddr) -> bool {
+        self.first_working([ip]).is_ok()
+    }
+
+    /// The URL of a member that works: this one, or else another.
+    pub(crate) fn entrance(&self, settings: &Settings) -> anyhow::Result<String> {
+        let own = self.first_working([Ipv4Addr::LOCALHOST.into()]);
+        own.or_else(|_| self.first_working(remembered_machines(self.home, settings)?))
+    }
+
+    pub(crate) fn has_data(&self) -> anyhow::Result<bool> {
+        self.home.disk().exists(&self.home.store_directories()[0].join("member/wal"))
+    }
+
+    /// The machines whose members have ever started, as this member knows them.
+    pub(crate) fn machines(&self) -> anyhow::Result<Vec<IpAddr>> {
+        self.machines_at(&lock_url(self.home, self.addresses))
+    }
+
+    pub(crate) fn other_seats(&self, settings: &Settings) -> anyhow::Result<Vec<IpAddr>> {
+        let mut machines = self.machines_at(&self.entrance(settings)?)?;
+        machines.retain(|ip| *ip != self.addresses.ip());
+        Ok(machines)
+    }
+
+    fn machines_at(&self, url: &str) -> anyhow::Result<Vec<IpAddr>> {
+        let seats = self.etcd().seats(url)?;
+        Ok(seats
+            .iter()
+            .filter(|seat| !seat.name.is_empty())
+            .filter_map(|seat| ip_in(&seat.peer_url))
+            .collect())
+    }
+
+    /// `None` until [`Self::certify`] has finished.
+    pub(crate) fn authority(&self) -> anyhow::Result<Option<Authority>> {
+        let files = self.home.read(AUTHORITY)?.zip(self.home.read(AUTHORITY_KEY)?);
+        Ok(files.map(|(certificate, key)| Authority { certificate, key }))
+    }
+
+    /// Stores the authority on this machine, with a certificate for the machine's address.
+    pub(crate) fn certify(&self, authority: &Authority) -> anyhow::Result<()> {
+        let home = self.home;
+        let key = usable_key(home.read(KEY)?)?;
+
+        home.write(KEY, &key)?;
+        home.write(CERTIFICATE, &authority.sign(self.addresses.ip(), &key)?)?;
+        home.write(AUTHORITY_KEY, &authority.key)?;
+        home.write(AUTHORITY, &authority.certificate)
+    }
+
+    pub(crate) fn forget_certificates(&self) -> anyhow::Result<()> {
+        self.home.delete(&[AUTHORITY, AUTHORITY_KEY, CERTIFICATE, KEY])
     }
 
     /// Starts the first member.
-    pub(crate) async fn found(&self) -> anyhow::Result<()> {
+    pub(crate) fn found(&self) -> anyhow::Result<()> {
         self.start("new", &[self.own_entry()])?;
-        self.until_working().await
+        self.until_working()
     }
 
     /// Adds this member through the one at `inviter`, in place of the one at `replaced`.
-    pub(crate) async fn join(&self, inviter: IpAddr, replaced: Option<IpAddr>) -> anyhow::Result<()> {
-        let etcd = self.client(&[inviter])?;
-        // With data, a seat at our own address is ours from an earlier attempt.
-        if let Some(replaced) = replaced.filter(|ip| *ip != self.addresses.ip() || !self.has_data()) {
-            remove_seat(&etcd, replaced).await?;
+    pub(crate) fn join(&self, inviter: IpAddr, replaced: Option<IpAddr>) -> anyhow::Result<()> {
+        let ip = self.addresses.ip();
+        let url = self.url_of(inviter);
+
+        // A member that works is from an earlier attempt. Any other seat at our address is lost or damaged.
+        let broken = (replaced.is_some() && !self.works()).then_some(ip);
+        for lost in replaced.filter(|replaced| *replaced != ip).into_iter().chain(broken) {
+            self.remove_seat(lost, || Ok(url.clone()))?;
         }
 
-        let seats = self.take_seat(&etcd).await?;
-        let entry = |seat: &Seat| match ip_of(seat) == Some(self.addresses.ip()) {
+        let seats = self.take_seat(&url)?;
+        let entry = |seat: &Seat| match ip_in(&seat.peer_url) == Some(ip) {
             true => self.own_entry(),
             false => format!("{:x}={}", seat.id, seat.peer_url),
         };
         self.start("existing", &seats.iter().map(entry).collect::<Vec<_>>())?;
 
-        let promote = async || match self.own_seat(&etcd.seats().await?) {
-            Some(seat) if seat.is_learner => Ok(etcd.promote(seat.id).await?),
+        let promote = || match seat_of(&self.etcd().seats(&url)?, ip) {
+            Some(seat) if seat.is_learner => self.etcd().promote(&url, seat.id),
             seat => seat.map(drop).context("another machine has removed its seat: run this again"),
         };
         let ports = self.addresses.port_range();
-        let advice = format!(
-            "open TCP ports {ports} between the machines, or see `journalctl -u {}`",
-            self.home.store_unit()
-        );
-        retry(promote)
-            .await
-            .with_context(|| format!("this machine's member of etcd does not catch up: {advice}"))?;
-        self.until_working().await
+        let unit = self.home.store_unit();
+        self.home.host.retry(promote).with_context(|| {
+            format!(
+                "this machine's member of etcd does not catch up: open TCP ports {ports} between the machines, or see \
+                 `journalctl -u {unit}`"
+            )
+        })?;
+        self.until_working()
+            .with_context(|| format!("if its data is damaged, run this with `--replace {ip}`"))
     }
 
     /// Returns all seats, once ours is among them.
-    async fn take_seat(&self, etcd: &Etcd) -> anyhow::Result<Vec<Seat>> {
-        let began = Instant::now();
-        let attempt = async || {
-            let seats = etcd.seats().await?;
-            if self.own_seat(&seats).is_some() {
+    fn take_seat(&self, url: &str) -> anyhow::Result<Vec<Seat>> {
+        let host = &self.home.host;
+        let patient_until = host.clock.elapsed() + ABANDONED_AFTER;
+        let mut is_cleared = false;
+
+        let attempt = || {
+            let seats = host.etcd.seats(url)?;
+            if seat_of(&seats, self.addresses.ip()).is_some() {
                 return Ok(seats);
-            }
-            if let Some(learner) =
-                seats.iter().find(|seat| seat.is_learner && began.elapsed() > ABANDONED_AFTER)
-            {
-                etcd.remove_member(learner.id).await?;
             }
 
             // Data from an earlier seat would keep the member from starting.
-            if self.has_data() {
+            if !is_cleared {
                 self.remove()?;
+                is_cleared = true;
             }
-            etcd.add_learner(&peer_url(self.addresses)).await?;
-            Ok(etcd.seats().await?)
+            if let Some(learner) =
+                seats.iter().find(|seat| seat.is_learner && host.clock.elapsed() > patient_until)
+            {
+                host.etcd.remove_seat(url, learner.id)?;
+            }
+            host.etcd.add_learner(url, &peer_url(self.addresses))?;
+            host.etcd.seats(url)
         };
-        retry(attempt)
-            .await
-            .context("etcd takes no new member: if a machine is lost for good, name it with --replace")
-    }
-
-    fn own_seat<'a>(&self, seats: &'a [Seat]) -> Option<&'a Seat> {
-        seats.iter().find(|seat| ip_of(seat) == Some(self.addresses.ip()))
+        host.retry(attempt).context(
+            "etcd takes no new member: if a machine is lost for good, name it with --replace, or with \
+             `standby-runner remove` on a machine of the group",
+        )
     }
 
     /// Gives up this machine's seat, through the members at `others`. The last member has nobody to tell.
-    pub(crate) async fn resign(&self, others: &[IpAddr]) -> anyhow::Result<()> {
+    pub(crate) fn resign(&self, others: &[IpAddr]) -> anyhow::Result<()> {
         if others.is_empty() {
             return Ok(());
         }
-        remove_seat(&self.client(others)?, self.addresses.ip()).await
+
+        // The others may have left meanwhile.
+        let ip = self.addresses.ip();
+        self.remove_seat(ip, || self.first_working(others.to_vec()).or_else(|_| self.first_working([ip])))
+            .map(drop)
+    }
+
+    /// Returns whether the machine had a seat. The last seat stays, and ends with its data.
+    pub(crate) fn remove_seat(
+        &self,
+        ip: IpAddr,
+        entrance: impl Fn() -> anyhow::Result<String>,
+    ) -> anyhow::Result<bool> {
+        let mut had_seat = false;
+        let attempt = || {
+            let url = entrance()?;
+            let seats = self.etcd().seats(&url)?;
+            let Some(seat) = seat_of(&seats, ip).filter(|_| seats.len() > 1) else { return Ok(()) };
+
+            had_seat = true;
+            self.etcd().remove_seat(&url, seat.id)
+        };
+
+        let removed = self.home.host.retry(attempt);
+        removed.with_context(|| {
+            format!("cannot take {ip} out of etcd, which needs its other members for that")
+        })?;
+        Ok(had_seat)
     }
 
     /// Stops the member, and deletes its data.
     pub(crate) fn remove(&self) -> anyhow::Result<()> {
+        let home = self.home;
         // A member without a seat would wait for its former leader until systemd's timeout.
-        units::kill(&self.home.store_unit());
-        units::remove(&self.home.store_unit())?;
-        self.home.store_directories().iter().try_for_each(|directory| remove_tree(directory))
+        home.kill_unit(&home.store_unit());
+        home.remove_unit(&home.store_unit())?;
+        home.store_directories().iter().try_for_each(|directory| home.disk().remove_durably(directory))
     }
 
     fn own_entry(&self) -> String {
@@ -163,13 +261,12 @@ impl Member<'_> {
 
     fn start(&self, state: &str, cluster: &[String]) -> anyhow::Result<()> {
         self.home.write(STORE_ENVIRONMENT, &self.environment(state, &cluster.join(",")))?;
-        self.home.start_store(&find_etcd()?)
+        self.home.start_store(&self.etcd().program()?)
     }
 
     fn environment(&self, state: &str, cluster: &str) -> String {
         let credentials = Path::new("/run/credentials").join(self.home.store_unit());
-        let [ca, cert, key] =
-            [AUTHORITY, CERTIFICATE, KEY].map(|name| credentials.join(name).display().to_string());
+        let [ca, cert, key] = CREDENTIALS.map(|name| credentials.join(name).display().to_string());
         let peers = peer_url(self.addresses);
         let clients = self.addresses.store_clients();
         let local_clients = self.addresses.at(Ipv4Addr::LOCALHOST.into()).store_clients();
@@ -202,33 +299,10 @@ impl Member<'_> {
         )
     }
 
-    async fn until_working(&self) -> anyhow::Result<()> {
-        let etcd = self.client(&[self.addresses.ip()])?;
-        let read = retry(async || Ok(etcd.get(b"health").await?)).await;
-        read.map(drop)
-            .with_context(|| format!("etcd does not work: see `journalctl -u {}`", self.home.store_unit()))
-    }
-}
-
-async fn remove_seat(etcd: &Etcd, ip: IpAddr) -> anyhow::Result<()> {
-    let attempt = async || {
-        let seats = etcd.seats().await?;
-        let Some(seat) = seats.iter().find(|seat| ip_of(seat) == Some(ip)) else { return Ok(()) };
-        ensure!(seats.len() > 1, "it is the last member");
-        Ok(etcd.remove_member(seat.id).await?)
-    };
-    retry(attempt)
-        .await
-        .with_context(|| format!("cannot take {ip} out of etcd, which needs its other members for that"))
-}
-
-/// Repeats an attempt until it succeeds, or returns its last error.
-pub(crate) async fn retry<T>(attempt: impl AsyncFn() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    let began = Instant::now();
-    loop {
-        match attempt().await {
-            Err(_) if began.elapsed() < CHANGE_TIMEOUT => sleep(RETRY).await,
-            result => return result,
-        }
+    fn until_working(&self) -> anyhow::Result<()> {
+        self.home.host.retry(|| {
+            ensure!(self.works(), "etcd does not work: see `journalctl -u {}`", self.home.store_unit());
+            Ok(())
+        })
     }
 }

@@ -9,6 +9,8 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use managed_service::{Description, OpenFiles, is_disposable, sockets};
 
+use crate::requirements::{places_of_settings, size_of};
+
 /// A service's directory usually lies directly in one of these. The longer paths come first.
 const PARENTS: [&str; 9] =
     ["/var/lib/private", "/var/lib", "/var/spool", "/var/www", "/var/opt", "/etc", "/srv", "/opt", "/home"];
@@ -26,6 +28,10 @@ pub(crate) struct Survey {
     pub(crate) directories: Vec<PathBuf>,
     /// As values of the setting `ports`.
     pub(crate) ports: Vec<String>,
+    /// The size of the directories.
+    pub(crate) bytes: u64,
+    /// Where the service has settings that are not mirrored.
+    pub(crate) own_settings: Vec<PathBuf>,
     pub(crate) not_covered: Vec<String>,
 }
 
@@ -63,7 +69,13 @@ impl Survey {
         );
         let not_covered =
             [description.not_covered.clone(), other_sockets(&open), links_leading_out(&directories)].concat();
-        Ok(Self { ports: kept_ports(&listeners, own_ip), directories, not_covered })
+        Ok(Self {
+            ports: kept_ports(&listeners, own_ip),
+            bytes: size_of(&directories),
+            own_settings: places_of_settings(description, &directories),
+            directories,
+            not_covered,
+        })
     }
 }
 

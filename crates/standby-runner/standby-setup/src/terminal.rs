@@ -14,18 +14,13 @@ pub(crate) fn say(line: impl Display) {
     let _ = writeln!(io::stdout(), "{line}");
 }
 
-/// Prints a heading with a list below it, unless the list is empty.
-pub(crate) fn say_list(heading: &str, items: impl IntoIterator<Item = impl Display>) {
+/// A heading with a list below it. `None` if the list is empty.
+pub(crate) fn list(heading: &str, items: impl IntoIterator<Item = impl Display>) -> Option<String> {
     let lines: String = items.into_iter().map(|item| format!("  {item}\n")).collect();
-    if !lines.is_empty() {
-        say(format!("{heading}\n{lines}"));
-    }
+    (!lines.is_empty()).then(|| format!("{heading}\n{lines}"))
 }
 
-pub(crate) fn confirm(is_confirmed: bool) -> anyhow::Result<()> {
-    if is_confirmed {
-        return Ok(());
-    }
+pub(crate) fn confirm() -> anyhow::Result<()> {
     ensure!(io::stdin().is_terminal(), "nothing was changed: add --yes to go on without a terminal");
 
     write!(io::stdout(), "Go on? [y/N] ")?;
@@ -55,7 +50,9 @@ fn styled(bar: ProgressBar, template: &str, work: &str) -> ProgressBar {
     let style = ProgressStyle::with_template(template).expect("the templates are fixed");
     let style = style.progress_chars("=> ").with_key("estimate", write_estimate);
     let bar = bar.with_style(style).with_message(work.to_owned()).with_finish(ProgressFinish::AndClear);
-    bar.enable_steady_tick(TICK);
+    if !bar.is_hidden() {
+        bar.enable_steady_tick(TICK);
+    }
     bar
 }
 

@@ -1,70 +1,18 @@
-//! The systemd units of a group on one machine: its runner, its member of the store, and its invitations.
+//! The systemd units of a group on one machine: its runner, its member of the store, and the installer's own.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use managed_service::{Tool, sync_file_system};
 
-use crate::certificates::{AUTHORITY, CERTIFICATE, KEY};
-use crate::home::{Home, remove_tree, write_durably};
+use crate::certificates::CREDENTIALS;
+use crate::home::Home;
 
 const DIRECTORY: &str = "/etc/systemd/system";
 /// The variables of the store's member, among the group's files.
 pub(crate) const STORE_ENVIRONMENT: &str = "store.env";
 
-fn systemctl(arguments: &[&str]) -> anyhow::Result<()> {
-    Tool::new("systemctl").with(arguments).output_without_timeout().map(drop)
-}
-
 fn path_of(unit: &str) -> PathBuf {
     Path::new(DIRECTORY).join(unit)
-}
-
-fn write(path: &Path, text: &str) -> anyhow::Result<()> {
-    write_durably(
-        path,
-        &format!("# Written by standby-runner, and removed by `standby-runner leave`.\n{text}"),
-        0o644,
-    )?;
-    systemctl(&["daemon-reload"])
-}
-
-/// `verb` is `start` or `restart`.
-fn enable(unit: &str, verb: &str) -> anyhow::Result<()> {
-    systemctl(&["enable", unit])?;
-    sync_file_system(Path::new(DIRECTORY))?;
-    systemctl(&[verb, unit]).with_context(|| format!("{unit} does not start: see `journalctl -u {unit}`"))
-}
-
-/// Stops a unit, and removes all that was written for it.
-pub(crate) fn remove(unit: &str) -> anyhow::Result<()> {
-    if systemctl(&["cat", unit]).is_ok() {
-        systemctl(&["disable", unit])?;
-        sync_file_system(Path::new(DIRECTORY))?;
-        systemctl(&["stop", unit])?;
-        // This fails for a unit that has not failed, and is no longer loaded.
-        let _ = systemctl(&["reset-failed", unit]);
-    }
-
-    remove_tree(&path_of(unit))?;
-    remove_tree(&path_of(&format!("{unit}.d")))?;
-    systemctl(&["daemon-reload"])
-}
-
-/// Ends a unit at once, if it exists and runs.
-pub(crate) fn kill(unit: &str) {
-    // The stop comes first, so that systemd does not start it again.
-    let _ = systemctl(&["stop", "--no-block", unit]);
-    let _ = systemctl(&["kill", "--signal", "KILL", unit]);
-}
-
-pub(crate) fn is_active(unit: &str) -> bool {
-    systemctl(&["is-active", unit]).is_ok()
-}
-
-fn own_program() -> anyhow::Result<String> {
-    Ok(std::env::current_exe().context("cannot find this program")?.display().to_string())
 }
 
 impl Home {
@@ -80,6 +28,10 @@ impl Home {
         format!("standby-runner-invite-{}.service", self.name)
     }
 
+    pub(crate) fn dismiss_unit(&self) -> String {
+        format!("standby-runner-dismiss-{}.service", self.name)
+    }
+
     /// systemd keeps the state of a dynamic user in `private`, and a link to it one level up.
     pub(crate) fn store_directories(&self) -> [PathBuf; 2] {
         ["/var/lib/private", "/var/lib"]
@@ -88,32 +40,28 @@ impl Home {
 
     pub(crate) fn start_runner(&self) -> anyhow::Result<()> {
         let unit = self.runner_unit();
-        if systemctl(&["cat", &unit]).is_err() {
-            write(&path_of(&unit), &self.runner_unit_without_package()?)?;
+        if self.systemctl(&["cat", &unit]).is_err() {
+            self.write_unit(&unit, &self.runner_unit_without_package()?)?;
         }
 
         // A primary needs the store to hand over when its machine shuts down.
-        write(&path_of(&format!("{unit}.d/store.conf")), &format!("[Unit]\nAfter={}\n", self.store_unit()))?;
-        enable(&unit, "start")
+        self.write_unit(&format!("{unit}.d/store.conf"), &format!("[Unit]\nAfter={}\n", self.store_unit()))?;
+        self.enable_and_start(&unit)
     }
 
     /// The package's template is missing if the program was installed by hand.
     fn runner_unit_without_package(&self) -> anyhow::Result<String> {
-        let root = self.file("unit");
-        let paths = [&root, &self.settings_file()].map(|path| path.display().to_string());
-        let install = Tool::new(&own_program()?)
-            .with(["service", "install", "--root", &paths[0], "--config", &paths[1]]);
+        self.delete(&["unit"])?;
+        self.call(&["service", "install", "--root", &self.file("unit").display().to_string()])?;
 
-        let text = install
-            .output()
-            .and_then(|_| Ok(fs::read_to_string(root.join("etc/systemd/system/standby-runner.service"))?));
-        remove_tree(&root)?;
-        text
+        let text = self.read("unit/etc/systemd/system/standby-runner.service")?;
+        self.delete(&["unit"])?;
+        text.context("`service install` has written no unit")
     }
 
     pub(crate) fn start_store(&self, etcd: &Path) -> anyhow::Result<()> {
-        let credentials = [AUTHORITY, CERTIFICATE, KEY]
-            .map(|name| format!("LoadCredential={name}:{}\n", self.file(name).display()));
+        let credentials =
+            CREDENTIALS.map(|name| format!("LoadCredential={name}:{}\n", self.file(name).display()));
         let text = format!(
             "[Unit]\n\
              Description=etcd, which decides where {name} runs\n\
@@ -123,7 +71,8 @@ impl Home {
              \n\
              [Service]\n\
              Type=exec\n\
-             ExecStart={etcd}\n\
+             # A new cluster gets a random id, so that members of an earlier one at the same addresses are strangers.\n\
+             ExecStart={etcd} --initial-cluster-token=${{INVOCATION_ID}}\n\
              EnvironmentFile={environment}\n\
              {credentials}\
              DynamicUser=yes\n\
@@ -143,22 +92,30 @@ impl Home {
             environment = self.file(STORE_ENVIRONMENT).display(),
             credentials = credentials.concat(),
         );
-        write(&path_of(&self.store_unit()), &text)?;
-        enable(&self.store_unit(), "start")
+        self.write_unit(&self.store_unit(), &text)?;
+        self.enable_and_start(&self.store_unit())
     }
 
-    /// It is enabled, so that it completes a switch that a reboot has interrupted. With nothing to do it exits at once.
     pub(crate) fn start_invitations(&self) -> anyhow::Result<()> {
+        self.start_subcommand(&self.invite_unit(), "invite", "Lets machines join the group")
+    }
+
+    pub(crate) fn start_dismissals(&self) -> anyhow::Result<()> {
+        self.start_subcommand(&self.dismiss_unit(), "dismiss", "Stops the former machines of the group")
+    }
+
+    /// It is enabled, so that it goes on after a reboot. With nothing to do it exits at once.
+    fn start_subcommand(&self, unit: &str, subcommand: &str, description: &str) -> anyhow::Result<()> {
         let text = format!(
             "[Unit]\n\
-             Description=Lets machines join the group {name}\n\
+             Description={description} {name}\n\
              After=network-online.target {store}\n\
              Wants=network-online.target\n\
              StartLimitIntervalSec=0\n\
              \n\
              [Service]\n\
              Type=exec\n\
-             ExecStart=\"{program}\" invite --id {name}\n\
+             ExecStart=\"{program}\" {subcommand} --id {name}\n\
              Restart=on-failure\n\
              RestartSec=1s\n\
              \n\
@@ -166,9 +123,55 @@ impl Home {
              WantedBy=multi-user.target\n",
             name = self.name,
             store = self.store_unit(),
-            program = own_program()?,
+            program = self.host.runner.program()?.display(),
         );
-        write(&path_of(&self.invite_unit()), &text)?;
-        enable(&self.invite_unit(), "start")
+        self.write_unit(unit, &text)?;
+        self.enable_and_start(unit)
+    }
+
+    /// Stops a unit, and removes all that was written for it.
+    pub(crate) fn remove_unit(&self, unit: &str) -> anyhow::Result<()> {
+        let is_installed = self.disk().exists(&path_of(unit))? || self.systemctl(&["cat", unit]).is_ok();
+        if is_installed {
+            self.systemctl(&["disable", unit])?;
+            self.disk().sync(Path::new(DIRECTORY))?;
+        }
+        if is_installed || self.is_active(unit) {
+            self.systemctl(&["stop", unit])?;
+            // This fails for a unit that has not failed, and is no longer loaded.
+            let _ = self.systemctl(&["reset-failed", unit]);
+        }
+
+        self.disk().remove(&path_of(unit))?;
+        self.disk().remove_durably(&path_of(&format!("{unit}.d")))?;
+        self.systemctl(&["daemon-reload"])
+    }
+
+    /// Ends a unit at once, if it exists and runs.
+    pub(crate) fn kill_unit(&self, unit: &str) {
+        // The stop comes first, so that systemd does not start it again.
+        let _ = self.systemctl(&["stop", "--no-block", unit]);
+        let _ = self.systemctl(&["kill", "--signal", "KILL", unit]);
+    }
+
+    pub(crate) fn is_active(&self, unit: &str) -> bool {
+        self.systemctl(&["is-active", unit]).is_ok()
+    }
+
+    fn write_unit(&self, name: &str, text: &str) -> anyhow::Result<()> {
+        let text = format!("# Written by standby-runner, and removed by `standby-runner leave`.\n{text}");
+        self.disk().write(&path_of(name), &text, 0o644)?;
+        self.systemctl(&["daemon-reload"])
+    }
+
+    fn enable_and_start(&self, unit: &str) -> anyhow::Result<()> {
+        self.systemctl(&["enable", unit])?;
+        self.disk().sync(Path::new(DIRECTORY))?;
+        self.systemctl(&["start", unit])
+            .with_context(|| format!("{unit} does not start: see `journalctl -u {unit}`"))
+    }
+
+    fn systemctl(&self, arguments: &[&str]) -> anyhow::Result<()> {
+        self.host.systemd.systemctl(arguments)
     }
 }

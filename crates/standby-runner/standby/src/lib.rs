@@ -15,6 +15,7 @@ mod repair;
 mod ring;
 mod room;
 mod slow;
+pub mod status;
 mod term;
 
 pub use copy::{Halt, Integrity, Local, Marks};

@@ -1,10 +1,12 @@
 //! The file systems of this machine.
 
+use std::any::Any;
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, chown};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, ensure};
 use daemon::durable;
@@ -14,7 +16,10 @@ use rustix::fs::{AtFlags, CWD, StatxFlags, XattrFlags};
 use super::compare::{difference, extended_attributes, sorted_names};
 use super::uncovered::{UncoveredView, is_covered};
 use crate::disk::{Disk, Kind, Measure, Volume};
-use crate::requirements::size_of;
+use crate::requirements::{MOST_FILES, size_of, walk};
+
+/// How far the clock of the machine that wrote a file may have been ahead.
+const CLOCK_SKEW: Duration = Duration::from_secs(60);
 
 pub(crate) struct LocalDisk;
 
@@ -37,8 +42,8 @@ impl Disk for LocalDisk {
         Ok(unless_absent(sorted_names(directory), directory)?.unwrap_or_default())
     }
 
-    fn create_directory(&self, directory: &Path) -> anyhow::Result<()> {
-        let created = DirBuilder::new().recursive(true).mode(0o700).create(directory);
+    fn create_directory(&self, directory: &Path, mode: u32) -> anyhow::Result<()> {
+        let created = DirBuilder::new().recursive(true).mode(mode).create(directory);
         created.with_context(|| format!("cannot create {}", directory.display()))
     }
 
@@ -123,6 +128,21 @@ impl Disk for LocalDisk {
             })
         };
         places.iter().map(measure).collect()
+    }
+
+    fn newest_file(&self, directory: &Path) -> Option<(PathBuf, SystemTime)> {
+        let now = SystemTime::now();
+        let tops = [directory.to_owned()];
+        let files = walk(&tops).take(MOST_FILES).filter(|(_, found)| found.is_file());
+        let times = files.filter_map(|(path, found)| Some((path, found.modified().ok()?)));
+
+        // Some services note in a file's time when it is due.
+        times.filter(|(_, time)| *time <= now + CLOCK_SKEW).max_by_key(|(_, time)| *time)
+    }
+
+    fn lock(&self, file: &Path) -> anyhow::Result<Option<Box<dyn Any>>> {
+        let lock = fs::File::create(file).with_context(|| format!("cannot create {}", file.display()))?;
+        Ok(if lock.try_lock().is_ok() { Some(Box::new(lock)) } else { None })
     }
 
     fn uncover(&self, directory: &Path) -> anyhow::Result<()> {

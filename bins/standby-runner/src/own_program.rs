@@ -1,0 +1,98 @@
+//! This program, as the installer uses it.
+
+use std::net::{IpAddr, SocketAddr};
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output, Stdio};
+use std::sync::Arc;
+
+use anyhow::{Context, anyhow, bail};
+use gone::lock::Id;
+use standby::status::Status;
+use standby_setup::{CopyState, Host, Runner};
+use tokio::runtime::Handle;
+
+use crate::commands::ask_machine;
+use crate::copy::{self, LocalCopy};
+use crate::peer::Keys;
+use crate::store::{COMMAND_TIMEOUT, Store};
+use crate::{known_machines, reached};
+
+/// See [`standby_setup::this_machine`].
+pub(crate) fn this_machine(runtime: &Handle, is_confirmed: bool) -> Host {
+    standby_setup::this_machine(Arc::new(OwnProgram { runtime: runtime.clone() }), runtime, is_confirmed)
+}
+
+struct OwnProgram {
+    runtime: Handle,
+}
+
+impl Runner for OwnProgram {
+    fn program(&self) -> anyhow::Result<PathBuf> {
+        std::env::current_exe().context("cannot find this program")
+    }
+
+    fn call(&self, settings_file: &Path, words: &[&str]) -> anyhow::Result<()> {
+        let output = run(settings_file, words)?;
+        if output.status.success() {
+            return Ok(());
+        }
+
+        let said = String::from_utf8_lossy(&output.stderr);
+        let reason = said.lines().last().unwrap_or("it was killed");
+        bail!("`{}` failed: {}", words[0], reason.trim_start_matches("standby-runner: "))
+    }
+
+    fn status(&self, settings_file: &Path) -> anyhow::Result<Status> {
+        let output = run(settings_file, &["status", "--json"])?;
+        serde_json::from_slice(&output.stdout)
+            .map_err(|_| anyhow!("`status` failed: {}", String::from_utf8_lossy(&output.stderr).trim()))
+    }
+
+    fn responds(&self, id: &str, secret_file: &Path, address: SocketAddr) -> anyhow::Result<bool> {
+        let keys = Keys::read(secret_file, &Id::new(id).map_err(anyhow::Error::msg)?)?;
+        Ok(self.runtime.block_on(ask_machine(&keys, &address.to_string())).is_ok())
+    }
+
+    fn dismiss(&self, id: &str, lock: &str, recovered_on: IpAddr) -> anyhow::Result<()> {
+        let id = Id::new(id).map_err(anyhow::Error::msg)?;
+        self.runtime.block_on(async {
+            let lock = gone::lock::dial(lock)?;
+            Store::at(&*lock, &id, COMMAND_TIMEOUT)?.dismiss(recovered_on).await
+        })
+    }
+
+    fn copy_in(&self, state_dir: &Path) -> anyhow::Result<Option<CopyState>> {
+        let Some(mut marks) = LocalCopy::peek(state_dir)?.filter(|marks| marks.group.is_some()) else {
+            return Ok(None);
+        };
+
+        // No runner may have started since a power cut.
+        let position = marks.start(&copy::present_boot()?);
+        Ok(Some(CopyState { integrity: marks.integrity, reached: position.or(reached::peek(state_dir)?) }))
+    }
+
+    fn known_machines(&self, state_dir: &Path) -> anyhow::Result<Vec<IpAddr>> {
+        let addresses = known_machines::read(state_dir)?;
+        Ok(addresses.iter().filter_map(|address| Some(address.parse::<SocketAddr>().ok()?.ip())).collect())
+    }
+
+    fn is_bookkeeping(&self, name: &str) -> bool {
+        // A file that is being replaced has this ending.
+        let name = name.trim_end_matches(".new");
+        copy::BOOKKEEPING.contains(&name) || ["lock", "standby-runner.format"].contains(&name)
+    }
+}
+
+fn run(settings_file: &Path, words: &[&str]) -> anyhow::Result<Output> {
+    let mut command = Command::new("/proc/self/exe");
+    command.arg0("standby-runner").args(words).arg("--config").arg(settings_file);
+
+    // Variables would override the file, and may be meant for another group.
+    for (name, _) in std::env::vars_os() {
+        if name.to_string_lossy().starts_with("STANDBY_RUNNER_") {
+            command.env_remove(name);
+        }
+    }
+    command.stdin(Stdio::null()).output().context("cannot run standby-runner")
+}

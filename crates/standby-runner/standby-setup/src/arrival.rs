@@ -1,0 +1,133 @@
+//! The end of `join`: stays until the group has what this machine brings.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use anyhow::{bail, ensure};
+use standby::status::Status;
+
+use crate::home::Home;
+use crate::host::MOMENT;
+use crate::inviter::Inviter;
+use crate::protocol::{Stage, Step};
+use crate::terminal::{byte_bar, spinner};
+
+/// The group goes on without this command, so it only waits while something happens.
+const LONGEST_STANDSTILL: Duration = Duration::from_secs(90);
+/// A runner needs a moment to find that its obstacle has gone with the data's arrival.
+const LONGEST_OBSTACLE: Duration = Duration::from_secs(15);
+
+pub(crate) struct Arrival<'a> {
+    pub(crate) home: &'a Home,
+    pub(crate) inviter: &'a Inviter<'a>,
+    pub(crate) is_witness: bool,
+    /// The machine that this one replaces, if that had another address.
+    pub(crate) lost: Option<IpAddr>,
+    pub(crate) data_bytes: u64,
+}
+
+impl Arrival<'_> {
+    pub(crate) fn follow(&self) -> anyhow::Result<()> {
+        let host = &self.home.host;
+        if !self.until_switched()? {
+            host.say("This machine has joined. The group takes the service over when one more has run the same line.");
+            return Ok(());
+        }
+
+        let status = self.until_whole();
+        if lacks_third_machine(&status) && self.has_arrived(&status) {
+            host.say("This machine has joined. No machine can be lost until a third one has joined too.");
+            return Ok(());
+        }
+        if status.min_copies == Some(1) {
+            host.say(
+                "With two copies, the primary responds alone while the other is away. What it writes then is lost with its disk.",
+            );
+        }
+        ensure!(
+            status.can_lose_machine,
+            "this machine has joined, but the group is not whole yet: {}",
+            status.advice
+        );
+        host.say(format!("This machine has joined. {}", status.advice));
+        Ok(())
+    }
+
+    /// False if the founder waits for another machine.
+    fn until_switched(&self) -> anyhow::Result<bool> {
+        let host = &self.home.host;
+        let founder = self.inviter.ip();
+        let progress = spinner("joining");
+
+        loop {
+            match host.retry(|| self.inviter.ask(Step::Progress))? {
+                Stage::Waiting => return Ok(false),
+                Stage::Switched => return Ok(true),
+                Stage::Failed(why) => {
+                    bail!(
+                        "the service still runs on {founder} alone, because {why}; correct that, and run this again"
+                    )
+                }
+                Stage::Switching => {
+                    progress.set_message(format!(
+                        "{founder} copies the service's data, and restarts it under the runner"
+                    ));
+                    host.clock.sleep(MOMENT);
+                }
+            }
+        }
+    }
+
+    fn until_whole(&self) -> Status {
+        let clock = &self.home.host.clock;
+        let progress = byte_bar("copying the data", self.data_bytes);
+        let mut last_bytes = 0;
+        let mut last_change = clock.elapsed();
+
+        loop {
+            let status = self.home.status();
+            let own = status.machine(self.inviter.machine);
+            if let Some(refill) = own.and_then(|own| own.refill) {
+                progress.set_position(refill.sent_bytes);
+            }
+
+            let refills = status.machines.iter().filter_map(|machine| machine.refill);
+            let bytes = refills.map(|refill| refill.compared_bytes + refill.sent_bytes).sum();
+            if bytes != last_bytes {
+                last_bytes = bytes;
+                last_change = clock.elapsed();
+            }
+
+            let is_settled = self.update_record(&status).is_ok_and(|has_changed| !has_changed);
+            let is_complete = status.can_lose_machine || lacks_third_machine(&status);
+            let is_hindered = own.is_some_and(|own| own.in_sync && own.obstacle.is_some());
+            let patience = if is_hindered { LONGEST_OBSTACLE } else { LONGEST_STANDSTILL };
+
+            if is_settled && is_complete && self.has_arrived(&status)
+                || clock.elapsed() > last_change + patience
+            {
+                return status;
+            }
+            clock.sleep(MOMENT);
+        }
+    }
+
+    /// True if it has changed something. The group may refuse to forget the lost machine until this one has the data.
+    fn update_record(&self, status: &Status) -> anyhow::Result<bool> {
+        if let Some(lost) = self.lost.and_then(|lost| status.machine(lost)) {
+            self.home.call(&["remove", &lost.address])?;
+            return Ok(true);
+        }
+        Ok(self.has_arrived(status) && self.home.raise_min_copies(status)?)
+    }
+
+    /// Whether this machine has the data, or needs none.
+    fn has_arrived(&self, status: &Status) -> bool {
+        self.is_witness || status.machine(self.inviter.machine).is_some_and(|own| own.in_sync)
+    }
+}
+
+/// Two machines with a member of the store each cannot lose one, however long we wait.
+fn lacks_third_machine(status: &Status) -> bool {
+    status.store_members.as_ref().is_some_and(|members| members.len() < 3) && status.machines.len() < 3
+}

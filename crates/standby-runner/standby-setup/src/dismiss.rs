@@ -1,0 +1,113 @@
+//! Keeps the machines that `recover` has left behind from running the service beside the new group.
+//!
+//! The new secrets keep them out of the new group. But two of them that boot have a quorum of their own, and would
+//! serve old data to any client that still tries their addresses. They can do that only once their store works. So
+//! a unit on the recovered machine keeps the old certificates, waits for that moment, and ends the group in that store.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::{Duration, SystemTime};
+
+use serde::{Deserialize, Serialize};
+
+use crate::certificates::CREDENTIALS;
+use crate::home::Home;
+use crate::host::Host;
+use crate::settings::Settings;
+use crate::store::{self, Member};
+
+/// Has a numbered directory for each former store, with its note and the certificates to reach it.
+const FORMER: &str = "former";
+const NOTE: &str = "store.json";
+/// The old addresses go to strangers sooner or later.
+const LONGEST_WATCH: Duration = Duration::from_secs(30 * 24 * 3600);
+/// Well below the expiry of the lease, which the old machines have to wait for.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+#[derive(Serialize, Deserialize)]
+struct FormerStore {
+    /// `None` for an etcd of the group's own.
+    lock: Option<String>,
+    machines: BTreeSet<IpAddr>,
+    until: SystemTime,
+}
+
+/// Notes how to reach the store of these settings, before they are replaced.
+pub(crate) fn remember(home: &Home, old: &Settings, machines: &BTreeSet<IpAddr>) -> anyhow::Result<()> {
+    let mut number = 1;
+    while home.has(&format!("{FORMER}/{number}/{NOTE}"))? {
+        number += 1;
+    }
+
+    for name in CREDENTIALS {
+        if let Some(text) = home.read(name)? {
+            home.write(&format!("{FORMER}/{number}/{name}"), &text)?;
+        }
+    }
+    let former = FormerStore {
+        lock: Member::of(home, old).is_none().then(|| old.lock().to_owned()),
+        machines: machines.clone(),
+        until: home.host.clock.date() + LONGEST_WATCH,
+    };
+    home.write_json(&format!("{FORMER}/{number}/{NOTE}"), &former)
+}
+
+pub(crate) fn cancel(home: &Home) -> anyhow::Result<()> {
+    home.remove_unit(&home.dismiss_unit())?;
+    home.delete(&[FORMER])
+}
+
+/// `dismiss`: returns when no former store is left to wait for.
+///
+/// # Errors
+/// If the group's files cannot be read. Its unit then starts it again.
+pub fn dismiss(host: &Host, name: &str) -> anyhow::Result<()> {
+    while !try_all(host, name)? {
+        host.clock.sleep(LOOK_EVERY);
+    }
+    Ok(())
+}
+
+/// True if none is left.
+pub(crate) fn try_all(host: &Host, name: &str) -> anyhow::Result<bool> {
+    let (home, settings) = Home::existing(host, name)?;
+
+    for number in home.disk().names(&home.file(FORMER))? {
+        let directory = format!("{FORMER}/{}", number.display());
+        if try_one(&home, &settings, &directory)? {
+            home.delete(&[&format!("{directory}/{NOTE}"), &directory])?;
+        }
+    }
+    Ok(home.disk().names(&home.file(FORMER))?.is_empty())
+}
+
+/// True if there is no more to do about this store.
+fn try_one(home: &Home, settings: &Settings, directory: &str) -> anyhow::Result<bool> {
+    let host = &home.host;
+    let former: Option<FormerStore> = home.read_json(&format!("{directory}/{NOTE}"))?;
+    let Some(former) = former.filter(|former| host.clock.date() < former.until) else { return Ok(true) };
+
+    let lock = match former.lock {
+        Some(lock) => Some(lock),
+        None => {
+            let present = Member { home, addresses: settings.addresses() }.machines().unwrap_or_default();
+            let absent = former.machines.iter().filter(|ip| !present.contains(ip));
+            let urls: Vec<_> =
+                absent.map(|ip| store::url(&home.file(directory), settings.addresses().at(*ip))).collect();
+            if urls.is_empty() {
+                return Ok(true);
+            }
+            host.etcd.first_working(&urls)
+        }
+    };
+    let Some(lock) = lock else { return Ok(false) };
+
+    let dismissed = host.runner.dismiss(&home.name, &lock, settings.addresses().ip());
+    match &dismissed {
+        Ok(()) => tracing::info!(
+            "the group from before `recover` has ended, so its machines will not run the service"
+        ),
+        Err(error) => tracing::debug!("the former store does not work: {error:#}"),
+    }
+    Ok(dismissed.is_ok())
+}

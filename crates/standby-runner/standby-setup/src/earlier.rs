@@ -1,0 +1,122 @@
+//! The membership that a machine already has when it joins. Without `--replace`, that must be the same `join`,
+//! interrupted. With it, the machine may have a new address, a damaged store, or a group that no longer exists.
+
+use std::net::IpAddr;
+
+use anyhow::ensure;
+
+use crate::dismiss;
+use crate::home::{Home, NOTES, Role};
+use crate::protocol::{Offer, Secrets};
+use crate::settings::Settings;
+use crate::state_dir::StateDir;
+use crate::store::Member;
+
+pub(crate) struct Earlier<'a> {
+    home: &'a Home,
+    pub(crate) settings: Settings,
+}
+
+impl<'a> Earlier<'a> {
+    pub(crate) fn find(home: &'a Home) -> anyhow::Result<Option<Self>> {
+        Ok(home.settings()?.map(|settings| Self { home, settings }))
+    }
+
+    fn ip(&self) -> IpAddr {
+        self.settings.addresses().ip()
+    }
+
+    fn state_dir(&self) -> StateDir<'_> {
+        StateDir::of(&self.home.host, &self.settings)
+    }
+
+    /// Checks that it can become a membership with these settings and this role.
+    pub(crate) fn check(
+        &self,
+        new: &Settings,
+        role: Role,
+        replaced: Option<IpAddr>,
+        offer: &Offer,
+    ) -> anyhow::Result<()> {
+        let home = self.home;
+        let name = &home.name;
+        let ip = self.ip();
+        let own_role = home.role()?;
+
+        let gives_up_copy = role == Role::Witness && own_role != Role::Witness;
+        ensure!(
+            !gives_up_copy && new.state_dir() == self.settings.state_dir(),
+            "this machine is in a group {name} already, with its copy in {}: to change that with --state-dir or \
+             --witness, run `standby-runner leave` first",
+            self.settings.state_dir().display()
+        );
+
+        let is_in_place = new.addresses() == self.settings.addresses();
+        let is_repeated = is_in_place && own_role == role && home.unfinished_command()?.is_none();
+        let leaves_dead_seat = !is_in_place && offer.seated.contains(&ip) && !offer.alive.contains(&ip);
+        ensure!(
+            replaced.map_or(is_repeated, |replaced| replaced == ip || !leaves_dead_seat),
+            "this machine is in a group {name} already, as {ip}: run this with `--replace {ip}`, which keeps its copy"
+        );
+        Ok(())
+    }
+
+    pub(crate) fn check_is_same_group(&self, secrets: &Secrets) -> anyhow::Result<()> {
+        ensure!(
+            self.is_same_group(secrets)?,
+            "this machine is in another group {}, or in this one as it was before `recover`: run this with \
+             `--replace {}`, which keeps its copy aside",
+            self.home.name,
+            self.ip()
+        );
+        Ok(())
+    }
+
+    /// Other secrets mean another group of the same name, whose data must not be mixed with ours. A file may have
+    /// several secrets while they are being changed.
+    fn is_same_group(&self, theirs: &Secrets) -> anyhow::Result<bool> {
+        let own_secrets = self.home.disk().read(self.settings.secret_file())?.unwrap_or_default();
+        let is_theirs = |own: &str| text_file::secret::all(&theirs.secret).any(|(_, secret)| secret == own);
+        let shares_secret = text_file::secret::all(&own_secrets).any(|(_, own)| is_theirs(own));
+
+        let own_authority = self.member().authority()?;
+        Ok(shares_secret && (own_authority.is_none() || own_authority == theirs.authority))
+    }
+
+    /// The member of etcd that this machine may have.
+    fn member(&self) -> Member<'_> {
+        Member { home: self.home, addresses: self.settings.addresses() }
+    }
+
+    /// Removes what stands in the way of the new membership. A runner that can go on as it is stays, since it may be
+    /// the primary. So does a member of the same store, which may be needed for the quorum.
+    pub(crate) fn end(&self, new: &Settings, secrets: &Secrets, offer: &Offer) -> anyhow::Result<()> {
+        let home = self.home;
+        let is_same_group = self.is_same_group(secrets)?;
+        let can_catch_up = is_same_group && self.is_copy_usable(new, offer)?;
+        if can_catch_up && new.text() == self.settings.text() {
+            return Ok(());
+        }
+        if !can_catch_up && self.state_dir().has_copy()? {
+            self.state_dir().check_room(offer.requirements.data_bytes)?;
+        }
+
+        home.remove_unit(&home.invite_unit())?;
+        home.remove_unit(&home.runner_unit())?;
+        if !can_catch_up {
+            self.state_dir().clear(&[])?;
+        }
+        if !is_same_group {
+            dismiss::cancel(home)?;
+            self.member().remove()?;
+        }
+        home.delete(&NOTES)
+    }
+
+    fn is_copy_usable(&self, new: &Settings, offer: &Offer) -> anyhow::Result<bool> {
+        let is_clone = new.addresses().ip() != self.ip() && offer.alive.contains(&self.ip());
+        let is_readable = self.home.host.runner.copy_in(self.settings.state_dir()).is_ok();
+
+        Ok(is_readable && !is_clone && self.home.unfinished_command()?.is_none())
+    }
+}

@@ -1,0 +1,200 @@
+//! All that the installer does to a machine goes through these interfaces. `linux` has the real ones, and the
+//! simulation has its own, in which any call can be the last before a power cut.
+
+use std::fmt::Display;
+use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use etcd_gateway::Seat;
+use managed_service::Service;
+use serde_json::Value;
+use standby::status::Status;
+use standby::{Integrity, Position};
+
+use crate::disk::Disk;
+use crate::protocol::Request;
+use crate::requirements::Requirements;
+use crate::settings::Settings;
+use crate::survey::Survey;
+use crate::terminal::list;
+use crate::token::Token;
+
+/// etcd refuses a change of members for five seconds after the last one, and while a new member catches up.
+const LONGEST_RETRY: Duration = Duration::from_secs(60);
+/// The pause between two attempts, or two looks at something that is under way.
+pub(crate) const MOMENT: Duration = Duration::from_millis(250);
+
+/// One machine, as the installer sees it. Every call blocks.
+#[derive(Clone)]
+pub struct Host {
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) systemd: Arc<dyn Systemd>,
+    pub(crate) service: Arc<dyn Installation>,
+    pub(crate) etcd: Arc<dyn Etcd>,
+    pub(crate) runner: Arc<dyn Runner>,
+    pub(crate) network: Arc<dyn Network>,
+    pub(crate) operator: Arc<dyn Operator>,
+    pub(crate) clock: Arc<dyn Clock>,
+}
+
+pub(crate) trait Systemd: Send + Sync {
+    fn systemctl(&self, arguments: &[&str]) -> anyhow::Result<()>;
+}
+
+/// The service's own units or containers.
+pub(crate) trait Installation: Send + Sync {
+    /// A short name, such as that of its first unit.
+    fn name(&self, service: &Service) -> anyhow::Result<String>;
+
+    /// Fails unless the service runs, and does so without a runner. `chosen` are the operator's directories.
+    fn survey(&self, service: &Service, chosen: &[PathBuf], own_ip: IpAddr) -> anyhow::Result<Survey>;
+
+    /// Checks what a runner needs of the kernel.
+    fn check_kernel(&self, settings: &Settings) -> anyhow::Result<()>;
+
+    /// `top` is the directory below which this machine has the service's data.
+    fn requirements(&self, settings: &Settings, top: &Path) -> anyhow::Result<Requirements>;
+
+    /// Fails if this machine could not run the service. Otherwise it returns the differences that may be intended.
+    fn compare(
+        &self,
+        settings: &Settings,
+        wanted: &Requirements,
+        inviter: IpAddr,
+    ) -> anyhow::Result<Vec<String>>;
+
+    /// One of the service's ports at which something listens, although the service is stopped.
+    fn taken_port(&self, settings: &Settings) -> anyhow::Result<Option<u16>>;
+
+    /// Starts the service as it was installed, now and at each boot.
+    fn resume_alone(&self, settings: &Settings) -> anyhow::Result<()>;
+
+    /// Keeps the service stopped, also after a boot.
+    fn retire(&self, settings: &Settings) -> anyhow::Result<()>;
+}
+
+/// A client of etcd. Each `url` is as in the setting `lock`.
+pub(crate) trait Etcd: Send + Sync {
+    /// The server's program.
+    fn program(&self) -> anyhow::Result<PathBuf>;
+
+    /// One of these at which a read succeeds, which needs a quorum.
+    fn first_working(&self, urls: &[String]) -> Option<String>;
+
+    fn seats(&self, url: &str) -> anyhow::Result<Vec<Seat>>;
+
+    fn add_learner(&self, url: &str, peer_url: &str) -> anyhow::Result<()>;
+
+    fn promote(&self, url: &str, seat: u64) -> anyhow::Result<()>;
+
+    fn remove_seat(&self, url: &str, seat: u64) -> anyhow::Result<()>;
+}
+
+/// The program standby-runner: its commands, and what only it can read. Each error says what has failed.
+pub trait Runner: Send + Sync {
+    /// Where it is installed.
+    fn program(&self) -> anyhow::Result<PathBuf>;
+
+    /// Runs a subcommand on the group of this settings file.
+    fn call(&self, settings_file: &Path, words: &[&str]) -> anyhow::Result<()>;
+
+    /// Runs `status` on the group of this settings file.
+    fn status(&self, settings_file: &Path) -> anyhow::Result<Status>;
+
+    /// Whether a runner with this group's secret responds at this address. It needs no store.
+    fn responds(&self, id: &str, secret_file: &Path, address: SocketAddr) -> anyhow::Result<bool>;
+
+    /// Ends the group in this store, so that its runners stop and leave their copies alone.
+    fn dismiss(&self, id: &str, lock: &str, recovered_on: IpAddr) -> anyhow::Result<()>;
+
+    /// `None` if the state directory belongs to no group.
+    fn copy_in(&self, state_dir: &Path) -> anyhow::Result<Option<CopyState>>;
+
+    /// The group's machines, as the runner of this state directory last knew them.
+    fn known_machines(&self, state_dir: &Path) -> anyhow::Result<Vec<IpAddr>>;
+
+    /// Whether this entry of a state directory is one of the runner's own, without any of the service's data.
+    fn is_bookkeeping(&self, name: &str) -> bool;
+}
+
+/// What a state directory says of its copy.
+#[derive(Clone, Copy, Debug)]
+pub struct CopyState {
+    /// Whether it has all that it once had.
+    pub integrity: Integrity,
+    /// It has come at least this far.
+    pub reached: Option<Position>,
+}
+
+pub(crate) trait Network: Send + Sync {
+    /// The address with which this machine would reach another, or that of its default route. No packet is sent.
+    fn address_towards(&self, other: Option<IpAddr>) -> anyhow::Result<IpAddr>;
+
+    fn can_listen(&self, address: SocketAddr) -> bool;
+
+    fn connects(&self, address: SocketAddr) -> bool;
+
+    /// Asks the machine that has made this token. Fails with [`crate::protocol::NoResponse`] if it is away.
+    fn ask(&self, token: &Token, request: &Request) -> anyhow::Result<Value>;
+
+    /// Serves joining machines in the background, until this process ends.
+    fn serve(&self, address: SocketAddr, desk: Arc<dyn Desk>) -> anyhow::Result<()>;
+}
+
+/// What responds to joining machines.
+pub(crate) trait Desk: Send + Sync {
+    fn token(&self) -> anyhow::Result<Token>;
+
+    /// `proved` is the token that the other end has shown.
+    fn respond(&self, proved: &Token, request: &Request) -> anyhow::Result<Value>;
+}
+
+pub(crate) trait Operator: Send + Sync {
+    fn say(&self, line: &str);
+
+    /// Fails unless the operator agrees to go on.
+    fn confirm(&self) -> anyhow::Result<()>;
+}
+
+pub(crate) trait Clock: Send + Sync {
+    fn date(&self) -> SystemTime;
+
+    /// The time since some fixed moment. Unlike the date, it never jumps.
+    fn elapsed(&self) -> Duration;
+
+    fn sleep(&self, duration: Duration);
+}
+
+impl Host {
+    pub(crate) fn say(&self, line: impl Display) {
+        self.operator.say(&line.to_string());
+    }
+
+    /// Prints a heading with a list below it, unless the list is empty.
+    pub(crate) fn say_list(&self, heading: &str, items: impl IntoIterator<Item = impl Display>) {
+        if let Some(text) = list(heading, items) {
+            self.say(text);
+        }
+    }
+
+    /// Repeats an attempt until it succeeds, or returns its last error.
+    pub(crate) fn retry<T>(&self, attempt: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+        self.retry_for(LONGEST_RETRY, attempt)
+    }
+
+    pub(crate) fn retry_for<T>(
+        &self,
+        longest: Duration,
+        mut attempt: impl FnMut() -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        let deadline = self.clock.elapsed() + longest;
+        loop {
+            match attempt() {
+                Err(_) if self.clock.elapsed() < deadline => self.clock.sleep(MOMENT),
+                result => return result,
+            }
+        }
+    }
+}

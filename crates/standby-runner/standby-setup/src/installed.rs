@@ -1,0 +1,75 @@
+//! What the runner's daily commands need to know about a group that `setup` or `join` has made.
+
+use std::net::IpAddr;
+
+use anyhow::{bail, ensure};
+
+use crate::home::{Home, Role};
+use crate::host::Host;
+use crate::settings::Settings;
+use crate::state_dir::StateDir;
+use crate::store::Member;
+
+const AWAITS_MACHINES: &str = "the service still runs on the first machine alone: run `standby-runner join` until \
+                               the group has three machines; `standby-runner token` on the first prints the line";
+
+/// This machine's part in such a group. Its methods block.
+#[derive(Clone)]
+pub struct InstalledGroup {
+    home: Home,
+    settings: Settings,
+}
+
+impl InstalledGroup {
+    /// `None` unless the installer has made the group with this name and store, and this user can read its files.
+    pub fn find(host: &Host, name: &str, lock: &str) -> Option<Self> {
+        let (home, settings) = Home::existing(host, name).ok()?;
+        (settings.lock() == lock).then_some(Self { home, settings })
+    }
+
+    fn member(&self) -> Option<Member<'_>> {
+        Member::of(&self.home, &self.settings)
+    }
+
+    /// Whether the group runs an etcd of its own.
+    pub fn has_own_store(&self) -> bool {
+        self.member().is_some()
+    }
+
+    /// A value for `lock` that leads to a working member of the group's own etcd: this machine's, or else another.
+    pub fn working_lock(&self) -> Option<String> {
+        self.member()?.entrance(&self.settings).ok()
+    }
+
+    /// Fails with the next step, if it is the installer's doing that the store is away or lacks the group.
+    ///
+    /// # Errors
+    /// That step.
+    pub fn check_is_complete(&self, store_responds: bool) -> anyhow::Result<()> {
+        self.home.check_nothing_is_unfinished()?;
+
+        let has_copy = StateDir::of(&self.home.host, &self.settings).has_copy()?;
+        if store_responds && (self.home.role()? == Role::Founder || !has_copy) {
+            bail!(AWAITS_MACHINES);
+        }
+        Ok(())
+    }
+
+    /// Takes another machine's member out of the group's own etcd, and returns whether it had one. `had_copy` says
+    /// that the group has just forgotten its runner. Otherwise the member must not respond, since it may be a witness.
+    ///
+    /// # Errors
+    /// If it responds, or etcd refuses.
+    pub fn remove_store_member(&self, ip: IpAddr, had_copy: bool) -> anyhow::Result<bool> {
+        // `leave` gives up this machine's own seat, when it no longer needs the store.
+        let Some(member) = self.member().filter(|member| member.addresses.ip() != ip) else {
+            return Ok(false);
+        };
+
+        ensure!(
+            had_copy || !member.works_at(ip),
+            "{ip} still responds: run `standby-runner leave` there instead"
+        );
+        member.remove_seat(ip, || member.entrance(&self.settings))
+    }
+}

@@ -1,0 +1,83 @@
+//! The service, as systemd or Docker has it.
+
+use std::fs::File;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, ensure};
+use managed_service::{Service, sockets};
+use transparent_relay::{PrivatePort, Rebinding};
+
+use crate::host::Installation;
+use crate::requirements::Requirements;
+use crate::settings::{Settings, plan_of};
+use crate::survey::Survey;
+
+/// Stands for the name of a group that has none yet.
+const NEW_GROUP: &str = "new";
+
+pub(super) struct InstalledService;
+
+impl Installation for InstalledService {
+    fn name(&self, service: &Service) -> anyhow::Result<String> {
+        Ok(plan_of(NEW_GROUP, service)?.describe()?.name)
+    }
+
+    fn survey(&self, service: &Service, chosen: &[PathBuf], own_ip: IpAddr) -> anyhow::Result<Survey> {
+        let plan = plan_of(NEW_GROUP, service)?;
+        ensure!(
+            !plan.running_parts()?.is_empty(),
+            "the service does not run, so its ports and files cannot be seen: start it"
+        );
+        ensure!(
+            !plan.is_under_runner(),
+            "the service runs under a runner already: see `standby-runner status`"
+        );
+
+        Survey::take(&plan.describe()?, chosen, own_ip)
+    }
+
+    /// The runner would find that out only after the service was stopped.
+    fn check_kernel(&self, settings: &Settings) -> anyhow::Result<()> {
+        let fuse = File::options().read(true).write(true).open("/dev/fuse");
+        fuse.context("cannot open /dev/fuse: run `modprobe fuse`")?;
+
+        let Some(port) = settings.port_numbers().next() else { return Ok(()) };
+        let refusal = || format!("the runner could not pass clients to port {port}");
+        transparent_relay::check_routing().with_context(refusal)?;
+        if matches!(settings.service(), Service::Units(_)) {
+            let programs = PrivatePort::reserve(port).and_then(|private| Rebinding::load(port, &private));
+            programs.with_context(refusal)?;
+        }
+        Ok(())
+    }
+
+    fn requirements(&self, settings: &Settings, top: &Path) -> anyhow::Result<Requirements> {
+        Requirements::of_this_machine(settings, top)
+    }
+
+    fn compare(
+        &self,
+        settings: &Settings,
+        wanted: &Requirements,
+        inviter: IpAddr,
+    ) -> anyhow::Result<Vec<String>> {
+        wanted.check(settings, &inviter.to_string())
+    }
+
+    fn taken_port(&self, settings: &Settings) -> anyhow::Result<Option<u16>> {
+        if !settings.plan()?.running_parts()?.is_empty() {
+            return Ok(None);
+        }
+        let listeners = sockets::listeners();
+        Ok(settings.port_numbers().find(|port| listeners.iter().any(|socket| socket.port == *port)))
+    }
+
+    fn resume_alone(&self, settings: &Settings) -> anyhow::Result<()> {
+        settings.plan()?.resume_alone()
+    }
+
+    fn retire(&self, settings: &Settings) -> anyhow::Result<()> {
+        settings.plan()?.retire()
+    }
+}

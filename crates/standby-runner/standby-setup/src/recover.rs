@@ -1,0 +1,220 @@
+//! `recover`: makes this machine a working group of one, with its copy, a new store and new secrets.
+//!
+//! It changes no file of the service. The runner is off from the first step to the last, and no machine can join
+//! meanwhile, so an attempt that was interrupted simply begins again.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use indicatif::HumanDuration;
+use standby::{Integrity, Position};
+
+use crate::certificates::Authority;
+use crate::departure::{Departure, Step};
+use crate::home::{DEPARTURE, Home, INVITATION, JOINED, RECOVERY, Role, SECRET, SWITCHING};
+use crate::host::{CopyState, Host};
+use crate::settings::Settings;
+use crate::state_dir::StateDir;
+use crate::store::{self, Member};
+use crate::terminal::spinner;
+use crate::{dismiss, place};
+
+/// A new store makes the first primary wait for one expiry, which the operator may have raised.
+const LONGEST_TAKEOVER: Duration = Duration::from_secs(120);
+
+/// Shows how recent this copy is, asks, and returns when this machine is the primary.
+///
+/// # Errors
+/// If another machine responds, this one has no whole copy, or a step has failed. This can be repeated.
+pub fn recover(host: &Host, name: &str, address: Option<IpAddr>) -> anyhow::Result<()> {
+    let (home, old) = Home::existing(host, name)?;
+    let _only_installer = home.lock()?;
+
+    let copy = usable_copy(&home, &old)?;
+    let ip = choose_address(&home, &old, address)?;
+    host.etcd.program()?;
+    let others = other_machines(&home, &old, ip)?;
+    check_none_responds(&home, &old, &others)?;
+
+    show_copy(host, &old, copy)?;
+    show_plan(&home, &old, ip, &others);
+    host.operator.confirm()?;
+    // The question may have been open for long.
+    check_none_responds(&home, &old, &others)?;
+
+    let recovered = leave_old_group(&home, &old, ip, &others).and_then(|()| found_new_group(&home, &old, ip));
+    recovered.context("`recover` is not complete, and can be run again")?;
+    until_primary(&home)?;
+
+    host.say(format!(
+        "This machine is the primary of {name}, and has its only copy.\n\
+         Add two machines soon. For each, run `standby-runner token` here, and the line that it prints there.\n\
+         On a machine of the old group, add --replace with its old address."
+    ));
+    Ok(())
+}
+
+fn usable_copy(home: &Home, settings: &Settings) -> anyhow::Result<CopyState> {
+    ensure!(
+        !matches!(home.role(), Ok(Role::Founder)),
+        "the group has not taken the service over yet, so the service's own directories have its data: run \
+         `standby-runner leave --force`, and then `setup` again"
+    );
+    let departure: Option<Departure> = home.read_json(DEPARTURE)?;
+    ensure!(
+        departure.is_none_or(|departure| departure.next == Step::StopRunner),
+        "this machine has begun to leave: finish that with `standby-runner leave`"
+    );
+
+    let copy = home.host.runner.copy_in(settings.state_dir())?;
+    let has_files = StateDir::of(&home.host, settings).has_copy()?;
+    copy.filter(|copy| has_files && copy.integrity != Integrity::Partial).with_context(|| {
+        format!(
+            "{} has no whole copy: run `standby-runner recover` on another machine; if none is left, run \
+             `standby-runner leave --force`, which keeps what is here, and restore a backup",
+            settings.state_dir().display()
+        )
+    })
+}
+
+/// The machine stays on the network that the operator once chose, for as long as it has that address.
+fn choose_address(home: &Home, old: &Settings, wanted: Option<IpAddr>) -> anyhow::Result<IpAddr> {
+    let host = &home.host;
+    let earlier = home.read_json(RECOVERY)?.unwrap_or(old.addresses().ip());
+
+    let ip = match wanted {
+        Some(ip) => ip,
+        None if place::has_address(host, earlier) => earlier,
+        None => host.network.address_towards(Some(earlier))?,
+    };
+    place::check_address(host, ip)?;
+    Ok(ip)
+}
+
+/// What this machine remembers, and what the store still tells. A member of etcd lists the others without a quorum.
+fn other_machines(home: &Home, settings: &Settings, ip: IpAddr) -> anyhow::Result<BTreeSet<IpAddr>> {
+    let _progress = spinner("looking for the other machines");
+    let mut machines = store::remembered_machines(home, settings)?;
+    match Member::of(home, settings) {
+        Some(member) => machines.extend(member.machines().unwrap_or_default()),
+        None => machines.extend(home.status().machines.iter().filter_map(|machine| machine.ip())),
+    }
+
+    machines.remove(&settings.addresses().ip());
+    machines.remove(&ip);
+    Ok(machines)
+}
+
+fn check_none_responds(home: &Home, settings: &Settings, others: &BTreeSet<IpAddr>) -> anyhow::Result<()> {
+    let host = &home.host;
+    let _progress = spinner("asking the other machines");
+    let responds = |ip: &&IpAddr| {
+        let address = settings.addresses().at(**ip).runner;
+        let is_ours = host.runner.responds(&home.name, settings.secret_file(), address);
+        // Without the secret, any listener may be a runner of the group.
+        is_ours.unwrap_or_else(|_| host.network.connects(address))
+    };
+
+    if let Some(ip) = others.iter().find(responds) {
+        bail!(
+            "{ip} still responds, and may have later data or run the service: see `standby-runner status`; to go on \
+             from this machine's copy all the same, run `systemctl stop {}` on the other machines first",
+            home.runner_unit()
+        );
+    }
+    Ok(())
+}
+
+fn show_copy(host: &Host, settings: &Settings, copy: CopyState) -> anyhow::Result<()> {
+    let data = StateDir::of(host, settings).data();
+    let mut facts = Vec::new();
+
+    if let Some((file, time)) = host.disk.newest_file(&data) {
+        let age = HumanDuration(host.clock.date().duration_since(time).unwrap_or_default());
+        let date = jiff::Timestamp::try_from(time)?.strftime("%F %T UTC");
+        let name = file.strip_prefix(&data).unwrap_or(&file).display();
+        facts.push(format!("Its newest file was written at {date}, {age} ago: /{name}"));
+    }
+    if let Some(Position { epoch, number }) = copy.reached {
+        facts.push(format!(
+            "It is at epoch {epoch}, change {number}. Of two copies, that with the higher numbers is later."
+        ));
+    }
+    facts.push(match copy.integrity {
+        Integrity::Intact => "It is intact.".to_owned(),
+        _ => "It may lack what the service had not synced, as after a power cut.".to_owned(),
+    });
+
+    host.say_list(&format!("This machine's copy is in {}:", data.display()), facts);
+    Ok(())
+}
+
+fn show_plan(home: &Home, old: &Settings, ip: IpAddr, others: &BTreeSet<IpAddr>) {
+    let host = &home.host;
+    host.say_list(
+        "No runner responds on these machines. Make sure that they are off, and not merely cut off:",
+        others,
+    );
+    host.say(format!(
+        "This machine, {ip}, becomes the only one of {}, with a new etcd and new secrets.\n\
+         The service goes on from this copy, without any changes that only other machines have.\n",
+        home.name
+    ));
+
+    if Member::of(home, old).is_none() {
+        host.say("The group no longer uses your own store then. If that works, `standby-runner status` shows how to keep it.\n");
+    }
+}
+
+fn leave_old_group(home: &Home, old: &Settings, ip: IpAddr, others: &BTreeSet<IpAddr>) -> anyhow::Result<()> {
+    let _progress = spinner("stopping the runner");
+    home.remove_unit(&home.invite_unit())?;
+    home.remove_unit(&home.dismiss_unit())?;
+    home.remove_unit(&home.runner_unit())?;
+
+    // An earlier attempt may have replaced the certificates already.
+    if !home.has(RECOVERY)? {
+        dismiss::remember(home, old, others)?;
+    }
+    home.write_json(RECOVERY, &ip)?;
+    home.delete(&[INVITATION, JOINED, SWITCHING, DEPARTURE])
+}
+
+fn found_new_group(home: &Home, old: &Settings, ip: IpAddr) -> anyhow::Result<()> {
+    let _progress = spinner("creating a new store");
+    let addresses = old.addresses().at(ip);
+    let member = Member { home, addresses };
+    member.remove()?;
+
+    let settings = old
+        .for_machine(ip)?
+        .with("lock", store::lock_url(home, addresses))?
+        .with("secret-file", home.file(SECRET).display())?;
+    home.set_role(Role::Member)?;
+    home.write_new_secret()?;
+    home.write_settings(&settings)?;
+
+    member.forget_certificates()?;
+    member.certify(&Authority::generate()?)?;
+    member.found()?;
+
+    home.call(&["promote", "--accept-loss"])?;
+    home.call(&["min-copies", "1"])?;
+    home.start_dismissals()?;
+    home.start_runner()?;
+    home.delete(&[RECOVERY])
+}
+
+fn until_primary(home: &Home) -> anyhow::Result<()> {
+    let _progress = spinner("starting the service");
+    home.host.retry_for(LONGEST_TAKEOVER, || {
+        ensure!(
+            home.status().primary.is_some(),
+            "the group is recovered, but this machine does not lead yet: see `journalctl -u {}`",
+            home.runner_unit()
+        );
+        Ok(())
+    })
+}
