@@ -1,4 +1,4 @@
-//! What version 0.3.0 has stored. The samples are from a real group: machine 2 was killed, and then 1 and 0 were stopped.
+//! What earlier versions have stored. The samples are from real groups: machine 2 was killed, and then 1 and 0 were stopped.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -12,9 +12,18 @@ use crate::harness::Group;
 
 #[tokio::test]
 async fn the_state_directories_and_the_record_of_0_3_0_open() {
+    open_samples("tests/it/written-by-0.3.0").await;
+}
+
+#[tokio::test]
+async fn the_state_directories_and_the_record_of_0_4_0_open() {
+    open_samples("tests/it/written-by-0.4.0").await;
+}
+
+async fn open_samples(directory: &str) {
     testkit::needs::root();
     let mut group = Group::new();
-    let samples = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/written-by-0.3.0");
+    let samples = Path::new(env!("CARGO_MANIFEST_DIR")).join(directory);
     assert!(Command::new("cp").arg("-rT").arg(samples).arg(&*group.dir).status().unwrap().success());
 
     for machine in 0..3 {

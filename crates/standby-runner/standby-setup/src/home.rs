@@ -6,7 +6,7 @@ use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -47,6 +47,23 @@ pub(crate) enum Role {
     Member,
     /// It has only a member of the store.
     Witness,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{file} is damaged ({cause}): `standby-runner leave --force` takes this machine out, and keeps its copy"
+)]
+struct DamagedNote {
+    file: PathBuf,
+    cause: serde_json::Error,
+}
+
+/// For the commands that are a way out. A note that could not be read remains an error, since it may be whole.
+pub(crate) fn unless_damaged<T>(note: anyhow::Result<T>) -> anyhow::Result<Option<T>> {
+    match note {
+        Err(error) if error.is::<DamagedNote>() => Ok(None),
+        note => note.map(Some),
+    }
 }
 
 /// One group on this machine.
@@ -158,14 +175,13 @@ impl Home {
     }
 
     pub(crate) fn read_json<T: DeserializeOwned>(&self, name: &str) -> anyhow::Result<Option<T>> {
-        let Some(text) = self.read(name)? else { return Ok(None) };
-        match serde_json::from_str(&text) {
-            Ok(value) => Ok(Some(value)),
-            Err(error) => bail!(
-                "{} is damaged ({error}): `standby-runner leave --force` takes this machine out, and keeps its copy",
-                self.file(name).display()
-            ),
-        }
+        let advice = "if that lasts, empty the file, and run `standby-runner leave --force`";
+        let Some(text) = self.read(name).map_err(|error| anyhow!("{error:#}; {advice}"))? else {
+            return Ok(None);
+        };
+
+        let damaged = |cause| DamagedNote { file: self.file(name), cause };
+        Ok(Some(serde_json::from_str(&text).map_err(damaged)?))
     }
 
     pub(crate) fn write_json(&self, name: &str, value: &impl Serialize) -> anyhow::Result<()> {

@@ -11,7 +11,7 @@ use crate::departure::{
     Departure, Outcome, Step, check_quorum_without, decide, is_copy_redundant, successors,
 };
 use crate::dismiss;
-use crate::home::{DEPARTURE, Home, Role, SWITCHING};
+use crate::home::{DEPARTURE, Home, Role, SWITCHING, unless_damaged};
 use crate::host::Host;
 use crate::restore::Restore;
 use crate::settings::Settings;
@@ -101,19 +101,19 @@ impl Leaving<'_> {
 
     /// If a note is damaged, this takes the course that is safe for any machine.
     fn forced_departure(&self) -> anyhow::Result<Departure> {
-        if let Ok(Some(interrupted)) = self.interrupted_departure()
+        if let Some(interrupted) = unless_damaged(self.interrupted_departure())?.flatten()
             && interrupted.has_restored_data()
         {
             return Ok(interrupted);
         }
 
-        match self.home.role() {
+        match unless_damaged(self.home.role())? {
             // The switch may have stopped the service, but no runner has started it yet.
-            Ok(Role::Founder) if self.home.has(SWITCHING)? => {
+            Some(Role::Founder) if self.home.has(SWITCHING)? => {
                 Ok(Departure { next: Step::ReleaseService, ..self.new_departure(Outcome::Restored)? })
             }
-            Ok(Role::Founder | Role::Witness) => self.new_departure(Outcome::Untouched),
-            Ok(Role::Member) | Err(_) => self.new_departure(Outcome::Retired),
+            Some(Role::Founder | Role::Witness) => self.new_departure(Outcome::Untouched),
+            Some(Role::Member) | None => self.new_departure(Outcome::Retired),
         }
     }
 

@@ -45,6 +45,8 @@ mod restore;
 mod runner;
 mod settings;
 mod setup;
+#[cfg(test)]
+mod simulation;
 mod state_dir;
 mod store;
 mod survey;

@@ -13,7 +13,7 @@ use standby::{Integrity, Position};
 
 use crate::certificates::Authority;
 use crate::departure::{Departure, Step};
-use crate::home::{DEPARTURE, Home, INVITATION, JOINED, RECOVERY, Role, SECRET, SWITCHING};
+use crate::home::{DEPARTURE, Home, INVITATION, JOINED, RECOVERY, Role, SECRET, SWITCHING, unless_damaged};
 use crate::host::{CopyState, Host};
 use crate::settings::Settings;
 use crate::state_dir::StateDir;
@@ -58,7 +58,7 @@ pub fn recover(host: &Host, name: &str, address: Option<IpAddr>) -> anyhow::Resu
 
 fn usable_copy(home: &Home, settings: &Settings) -> anyhow::Result<CopyState> {
     ensure!(
-        !matches!(home.role(), Ok(Role::Founder)),
+        unless_damaged(home.role())? != Some(Role::Founder),
         "the group has not taken the service over yet, so the service's own directories have its data: run \
          `standby-runner leave --force`, and then `setup` again"
     );
@@ -82,7 +82,7 @@ fn usable_copy(home: &Home, settings: &Settings) -> anyhow::Result<CopyState> {
 /// The machine stays on the network that the operator once chose, for as long as it has that address.
 fn choose_address(home: &Home, old: &Settings, wanted: Option<IpAddr>) -> anyhow::Result<IpAddr> {
     let host = &home.host;
-    let earlier = home.read_json(RECOVERY)?.unwrap_or(old.addresses().ip());
+    let earlier = unless_damaged(home.read_json(RECOVERY))?.flatten().unwrap_or(old.addresses().ip());
 
     let ip = match wanted {
         Some(ip) => ip,

@@ -9,7 +9,7 @@ use anyhow::{Context, ensure};
 use etcd_gateway::Seat;
 
 use crate::certificates::{AUTHORITY, AUTHORITY_KEY, Authority, CERTIFICATE, CREDENTIALS, KEY, usable_key};
-use crate::home::Home;
+use crate::home::{Home, unless_damaged};
 use crate::host::Etcd;
 use crate::settings::{Addresses, Settings};
 use crate::units::STORE_ENVIRONMENT;
@@ -37,7 +37,7 @@ pub(crate) fn remembered_machines(home: &Home, settings: &Settings) -> anyhow::R
 
     let mut machines: BTreeSet<IpAddr> =
         entries.filter_map(|entry| ip_in(entry.split_once('=')?.1)).collect();
-    machines.extend(home.joined()?.into_keys());
+    machines.extend(unless_damaged(home.joined())?.unwrap_or_default().into_keys());
     machines.extend(home.host.runner.known_machines(settings.state_dir())?);
     machines.remove(&settings.addresses().ip());
     Ok(machines)

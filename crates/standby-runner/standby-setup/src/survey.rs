@@ -23,7 +23,7 @@ const MOST_DESCRIPTORS: usize = 1_000_000;
 const MOST_NAMED_LINKS: usize = 5;
 
 /// What the group of a service should cover.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Survey {
     pub(crate) directories: Vec<PathBuf>,
     /// As values of the setting `ports`.

@@ -9,6 +9,7 @@ mod machines;
 mod one_machine;
 mod setup;
 mod standby;
+mod ways_out;
 
 /// Redis as Debian installs it, open to the network, and a second unit that depends on it.
 const INSTALL_UNITS: &str = "

@@ -25,7 +25,7 @@ fn with_kills(machine: &Machine, command: &str) -> String {
     }
 }
 
-fn without_kills(machine: &Machine, command: &str) -> String {
+pub(crate) fn without_kills(machine: &Machine, command: &str) -> String {
     machine.sh(command).lines().last().unwrap_or_default().to_owned()
 }
 
@@ -38,12 +38,12 @@ const BEGIN_TO_LEAVE: &str = "standby-runner leave --yes >/run/output 2>&1 &
     until test -e /etc/standby-runner/*/departure.json; do sleep 0.01; done; kill -KILL $!
     systemctl start standby-runner@$(basename /etc/standby-runner/*.toml .toml)";
 
-async fn until_whole(machine: &Machine) -> String {
+pub(crate) async fn until_whole(machine: &Machine) -> String {
     machine.until("standby-runner status").await
 }
 
 /// Writes one more value through this machine, and expects all earlier ones there.
-async fn count(lab: &Lab, machine: &Machine, expected: &mut u32) {
+pub(crate) async fn count(lab: &Lab, machine: &Machine, expected: &mut u32) {
     assert_eq!(
         lab.client.until(&redis_line(&machine.ipv4(), "get count")).await.trim(),
         expected.to_string()
@@ -172,50 +172,6 @@ async fn mistakes_are_explained_and_a_witness_makes_two_machines_enough() {
     assert!(until_whole(late).await.contains("store: 3 of 3"));
     lab.cut_power(second);
     count(&lab, late, &mut expected).await;
-}
-
-/// The steps that docs/operations/standby-runner.md has for the loss of two machines with their members of etcd.
-const GO_ON_ALONE: &str = r#"
-systemctl stop standby-runner@redis-server standby-runner-store-redis-server
-mv /var/lib/private/standby-runner-store-redis-server /var/lib/old-etcd
-sed -i "s|^ETCD_INITIAL_CLUSTER=.*|ETCD_INITIAL_CLUSTER=$HERE=https://$HERE:7163|
-    s|^ETCD_INITIAL_CLUSTER_STATE=.*|ETCD_INITIAL_CLUSTER_STATE=new|" /etc/standby-runner/redis-server/store.env
-systemctl start standby-runner-store-redis-server
-while standby-runner status 2>&1 | grep 'cannot reach the store'; do sleep 1; done
-standby-runner promote --accept-loss
-systemctl start standby-runner@redis-server"#;
-
-#[tokio::test]
-async fn the_last_machine_goes_on_alone_and_gets_new_ones() {
-    let lab = Lab::new(5).await;
-    let [first, second, survivor, new @ ..] = &lab.machines[..] else { unreachable!() };
-    lab.on_each(&format!("{INSTALL_UNITS}\nsystemctl disable beat"));
-    first.sh("systemctl start redis-server");
-    redis(&lab, first, "set count 0");
-
-    let join = without_kills(first, "standby-runner setup --unit redis-server --address $HERE --yes");
-    for machine in [second, survivor] {
-        machine.sh(&format!("{join} --yes"));
-    }
-    until_whole(survivor).await;
-    let mut expected = 0;
-    count(&lab, survivor, &mut expected).await;
-
-    lab.cut_power(first);
-    lab.cut_power(second);
-    survivor.sh(GO_ON_ALONE);
-    // The command asks to be repeated if the runner changes the record at the same moment.
-    survivor.until("standby-runner min-copies 1").await;
-    count(&lab, survivor, &mut expected).await;
-
-    for machine in new {
-        let join = without_kills(survivor, "standby-runner token");
-        machine.sh(&format!("{join} --yes"));
-    }
-    survivor.until("standby-runner min-copies 2").await;
-    until_whole(survivor).await;
-    lab.cut_power(survivor);
-    count(&lab, &new[0], &mut expected).await;
 }
 
 /// Three instances of Redis, each a unit with a user, a directory and a port of its own.

@@ -1,0 +1,22 @@
+//! Runs the installer's commands on simulated machines, with a mishap at every step.
+//!
+//! A step is a call that changes a machine, or one file of a copy or a deletion. A client writes after each. It checks
+//! that the service runs only once and has every acknowledged write. After a mishap, the operator repeats the command.
+//!
+//! | module | what it has |
+//! | --- | --- |
+//! | `files` | the file systems of a machine, with what they have synced |
+//! | `world` | the machines, and what systemd, etcd, the runners and the client do on their own |
+//! | `trial` | one run: its mishap, and the calls that the installer makes |
+//! | `on_disk`, `on_machine` | the installer's interfaces |
+//! | `lab` | the operator |
+//! | `stories`, `upgrade` | the tests |
+
+mod files;
+mod lab;
+mod on_disk;
+mod on_machine;
+mod stories;
+mod trial;
+mod upgrade;
+mod world;
