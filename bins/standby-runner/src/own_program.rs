@@ -51,7 +51,8 @@ impl Runner for OwnProgram {
 
     fn responds(&self, id: &str, secret_file: &Path, address: SocketAddr) -> anyhow::Result<bool> {
         let keys = Keys::read(secret_file, &Id::new(id).map_err(anyhow::Error::msg)?)?;
-        Ok(self.runtime.block_on(ask_machine(&keys, &address.to_string())).is_ok())
+        let answer = self.runtime.block_on(ask_machine(&keys, &address.to_string()));
+        Ok(answer.err().is_none_or(|why| why.contains(Keys::OTHER_SECRET)))
     }
 
     fn dismiss(&self, id: &str, lock: &str, recovered_on: IpAddr) -> anyhow::Result<()> {

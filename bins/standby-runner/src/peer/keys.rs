@@ -14,6 +14,9 @@ const SHORTEST_SECRET: usize = 16;
 pub(crate) struct Keys(SharedKeys);
 
 impl Keys {
+    pub(crate) const OTHER_SECRET: &str =
+        "it has another secret or another --id: give all machines the same secret file";
+
     /// One secret a line. The first is used and all are accepted, so that it can be changed machine by machine.
     pub(crate) fn secrets(file: &Path) -> anyhow::Result<Vec<String>> {
         let text = text_file::secret::private_text(file)?;
@@ -32,9 +35,7 @@ impl Keys {
 
     pub(super) async fn connect(&self, socket: TcpStream) -> io::Result<client::TlsStream<TcpStream>> {
         self.0.connect(socket).await.map_err(|error| match error {
-            ConnectError::OtherSecret => io::Error::other(
-                "it has another secret or another --id: give all machines the same secret file",
-            ),
+            ConnectError::OtherSecret => io::Error::other(Self::OTHER_SECRET),
             ConnectError::OtherProtocol(how) => {
                 io::Error::other(format!("it is no standby-runner ({how}): check --advertise"))
             }

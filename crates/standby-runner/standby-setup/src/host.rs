@@ -103,7 +103,7 @@ pub trait Runner: Send + Sync {
     /// Runs `status` on the group of this settings file.
     fn status(&self, settings_file: &Path) -> anyhow::Result<Status>;
 
-    /// Whether a runner with this group's secret responds at this address. It needs no store.
+    /// Whether a runner responds at this address. One with another secret counts, since it may have been recovered.
     fn responds(&self, id: &str, secret_file: &Path, address: SocketAddr) -> anyhow::Result<bool>;
 
     /// Ends the group in this store, so that its runners stop and leave their copies alone.

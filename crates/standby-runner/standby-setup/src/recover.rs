@@ -21,6 +21,8 @@ use crate::store::{self, Member};
 use crate::terminal::spinner;
 use crate::{dismiss, place};
 
+/// If the operator has thought for longer, a machine may have booted meanwhile.
+const STILL_FRESH: Duration = Duration::from_secs(5);
 /// A new store makes the first primary wait for one expiry, which the operator may have raised.
 const LONGEST_TAKEOVER: Duration = Duration::from_secs(120);
 
@@ -40,9 +42,11 @@ pub fn recover(host: &Host, name: &str, address: Option<IpAddr>) -> anyhow::Resu
 
     show_copy(host, &old, copy)?;
     show_plan(&home, &old, ip, &others);
+    let asked = host.clock.elapsed();
     host.operator.confirm()?;
-    // The question may have been open for long.
-    check_none_responds(&home, &old, &others)?;
+    if host.clock.elapsed() > asked + STILL_FRESH {
+        check_none_responds(&home, &old, &others)?;
+    }
 
     let recovered = leave_old_group(&home, &old, ip, &others).and_then(|()| found_new_group(&home, &old, ip));
     recovered.context("`recover` is not complete, and can be run again")?;
@@ -112,15 +116,17 @@ fn check_none_responds(home: &Home, settings: &Settings, others: &BTreeSet<IpAdd
     let _progress = spinner("asking the other machines");
     let responds = |ip: &&IpAddr| {
         let address = settings.addresses().at(**ip).runner;
-        let is_ours = host.runner.responds(&home.name, settings.secret_file(), address);
-        // Without the secret, any listener may be a runner of the group.
-        is_ours.unwrap_or_else(|_| host.network.connects(address))
+        let is_runner = host.runner.responds(&home.name, settings.secret_file(), address);
+        // Without the secret, any listener may be a runner.
+        is_runner.unwrap_or_else(|_| host.network.connects(address))
     };
 
     if let Some(ip) = others.iter().find(responds) {
         bail!(
-            "{ip} still responds, and may have later data or run the service: see `standby-runner status`; to go on \
-             from this machine's copy all the same, run `systemctl stop {}` on the other machines first",
+            "{ip} still responds, and may have later data or run the service: see `standby-runner status` there; to \
+             rejoin it, run `standby-runner join TOKEN --replace {}`; to go on from this machine's copy instead, first \
+             run `systemctl stop {}` on the other machines",
+            settings.addresses().ip(),
             home.runner_unit()
         );
     }

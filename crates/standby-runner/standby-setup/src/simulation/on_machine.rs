@@ -430,10 +430,8 @@ impl Runner for Process {
         }))
     }
 
-    fn responds(&self, _id: &str, secret_file: &Path, address: SocketAddr) -> anyhow::Result<bool> {
-        let secret = self.host().disk.read(secret_file)?.context("there is no secret")?;
-        let runner = self.in_world(|world| world.machines[world.machine_at(address.ip())?].runner.clone());
-        Ok(runner.is_some_and(|runner| runner.secret == secret))
+    fn responds(&self, _id: &str, _secret_file: &Path, address: SocketAddr) -> anyhow::Result<bool> {
+        Ok(self.connects(address))
     }
 
     fn dismiss(&self, _id: &str, lock: &str, _recovered_on: IpAddr) -> anyhow::Result<()> {

@@ -287,6 +287,8 @@ fn the_survivor_recovers_and_the_lost_machines_do_no_harm() {
 fn a_machine_of_the_old_group_joins_and_keeps_its_copy_aside() {
     let lab = recovered_and_returned();
     let copy = copy_of(&lab, 0);
+    lab.refuses(0, "10.0.0.3 still responds", |host| recover(host, GROUP, None));
+
     let token = lab.token(2);
     lab.refuses(0, "`--replace 10.0.0.1`", |host| join(host, &token, &JoinOptions::default()));
 

@@ -63,6 +63,7 @@ async fn the_last_machine_goes_on_alone_and_gets_new_ones() {
     }
     count(&lab, survivor, &mut expected).await;
 
+    first.refuses("standby-runner recover --yes", 1, "10.0.0.3 still responds");
     let join = join_line(survivor);
     first.refuses(&join, 1, "`--replace 10.0.0.1`");
     first.sh(&format!("{join} --replace 10.0.0.1 && {KEPT_COPY}"));
