@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use daemon::http::LISTENER_SETTINGS;
-use daemon::settings::{Api, Argument, Kind, Program, Setting, Subcommand, Unit};
+use daemon::settings::{Api, Argument, Kind, Program, Setting, Subcommand, Unit, Uses};
 
 /// The command line, settings and routes of cluster-node.
 pub static PROGRAM: Program = Program {
@@ -288,6 +288,7 @@ const PEER: &[Setting] = &[
 const MEMBERS: Subcommand = Subcommand {
     name: "members",
     about: "Print the members and the quorum, as the running node sees them",
+    uses: Uses::only(&[&["api", "tls-cert", "api-token-file", "api-secret-file", "secret-file"]]),
     settings: &[Setting::new("json", Kind::Switch, "Print JSON").flag("json").group(CLUSTER).flag_only()],
     arguments: &[],
 };
@@ -295,6 +296,7 @@ const MEMBERS: Subcommand = Subcommand {
 const DOCTOR: Subcommand = Subcommand {
     name: "doctor",
     about: "Dial a configured peer once with each secret, and say which side has the wrong key",
+    uses: Uses::only(&[&["name", "secret-file", "key-file", "peer", "data-dir", "connect-timeout"]]),
     settings: &[],
     arguments: &[Argument::required("peer", "The peer's name")],
 };
@@ -302,6 +304,7 @@ const DOCTOR: Subcommand = Subcommand {
 const KEYGEN: Subcommand = Subcommand {
     name: "keygen",
     about: "Print a new key file, one for each node: `(umask 077; cluster-node keygen > n1.key)`",
+    uses: Uses::NONE.refusing(&[("key-file", "write a new key with `> FILE`, or read one with --public-of")]),
     settings: &[Setting::new("public-of", Kind::Path, "Print the public key of this key file instead")
         .flag("public-of")
         .group(CLUSTER)

@@ -1,6 +1,6 @@
 //! The settings table: every flag, environment variable and file key of gone-runner.
 
-use daemon::settings::{Api, Argument, Kind, Program, Setting, Subcommand, Unit};
+use daemon::settings::{Api, Argument, Kind, Program, Setting, Subcommand, Unit, Uses};
 use runner::command::COMMAND;
 use runner::health::{CHECK_CMD, CHECK_FAILURES, CHECK_INTERVAL, CHECK_START, CHECK_URL};
 use runner::lease::{EXTEND_EVERY, GRACE};
@@ -120,9 +120,13 @@ const WAIT: Setting = Setting::new(
 .flag_only();
 const WORDS: &[Argument] = &[Argument::command("command", "The command to run, with its arguments")];
 
+const LEASE_FLAGS: &[&str] = &["id", "lock", "compat"];
+const MESSAGE_FLAGS: &[&str] = &["key-file", "max-message"];
+
 const RUN: Subcommand = Subcommand {
     name: "run",
     about: "Contend for the lease, and run the command while it is held",
+    uses: Uses::only(&[LEASE_FLAGS, MESSAGE_FLAGS, runner::api::FLAGS, &["drain-timeout", "drain-delay"]]),
     settings: &[
         EXPIRY,
         EXTEND_EVERY,
@@ -211,6 +215,7 @@ const ONCE: Subcommand = Subcommand {
     name: "once",
     about: "Run the command on only one of the hosts that call this at the same time, as from cron; the \
         others print which host runs it",
+    uses: Uses::only(&[&["id", "lock", "timeout", "drain-timeout"]]),
     settings: &[
         EXPIRY,
         EXTEND_EVERY,
@@ -244,6 +249,7 @@ const ONCE: Subcommand = Subcommand {
 const SEND: Subcommand = Subcommand {
     name: "send",
     about: "Send a message to the child, wherever it runs; `-` sends standard input",
+    uses: Uses::only(&[LEASE_FLAGS, MESSAGE_FLAGS, &["timeout"]]),
     settings: &[
         WAIT,
         Setting::new("each-line", Kind::Switch, "Send each line of standard input as a message")
@@ -260,6 +266,7 @@ const SEND: Subcommand = Subcommand {
 const STATUS: Subcommand = Subcommand {
     name: "status",
     about: "Print who holds the lease",
+    uses: Uses::only(&[LEASE_FLAGS, &["timeout"]]),
     settings: &[
         Setting::new("json", Kind::Switch, "Print JSON").flag("json").group(LEASE).flag_only(),
         COMMAND,
@@ -270,6 +277,7 @@ const STATUS: Subcommand = Subcommand {
 const KEYGEN: Subcommand = Subcommand {
     name: "keygen",
     about: "Print a new key file: `(umask 077; gone-runner keygen > gone.key)`, the same file on all nodes",
+    uses: Uses::NONE.refusing(&[("key-file", "it prints the key, so write `> FILE`")]),
     settings: &[],
     arguments: &[],
 };

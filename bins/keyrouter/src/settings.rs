@@ -1,7 +1,7 @@
 //! All of keyrouter's flags, environment variables and configuration keys, in one table.
 
 use daemon::http::LISTENER_SETTINGS;
-use daemon::settings::{Api, Argument, Kind, Program, Setting, Subcommand, Unit};
+use daemon::settings::{Api, Argument, Kind, Program, Setting, Subcommand, Unit, Uses};
 
 /// keyrouter's settings, subcommands, routes and help text.
 pub static PROGRAM: Program = Program {
@@ -130,6 +130,7 @@ const COUNT: Kind = Kind::Integer { min: i64::MIN, max: i64::MAX };
 const LOOKUP: Subcommand = Subcommand {
     name: "lookup",
     about: "Print the nodes of a key, one per line, without a daemon",
+    uses: Uses::only(&[&["services", "algorithm", "max-services-size"]]),
     settings: &[
         Setting::new("min", COUNT, "Minimum number of nodes required").flag("min").default("1").flag_only(),
         Setting::new("max", COUNT, "How many nodes to print")
@@ -146,6 +147,7 @@ const LOOKUP: Subcommand = Subcommand {
 const DIFF: Subcommand = Subcommand {
     name: "diff",
     about: "Print the share of keys that an edit of the file moves, per service and node",
+    uses: Uses::only(&[&["algorithm", "max-services-size"]]),
     settings: &[
         Setting::new(
             "keys",
@@ -167,6 +169,7 @@ const DIFF: Subcommand = Subcommand {
 const CONFIRM_EMPTY: Subcommand = Subcommand {
     name: "confirm-empty",
     about: "Tell the running daemon to drop the nodes that --hold-empty keeps for these services",
+    uses: Uses::only(&[&["address", "api-token-file", "tls-cert", "tls-key"]]),
     settings: &[],
     arguments: &[Argument { many: true, ..Argument::required("service", "The services' names") }],
 };

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use daemon::settings::key;
+use daemon::settings::{Source, key};
 use daemon::{Failure, Start};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use reception::{Client, Name, Scope};
@@ -38,6 +38,10 @@ pub fn run(start: &Start<Config>) -> anyhow::Result<()> {
         let what = "`render` needs either --dry-run (with or without --diff) to print files, or --once to write them";
         return Err(Failure::usage(what).into());
     }
+    if !once && values.source(key!("wait")) == Source::Flag {
+        tracing::warn!("--wait has no effect on 'render --dry-run': leave it out");
+    }
+
     start.one_shot();
     let all = start.config.render.as_deref().unwrap_or_default();
     let requested = start.arguments.get("path").map(|path| input_files::canonical(Path::new(path)));

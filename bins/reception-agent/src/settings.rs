@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use daemon::settings::{Api, Argument, Kind, Program, Setting, Subcommand, Unit};
+use daemon::settings::{Api, Argument, Kind, Program, Setting, Subcommand, Unit, Uses};
 
 mod rows;
 
@@ -188,9 +188,16 @@ const JSON: Setting = Setting::new("json", Kind::Switch, "Print JSON").flag("jso
 const NAME: Argument = Argument::required("name", "The service's name");
 const AFTER_DASHES: Argument = Argument::command("command", "The command to run, with its arguments");
 
+/// Those who only read need the ttl too, for their session in ZooKeeper and their watch in etcd.
+const STORE_FLAGS: &[&str] = &["backend", "prefix", "timeout", "ttl"];
+const CHECK_FLAGS: &[&str] =
+    &["check-http", "check-host", "check-port", "check-interval", "check-timeout", "deregister-after"];
+const DRAIN_FLAGS: &[&str] = &["drain-timeout", "drain-delay"];
+
 const REGISTER: Subcommand = Subcommand {
     name: "register",
     about: "Register an instance, print its id, and keep it registered while the agent or the command runs",
+    uses: Uses::only(&[STORE_FLAGS, CHECK_FLAGS, DRAIN_FLAGS]),
     settings: &[
         ID,
         ADDRESS,
@@ -220,6 +227,7 @@ const REGISTER: Subcommand = Subcommand {
 const LIST: Subcommand = Subcommand {
     name: "list",
     about: "Print the instances of a service",
+    uses: Uses::only(&[STORE_FLAGS]),
     settings: &[
         Setting::new("all", Kind::Switch, "Include instances that Consul considers unhealthy")
             .flag("all")
@@ -233,6 +241,7 @@ const LIST: Subcommand = Subcommand {
 const WATCH: Subcommand = Subcommand {
     name: "watch",
     about: "Print the instances of a service, then each change",
+    uses: Uses::only(&[STORE_FLAGS, &["drain-delay"]]),
     settings: &[JSON],
     arguments: &[NAME],
 };
@@ -240,6 +249,7 @@ const WATCH: Subcommand = Subcommand {
 const SERVICES: Subcommand = Subcommand {
     name: "services",
     about: "Print the names of services that have instances",
+    uses: Uses::only(&[STORE_FLAGS]),
     settings: &[JSON],
     arguments: &[],
 };
@@ -247,6 +257,7 @@ const SERVICES: Subcommand = Subcommand {
 const LEADER: Subcommand = Subcommand {
     name: "leader",
     about: "Print the current leader of an election",
+    uses: Uses::only(&[STORE_FLAGS]),
     settings: &[JSON],
     arguments: &[NAME],
 };
@@ -254,6 +265,7 @@ const LEADER: Subcommand = Subcommand {
 const ELECT: Subcommand = Subcommand {
     name: "elect",
     about: "Join a leader election and run the command while leader; without a command, print each change",
+    uses: Uses::only(&[STORE_FLAGS, DRAIN_FLAGS, &["lock-delay"]]),
     settings: &[ID, ADDRESS, PORT, ATTR, GRACE, WORDS],
     arguments: &[NAME, AFTER_DASHES],
 };
@@ -264,6 +276,7 @@ const FILES: Setting =
 const RENDER: Subcommand = Subcommand {
     name: "render",
     about: "Print what the [[render]] files would contain now, or write them once",
+    uses: Uses::only(&[STORE_FLAGS]),
     settings: &[
         FILES,
         Setting::new("dry-run", Kind::Switch, "Print the content without writing it")
@@ -290,6 +303,7 @@ const RENDER: Subcommand = Subcommand {
 const SERVE: Subcommand = Subcommand {
     name: "serve",
     about: "Serve an HTTP API for local programs, and keep files and spawn-proxies in sync",
+    uses: Uses::ALL,
     settings: &[
         FILES,
         Setting::new("spawn", Kind::Tables(rows::SPAWN), "A spawn-proxy whose nodes follow a service")

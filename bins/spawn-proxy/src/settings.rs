@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use daemon::http::LISTENER_SETTINGS;
-use daemon::settings::{Api, Argument, BareUnit, Kind, Program, Setting, Subcommand, Unit};
+use daemon::settings::{Api, Argument, BareUnit, Kind, Program, Setting, Subcommand, Unit, Uses};
 
 mod logins;
 pub mod profiles;
@@ -22,30 +22,35 @@ pub static PROGRAM: Program = Program {
         Subcommand {
             name: "status",
             about: "Show each node, each proxy and Redis, and exit with 0 only if any one machine can be lost now",
+            uses: Uses::only(&[API_CLIENT_FLAGS]),
             settings: &[],
             arguments: &[],
         },
         Subcommand {
             name: "passwd",
             about: "Ask for a password, or read it from stdin, and print an entry for auth.file",
+            uses: Uses::NONE.refusing(&[("auth-file", "it prints the entry, so write `>> FILE`")]),
             settings: logins::PASSWD,
             arguments: &[Argument::required("name", "The user's login name")],
         },
         Subcommand {
             name: "backup",
             about: "Copy the log with its translations: from Redis at any time, from files while the proxy is stopped",
+            uses: Uses::only(&[LOG_FLAGS]),
             settings: &[],
             arguments: &[Argument::required("dir", "A new or empty directory")],
         },
         Subcommand {
             name: "restore",
             about: "Fill a new log from a backup, or move a log from files to Redis",
+            uses: Uses::only(&[LOG_FLAGS]),
             settings: &[],
             arguments: &[Argument::required("dir", "A backup, or the directory `log` of a stopped proxy")],
         },
         Subcommand {
             name: "profile",
             about: "Print the settings of a profile, or list the profiles",
+            uses: Uses::NONE,
             settings: &[],
             arguments: &[Argument::optional("name", "The profile")],
         },
@@ -70,6 +75,11 @@ pub static PROGRAM: Program = Program {
         env!("CARGO_PKG_VERSION"),
     )
 };
+
+/// A certificate is accepted only with its key.
+const API_CLIENT_FLAGS: &[&str] =
+    &["api-host", "api-port", "api-token-file", "api-tls-cert", "api-tls-key", "tls-cert", "tls-key"];
+const LOG_FLAGS: &[&str] = &["data-dir", "log"];
 
 const LISTENING: &str = "Listening";
 const TLS: &str = "TLS";

@@ -1,6 +1,6 @@
 //! The settings table: every flag, environment variable and file key of standby-runner.
 
-use daemon::settings::{Api, Argument, Kind, Program, Setting, Subcommand, Unit};
+use daemon::settings::{Api, Argument, Kind, Program, Setting, Subcommand, Unit, Uses};
 use runner::{command, health, lease, service};
 
 /// The command line of standby-runner.
@@ -62,8 +62,20 @@ const fn option(key: &'static str, kind: Kind, help: &'static str) -> Setting {
     setting(key, kind, OPTIONS, help).flag_only()
 }
 
+const STORE_FLAGS: &[&str] = &["id", "lock"];
+/// To find the group in its store, and to call its machines.
+const GROUP_FLAGS: &[&str] = &["id", "lock", "secret-file"];
+
+const USES_GROUP_AND_COPY: Uses = Uses::only(&[GROUP_FLAGS, &["state-dir"]]);
+const USES_INSTALLED_GROUP: Uses =
+    Uses::only(&[&["id"]]).refusing_the_rest("it follows the settings of the group that --id names");
+
+const EDIT_AFTERWARDS: &str = "set that afterwards, in the group's file in /etc/standby-runner";
+const COMES_FROM_GROUP: &str = "leave that out, since it comes from the group";
+
+/// A subcommand that calls the machines of a group.
 const fn subcommand(name: &'static str, about: &'static str) -> Subcommand {
-    Subcommand { name, about, settings: &[], arguments: &[] }
+    Subcommand { name, about, uses: Uses::only(&[GROUP_FLAGS]), settings: &[], arguments: &[] }
 }
 
 static SETTINGS: &[Setting] = &[
@@ -103,6 +115,7 @@ const USER: Setting = setting("user", Kind::Text, CHILD, "Run the command as thi
     .at_start();
 
 const RUN: Subcommand = Subcommand {
+    uses: Uses::ALL,
     settings: &[
         setting("listen", Kind::Address, MACHINE, "Address to listen on for the other machines")
             .default_note("ADVERTISE; all addresses if that is a name")
@@ -219,6 +232,8 @@ const ADDRESS: Setting =
         .default_note("that of its route to them");
 
 const SETUP: Subcommand = Subcommand {
+    uses: Uses::only(&[GROUP_FLAGS, &["state-dir", "advertise"], runner::api::FLAGS])
+        .refusing_the_rest(EDIT_AFTERWARDS),
     settings: &[service::UNIT, service::COMPOSE, DIRECTORIES, ADDRESS, YES],
     ..subcommand(
         "setup",
@@ -227,6 +242,14 @@ const SETUP: Subcommand = Subcommand {
 };
 
 const JOIN: Subcommand = Subcommand {
+    uses: Uses::only(&[&["state-dir"], runner::api::FLAGS])
+        .refusing(&[
+            ("id", COMES_FROM_GROUP),
+            ("lock", COMES_FROM_GROUP),
+            ("secret-file", COMES_FROM_GROUP),
+            ("advertise", "name this machine with --address"),
+        ])
+        .refusing_the_rest(EDIT_AFTERWARDS),
     settings: &[
         option(
             "replace",
@@ -246,9 +269,13 @@ const JOIN: Subcommand = Subcommand {
     ..subcommand("join", "Add this machine to a group")
 };
 
-const TOKEN: Subcommand = subcommand("token", "Print a new line with which a machine can join");
+const TOKEN: Subcommand = Subcommand {
+    uses: USES_INSTALLED_GROUP,
+    ..subcommand("token", "Print a new line with which a machine can join")
+};
 
 const LEAVE: Subcommand = Subcommand {
+    uses: USES_INSTALLED_GROUP,
     settings: &[
         option(
             "force",
@@ -260,15 +287,19 @@ const LEAVE: Subcommand = Subcommand {
     ..subcommand("leave", "Take this machine out of its group; the last one runs the service as before")
 };
 
-const INVITE: Subcommand =
-    subcommand("invite", "Serve the machines that join; `setup` and `token` start it as a unit");
+const INVITE: Subcommand = Subcommand {
+    uses: USES_INSTALLED_GROUP,
+    ..subcommand("invite", "Serve the machines that join; `setup` and `token` start it as a unit")
+};
 
 const RECOVER: Subcommand = Subcommand {
+    uses: USES_INSTALLED_GROUP,
     settings: &[ADDRESS.default_note("its address so far, if it still has that"), YES],
     ..subcommand("recover", "Go on with this machine alone, from its copy, with a new store and new secrets")
 };
 
 const DISMISS: Subcommand = Subcommand {
+    uses: USES_INSTALLED_GROUP,
     ..subcommand(
         "dismiss",
         "Stop the machines that were left behind, if they return; `recover` starts it as a unit",
@@ -276,6 +307,7 @@ const DISMISS: Subcommand = Subcommand {
 };
 
 const INIT: Subcommand = Subcommand {
+    uses: Uses::only(&[STORE_FLAGS, &["state-dir"]]),
     settings: &[
         option(
             "from",
@@ -324,6 +356,7 @@ const PAUSE: Subcommand =
 const RESUME: Subcommand = subcommand("resume", "Start the service again after a pause");
 
 const EXEC: Subcommand = Subcommand {
+    uses: Uses::only(&[GROUP_FLAGS, &["advertise"]]),
     settings: &[
         USER,
         option("if-primary", Kind::Switch, "Exit with 0 on a standby, so that one crontab fits all machines"),
@@ -343,6 +376,7 @@ const RELOAD: Subcommand = Subcommand {
 };
 
 const BACKUP: Subcommand = Subcommand {
+    uses: USES_GROUP_AND_COPY,
     settings: &[option(
         "share-with",
         Kind::Path,
@@ -352,7 +386,10 @@ const BACKUP: Subcommand = Subcommand {
     ..subcommand("backup", "Copy the files as they are at one moment, while clients work")
 };
 
-const VERIFY: Subcommand = subcommand("verify", "Compare all copies now, and refill one that differs");
+const VERIFY: Subcommand = Subcommand {
+    uses: USES_GROUP_AND_COPY,
+    ..subcommand("verify", "Compare all copies now, and refill one that differs")
+};
 
 const REMOVE: Subcommand = Subcommand {
     arguments: &[Argument::required("address", "Its address, as status shows it")],
@@ -360,11 +397,13 @@ const REMOVE: Subcommand = Subcommand {
 };
 
 const MIN_COPIES: Subcommand = Subcommand {
+    uses: Uses::only(&[STORE_FLAGS]),
     arguments: &[Argument::required("number", "From 1 to 9")],
     ..subcommand("min-copies", "Change how many machines must have a change before a client sees it")
 };
 
 const PROMOTE: Subcommand = Subcommand {
+    uses: USES_GROUP_AND_COPY,
     settings: &[option(
         "accept-loss",
         Kind::Switch,

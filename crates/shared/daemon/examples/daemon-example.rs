@@ -11,7 +11,8 @@ use daemon::http::{Exchanges, Limits, Listener, Server, bind};
 use daemon::lifecycle::Lifecycle;
 use daemon::log::log_listening;
 use daemon::settings::{
-    Address, Api, Argument, BareUnit, Config, Kind, Problems, Program, Row, Setting, Subcommand, Values, key,
+    Address, Api, Argument, BareUnit, Config, Kind, Problems, Program, Row, Setting, Subcommand, Uses,
+    Values, key,
 };
 use daemon::tls::{ClientAuth, Tls, TlsFiles};
 use daemon::{Failure, Start};
@@ -28,6 +29,7 @@ static PROGRAM: Program = Program {
     subcommands: &[Subcommand {
         name: "greet",
         about: "Greet somebody and end",
+        uses: Uses::only(&[&["greeting"]]).refusing(&[("listen", "it greets on standard output")]),
         settings: &[Setting::new("times", Kind::COUNT, "How often").flag("times").default("1").flag_only()],
         arguments: &[Argument::required("name", "Who is greeted")],
     }],

@@ -17,7 +17,7 @@ use hyper::service::service_fn;
 use serde_json::json;
 use tokio::sync::watch;
 
-pub use crate::settings::SETTINGS;
+pub use crate::settings::{FLAGS, SETTINGS};
 
 /// Maximum number of concurrent connections.
 const CONNECTIONS: usize = 256;

@@ -118,3 +118,6 @@ pub const SETTINGS: &[Setting] = &[
         .warn_if_removed("the API no longer checks client certificates")
         .group(API),
 ];
+
+/// The flags of [`SETTINGS`], for `Uses::only`.
+pub const FLAGS: &[&str] = &["api", "api-token-file", "tls-cert", "tls-key", "tls-client-ca"];

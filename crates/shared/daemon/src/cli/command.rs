@@ -4,46 +4,69 @@ use std::ffi::OsString;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
+use super::unused::{Callee, UnusedFlags};
 use super::{Action, Arguments, Call, service};
-use crate::settings::{Flags, Kind, Program, Setting, Subcommand, nearest};
+use crate::settings::{Flags, Kind, Program, Setting, Subcommand, Treatment, nearest};
 
 const COMMON_HEADING: &str = "Common options";
+const LAST_IN_HELP: usize = 999;
 const HELP_LONG: &str = "help-long";
 const HELP_MAN: &str = "help-man";
 /// Follows the version, so that nobody measures or deploys a development build unawares.
 const BUILD_NOTE: &str = if cfg!(debug_assertions) { " (not optimised)" } else { "" };
 
-/// The whole command tree of a program, for parsing, help, completions and the man page.
+/// What a command tree is built for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    /// It accepts the flags that a subcommand does not use, but hides them. It lacks the values of choices, so that an
+    /// invalid one is reported together with all other problems.
+    Parsing,
+    /// It lacks unused flags, since shells would offer hidden ones too.
+    Completion,
+}
+
+/// The whole command tree of a program, for parsing, help and the man page.
 pub fn command(program: &'static Program) -> Command {
+    tree(program, Purpose::Parsing)
+}
+
+/// The command tree for shell completion.
+pub(super) fn completed(program: &'static Program) -> Command {
+    tree(program, Purpose::Completion)
+}
+
+fn tree(program: &'static Program, purpose: Purpose) -> Command {
+    debug_assert_eq!(unknown_flag_in_uses(program), None, "a subcommand names a flag that the program lacks");
+
+    let program_args = args_for(program, None, purpose);
+    let unit_args = args_for(program, program.unit.subcommand, purpose);
+    let inherit = |command: Command, callee: Callee, args: &[Arg]| {
+        command.args(args.iter().filter_map(|arg| inherited(program, callee, arg, purpose)))
+    };
+    let built_in = |command: Command, args: &[Arg]| {
+        let callee = Callee::built_in(command.get_name());
+        inherit(command, callee, args)
+    };
+
+    let own = |known| inherit(own_subcommand(program, known), Callee::Own(known), &program_args);
+    let service = service::subcommand(program).mut_subcommands(|verb| built_in(verb, &unit_args));
     let mut root = Command::new(program.name)
         .about(program.about)
         .version(format!("{}{BUILD_NOTE}", program.version))
         .max_term_width(100)
-        .args(program.settings_for(None).into_iter().filter_map(|s| setting_arg(program, s)))
-        .args(common_args(program))
+        .args(&program_args)
+        .args(help_and_version_args(program))
         .args(kingpin_help_args(program))
         // Added explicitly, so that they appear under their heading and not at the top of the help.
         .disable_help_flag(true)
         .disable_version_flag(true)
         .disable_help_subcommand(true)
-        .subcommands(program.subcommands.iter().map(|known| own_subcommand(program, known)))
-        .subcommand(
-            service::subcommand(program).args(unit_settings(program).filter_map(|s| setting_arg(program, s))),
-        )
-        .subcommand(
-            Command::new("completions").about("Print completions for a shell").arg(
-                Arg::new("shell").required(true).value_parser(clap::value_parser!(clap_complete::Shell)),
-            ),
-        )
-        .subcommand(Command::new("man").about("Print the manual page"))
-        .subcommand(Command::new("reference").about("Print the table of all settings"))
-        .subcommand(Command::new("routes").about("Print the routes of the API").hide(true))
-        .subcommand(
-            Command::new("healthcheck")
-                .about("Check the running daemon's /readyz; exit 0 if ready, 1 if not"),
-        );
+        .subcommands(program.subcommands.iter().map(own))
+        .subcommand(inherit(service.clone(), Callee::Install, &unit_args))
+        .subcommands(plain_subcommands().map(|command| built_in(command, &program_args)));
+
     if program.bare_service_words {
-        for word in service::subcommand(program).get_subcommands().cloned() {
+        for word in service.get_subcommands().cloned() {
             // A subcommand of the program wins, except with `--root`.
             root = match root.find_subcommand(word.get_name()) {
                 Some(_) => root
@@ -72,28 +95,47 @@ fn settings_without_flag(program: &Program) -> Option<String> {
     })
 }
 
-/// The command tree for shell completion, with the values of each choice. The parser's tree omits them, so
-/// that an invalid value is reported together with all other problems.
-pub(super) fn completed(program: &'static Program) -> Command {
-    program.all_settings().into_iter().fold(command(program), |tree, setting| {
-        let known = setting.flag.is_some() && tree.get_arguments().any(|arg| arg.get_id() == setting.key);
-        match setting.kind {
-            Kind::Choice(words) if known => tree.mut_arg(setting.key, |arg| {
+/// The subcommands of every daemon, apart from `service`.
+fn plain_subcommands() -> [Command; 5] {
+    let shell = Arg::new("shell").required(true).value_parser(clap::value_parser!(clap_complete::Shell));
+    [
+        Command::new("completions").about("Print completions for a shell").arg(shell),
+        Command::new("man").about("Print the manual page"),
+        Command::new("reference").about("Print the table of all settings"),
+        Command::new("routes").about("Print the routes of the API").hide(true),
+        Command::new("healthcheck").about("Check the running daemon's /readyz; exit 0 if ready, 1 if not"),
+    ]
+}
+
+fn unknown_flag_in_uses(program: &Program) -> Option<&'static str> {
+    let settings = program.settings_for(None);
+    let mut named = program.subcommands.iter().flat_map(|known| known.uses.named_flags());
+    named.find(|flag| !settings.iter().any(|setting| setting.flag == Some(flag)))
+}
+
+/// The program-wide flags, with those of a subcommand.
+fn args_for(program: &Program, subcommand: Option<&str>, purpose: Purpose) -> Vec<Arg> {
+    let of_settings = program.settings_for(subcommand).into_iter().filter_map(|setting| {
+        let arg = setting_arg(program, setting)?;
+        Some(match (purpose, setting.kind) {
+            (Purpose::Completion, Kind::Choice(words)) => {
                 arg.value_parser(clap::builder::PossibleValuesParser::new(words))
-            }),
-            Kind::Path if known => tree.mut_arg(setting.key, |arg| arg.value_hint(clap::ValueHint::AnyPath)),
-            _ => tree,
-        }
-    })
+            }
+            (Purpose::Completion, Kind::Path) => arg.value_hint(clap::ValueHint::AnyPath),
+            _ => arg,
+        })
+    });
+    of_settings.chain(config_args(program)).collect()
 }
 
-/// The settings of the subcommand that the unit runs, which `service install` accepts too.
-fn unit_settings(program: &Program) -> impl Iterator<Item = &'static Setting> {
-    let of_unit = program.subcommands.iter().filter(|known| Some(known.name) == program.unit.subcommand);
-    of_unit.flat_map(|known| known.settings)
+/// A program-wide flag, as a subcommand has it.
+fn inherited(program: &Program, callee: Callee, arg: &Arg, purpose: Purpose) -> Option<Arg> {
+    let is_used = callee.treatment(program, arg.get_long()?) == Treatment::Used;
+    (is_used || purpose == Purpose::Parsing).then(|| arg.clone().hide(!is_used))
 }
 
-fn own_subcommand(program: &Program, known: &'static Subcommand) -> Command {
+/// A subcommand without the program-wide flags.
+pub(super) fn own_subcommand(program: &Program, known: &'static Subcommand) -> Command {
     let mut command = Command::new(known.name).about(known.about);
     command = command.args(known.settings.iter().filter_map(|setting| setting_arg(program, setting)));
     for argument in known.arguments {
@@ -120,8 +162,7 @@ fn setting_arg(program: &Program, setting: &'static Setting) -> Option<Arg> {
         .long(flag)
         .help(help)
         .help_heading(setting.group)
-        .value_name(setting.value_name.unwrap_or(setting.kind.value_name()))
-        .global(true);
+        .value_name(setting.value_name.unwrap_or(setting.kind.value_name()));
     if let Some(letter) = setting.short {
         arg = arg.short(letter);
     }
@@ -138,14 +179,9 @@ fn setting_arg(program: &Program, setting: &'static Setting) -> Option<Arg> {
     Some(arg)
 }
 
-fn common_args(program: &Program) -> [Arg; 5] {
+fn config_args(program: &Program) -> [Arg; 3] {
     let switch = |name: &'static str, help: &'static str| {
-        Arg::new(name)
-            .long(name)
-            .help(help)
-            .action(ArgAction::SetTrue)
-            .global(true)
-            .help_heading(COMMON_HEADING)
+        Arg::new(name).long(name).help(help).action(ArgAction::SetTrue).help_heading(COMMON_HEADING)
     };
     [
         Arg::new("config")
@@ -153,15 +189,20 @@ fn common_args(program: &Program) -> [Arg; 5] {
             .value_name("FILE")
             .help(format!("Configuration file, TOML or JSON [env: {}]", program.config_env()))
             .help_heading(COMMON_HEADING)
-            .overrides_with("config")
-            .global(true),
+            .overrides_with("config"),
         switch("check-config", "Check the configuration, print every problem, start nothing")
             .short('t')
             .alias("test")
             .overrides_with("check-config"),
         switch("print-config", "Print the effective values and their sources, start nothing")
             .overrides_with("print-config"),
+    ]
+}
+
+fn help_and_version_args(program: &Program) -> [Arg; 2] {
+    [
         Arg::new("help")
+            .display_order(LAST_IN_HELP)
             .short('h')
             .long("help")
             .help("Print help")
@@ -169,6 +210,7 @@ fn common_args(program: &Program) -> [Arg; 5] {
             .global(true)
             .help_heading(COMMON_HEADING),
         Arg::new("version")
+            .display_order(LAST_IN_HELP)
             .short('V')
             .short_aliases(program.lowercase_version_flag.then_some('v'))
             .long("version")
@@ -226,7 +268,13 @@ pub fn parse(
     let is_for_unit =
         program.bare_service_words && matches!(inner.try_get_one::<String>("root"), Ok(Some(_)));
     let own = program.subcommands.iter().find(|known| known.name == word && !is_for_unit);
-    let mut call = collect(program, own, inner);
+    let mut call = collect(program, own, &matches);
+
+    let words: Vec<&str> = levels(&matches).filter_map(ArgMatches::subcommand_name).collect();
+    let callee = own.map_or(Callee::built_in(inner.subcommand_name().unwrap_or(word)), Callee::Own);
+    let given = given_flags(program, &call, &matches);
+    call.unused.note(&given, program, callee, &words.join(" "));
+
     if own.is_none() {
         call.action = match word {
             "completions" => match inner.get_one("shell") {
@@ -237,10 +285,6 @@ pub fn parse(
             "reference" => Action::Reference,
             "routes" => Action::Routes,
             "healthcheck" => Action::Healthcheck,
-            _ if call.action != Action::Run => {
-                let message = format!("'{word}' cannot be combined with --check-config or --print-config\n");
-                return Err(tree.error(ErrorKind::ArgumentConflict, message));
-            }
             _ => Action::Service(service::request(word, inner)?),
         };
     }
@@ -255,7 +299,8 @@ fn with_hint(mut error: clap::Error, tree: &Command, arguments: &[OsString]) -> 
     };
     error.remove(ContextKind::SuggestedArg);
     let called = arguments.iter().skip(1).fold(tree, |at, word| at.find_subcommand(word).unwrap_or(at));
-    let flags = called.get_arguments().filter_map(|arg| Some((arg.get_id().as_str(), arg.get_long()?)));
+    let shown = called.get_arguments().filter(|arg| !arg.is_hide_set());
+    let flags = shown.filter_map(|arg| Some((arg.get_id().as_str(), arg.get_long()?)));
     let hint = match nearest(name, flags.flat_map(|(key, flag)| [(key, flag), (flag, flag)])) {
         None => return error,
         Some(flag) if flag == name => format!("put it after '{}'", called.get_name()),
@@ -271,30 +316,60 @@ fn missing_subcommand(program: &'static Program) -> clap::Error {
     command(program).error(ErrorKind::MissingSubcommand, message)
 }
 
+/// What stands before the subcommand, and what follows each of its words.
+fn levels(matches: &ArgMatches) -> impl Iterator<Item = &ArgMatches> {
+    std::iter::successors(Some(matches), |level| level.subcommand().map(|(_, inner)| inner))
+}
+
+/// The values of a flag or an argument, wherever they stand.
+fn texts_of(matches: &ArgMatches, id: &str) -> Vec<String> {
+    levels(matches).filter_map(|level| level.try_get_many::<String>(id).ok()?).flatten().cloned().collect()
+}
+
+fn has_switch(matches: &ArgMatches, id: &str) -> bool {
+    levels(matches).any(|level| level.get_flag(id))
+}
+
+fn given_flags(program: &Program, call: &Call, matches: &ArgMatches) -> Vec<&'static str> {
+    let mut settings = program.settings_for(call.subcommand.or(program.unit.subcommand));
+    settings.retain(|setting| call.flags.texts.contains_key(setting.key));
+
+    let config = call.flags.config.is_some().then_some("config");
+    let switches = ["check-config", "print-config"].into_iter().filter(|id| has_switch(matches, id));
+    settings.iter().filter_map(|setting| setting.flag).chain(config).chain(switches).collect()
+}
+
 fn collect(program: &'static Program, own: Option<&'static Subcommand>, matches: &ArgMatches) -> Call {
-    let mut flags = Flags::default();
     let subcommand = own.map(|known| known.name);
+    let mut flags = Flags { config: texts_of(matches, "config").pop(), ..Flags::default() };
+
     // Another subcommand's flags are not in the matches.
     for setting in program.settings_for(subcommand.or(program.unit.subcommand)) {
-        if let Ok(Some(texts)) = matches.try_get_many::<String>(setting.key) {
-            flags.texts.insert(setting.key, texts.cloned().collect());
-        }
+        let texts = texts_of(matches, setting.key);
+        let Some(last) = texts.last().cloned() else { continue };
+        flags.texts.insert(setting.key, if setting.kind.is_list() { texts } else { vec![last] });
     }
-    flags.config = matches.get_one("config").cloned();
+
     let mut arguments = Arguments::default();
     for argument in own.into_iter().flat_map(|known| known.arguments) {
-        if let Ok(Some(words)) = matches.try_get_many::<String>(argument.name) {
-            arguments.0.insert(argument.name, words.cloned().collect());
-        }
+        arguments.0.insert(argument.name, texts_of(matches, argument.name));
     }
-    let action = if matches.get_flag("check-config") {
+
+    let action = if has_switch(matches, "check-config") {
         Action::Check
-    } else if matches.get_flag("print-config") {
+    } else if has_switch(matches, "print-config") {
         Action::Print
     } else {
         Action::Run
     };
-    Call { subcommand, flags, arguments, action }
+
+    let mut unused = UnusedFlags::default();
+    if action == Action::Check && has_switch(matches, "print-config") {
+        unused
+            .warnings
+            .push("--print-config has no effect beside --check-config: give one at a time".to_owned());
+    }
+    Call { subcommand, flags, arguments, action, unused }
 }
 
 /// Condenses a clap usage error into one line.

@@ -3,7 +3,7 @@ use std::ffi::OsString;
 use std::io::Write;
 use std::process::ExitCode;
 
-use super::command::{command, completed, long_help, parse, sentence};
+use super::command::{command, completed, long_help, own_subcommand, parse, sentence};
 use super::{Action, Arguments, Call, healthcheck, service};
 use crate::error::{Failure, exit, exit_code};
 use crate::host::Host;
@@ -114,6 +114,16 @@ fn act<C: Config>(
     host: Host,
     run: fn(Start<C>) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
+    // A call that runs has a log, and warns there, in the chosen format.
+    if call.action != Action::Run {
+        for warning in &call.unused.warnings {
+            complain(program, &format!("warning: {warning}"));
+        }
+    }
+    if let Some(refusal) = call.unused.refusal.take() {
+        return Err(Failure::usage(refusal).into());
+    }
+
     match call.action {
         Action::Completions(shell) => {
             let mut text = Vec::new();
@@ -130,6 +140,7 @@ fn act<C: Config>(
             return write_stdout(&service::perform(program, request, &call.flags)?);
         }
         Action::Healthcheck => {
+            healthcheck::check_flags(program, &call.flags)?;
             find_config(program, &mut call, &environment)?;
             let values = Loaded::best_effort(program, None, &call.flags, &environment);
             return write_stdout(&healthcheck::check(program, &values)?);
@@ -146,7 +157,7 @@ fn act<C: Config>(
         Action::Print => write_stdout(&print_config(loaded.values())),
         _ => {
             let log = host.log(loaded.values());
-            for warning in loaded.warnings() {
+            for warning in call.unused.warnings.iter().chain(loaded.warnings()) {
                 tracing::warn!("{warning}");
             }
             crate::signals::ignore_sigpipe();
@@ -185,14 +196,12 @@ fn check<C: Config>(program: &'static Program, call: Call, environment: Environm
 
 /// The man page of the program, followed by the options of its subcommands.
 fn man_page(program: &'static Program) -> std::io::Result<String> {
-    let tree = command(program);
     let mut page = Vec::new();
-    clap_mangen::Man::new(tree.clone()).render(&mut page)?;
+    clap_mangen::Man::new(command(program)).render(&mut page)?;
     let mut page = String::from_utf8_lossy(&page).into_owned();
     for known in program.subcommands.iter().filter(|known| !known.settings.is_empty()) {
-        let Some(own) = tree.find_subcommand(known.name) else { continue };
         let mut options = Vec::new();
-        clap_mangen::Man::new(own.clone()).render_options_section(&mut options)?;
+        clap_mangen::Man::new(own_subcommand(program, known)).render_options_section(&mut options)?;
         // Demote its sections to subsections.
         let options = String::from_utf8_lossy(&options).replace(".SH ", ".SS ");
         page.push_str(&format!(

@@ -1,7 +1,18 @@
 //! The `healthcheck` subcommand: queries the running daemon's `/readyz`.
 use super::running::{Answer, OwnApi};
+use super::unused::keys_that_locate_api;
 use crate::error::Failure;
-use crate::settings::{Address, Program, Values};
+use crate::settings::{Address, Flags, Loaded, Program, Values};
+
+/// Refuses a mistyped address. The default would take its place, and another daemon might answer there.
+pub(super) fn check_flags(program: &'static Program, flags: &Flags) -> Result<(), Failure> {
+    let keys = keys_that_locate_api(program);
+    let mut used = flags.clone();
+    used.texts.retain(|key, _| keys.contains(key));
+
+    let problems = Loaded::flag_problems(program, None, &used);
+    if problems.is_empty() { Ok(()) } else { Err(Failure::usage(problems.to_string().replace('\n', "; "))) }
+}
 
 /// Asks the daemon whether it is ready. Returns a line for stdout if it is, and a failure otherwise.
 pub(super) fn check(program: &Program, values: &Values) -> Result<String, Failure> {

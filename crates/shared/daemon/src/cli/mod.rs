@@ -6,6 +6,7 @@ mod entry;
 mod healthcheck;
 mod running;
 mod service;
+mod unused;
 mod written;
 
 use std::collections::BTreeMap;
@@ -27,6 +28,7 @@ pub struct Call {
     pub arguments: Arguments,
     /// The requested action.
     pub(crate) action: Action,
+    pub(crate) unused: unused::UnusedFlags,
 }
 
 /// The positional arguments of a subcommand, by their declared names.

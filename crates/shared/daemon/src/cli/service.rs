@@ -115,6 +115,10 @@ pub(super) fn perform(
         Some(name) => format!("{}-{name}", program.name),
     };
     let service = Service::at(&request.root, name);
+    if request.verb != Verb::Install {
+        service.check_is_meant(program, &request.root, flags)?;
+    }
+
     match request.verb {
         Verb::Install => service.install(program, request, flags),
         Verb::Remove => service.remove(),
@@ -292,6 +296,22 @@ impl Service {
             ));
         }
         Ok(report)
+    }
+
+    /// Only `--name` chooses the unit. Refuses to act on it if the other flags name a job that it does not run.
+    fn check_is_meant(&self, program: &'static Program, root: &Path, flags: &Flags) -> Result<(), Failure> {
+        let (Some(key), Ok(text)) = (program.unit.job, std::fs::read_to_string(&self.unit)) else {
+            return Ok(());
+        };
+        let job_of = |flags: &Flags| written::values(program, root, flags).opt_text(Key(key));
+
+        match (job_of(&flags_of(&text, key)), job_of(flags)) {
+            (Some(installed), Some(meant)) if installed != meant => Err(Failure::usage(format!(
+                "{} runs {installed}, not {meant}: choose the unit with --name, not with --{key} or --config",
+                self.unit.display()
+            ))),
+            _ => Ok(()),
+        }
     }
 
     /// Refuses to overwrite a unit that runs a different job.

@@ -19,6 +19,7 @@ mod program;
 mod protections;
 mod setting;
 mod size;
+mod uses;
 mod value;
 mod values;
 mod walk;
@@ -40,6 +41,8 @@ pub use program::{Api, Argument, FindConfig, Program, Subcommand, Unit};
 pub(crate) use protections::lost_protections;
 pub use setting::{BareUnit, Kind, Setting};
 pub use size::{SizeError, format_size, parse_size};
+pub(crate) use uses::Treatment;
+pub use uses::Uses;
 pub use values::{Row, Source, TextRow, Values};
 
 /// A daemon's typed configuration, built from values that are already parsed and type-checked.

@@ -1,6 +1,7 @@
 //! Describes a daemon for the command line and the systemd unit.
 use super::common::COMMON;
 use super::setting::Setting;
+use super::uses::Uses;
 
 /// A daemon's user interface: name, settings and subcommands.
 ///
@@ -155,6 +156,8 @@ pub struct Subcommand {
     pub name: &'static str,
     /// One sentence for the help.
     pub about: &'static str,
+    /// Which of the program-wide flags it uses.
+    pub uses: Uses,
     /// Settings that only this subcommand has.
     pub settings: &'static [Setting],
     /// Its positional arguments, in order.

@@ -63,6 +63,57 @@ fn subcommands_have_flags_and_words_of_their_own() {
 }
 
 #[test]
+fn a_flag_without_effect_is_named_in_one_line_of_the_log() {
+    for words in [["--round-robin", "greet", "you"], ["greet", "you", "--round-robin"]] {
+        let (code, out, error) = outcome(&call(&[&words[..], &["--log-format", "json"]].concat()));
+
+        assert_eq!((code, out.as_str(), error.lines().count()), (0, "hello, you\n", 1), "{error}");
+        assert!(
+            error.starts_with('{') && error.contains("--round-robin has no effect on 'greet'"),
+            "{error}"
+        );
+    }
+
+    let (code, _, error) = outcome(&call(&["--check-config", "--print-config"]));
+    assert!(code == 0 && error.contains("--print-config has no effect"), "{error}");
+}
+
+#[test]
+fn a_setting_that_is_refused_as_a_flag_may_be_in_the_file_and_the_environment() {
+    let (code, out, error) = outcome(&call(&["greet", "you", "--listen", "127.0.0.1:1"]));
+    let sentence = "daemon-example: 'greet' cannot be combined with --listen: it greets on standard output\n";
+    assert_eq!((code, out.as_str(), error.as_str()), (2, "", sentence));
+
+    let folder = testkit::TempDir::new();
+    let file = folder.write("x.toml", "listen = '127.0.0.1:1'\nround-robin = true\n");
+    let mut command = Command::new(PROGRAM);
+    command.args(["greet", "you", "--config"]).arg(file).env("DAEMON_EXAMPLE_LISTEN", "127.0.0.1:1");
+
+    let (code, _, error) = outcome(&command.output().unwrap());
+    assert_eq!((code, error.as_str()), (0, ""));
+}
+
+#[test]
+fn flags_count_on_both_sides_of_a_subcommand() {
+    let root = testkit::TempDir::new();
+    let line = "--method A --greeting early service --method B install --method C --greeting late --root";
+    let output = Command::new(PROGRAM).args(line.split(' ')).arg(&*root).output().unwrap();
+    assert_eq!(outcome(&output).0, 0);
+
+    let unit = std::fs::read_to_string(root.join("etc/systemd/system/daemon-example.service")).unwrap();
+    assert!(unit.contains("--greeting=late --method=A --method=B --method=C"), "{unit}");
+    assert!(!unit.contains("--greeting=early"), "{unit}");
+}
+
+#[test]
+fn healthcheck_refuses_what_it_cannot_follow() {
+    for (flag, name) in [("--api=127.0.0.1:x", "--api"), ("-t", "--check-config")] {
+        let (code, _, error) = outcome(&call(&["healthcheck", flag]));
+        assert!(code == 2 && error.contains(name), "{error}");
+    }
+}
+
+#[test]
 fn help_names_defaults_variables_and_examples() {
     let (code, help, _) = outcome(&call(&["--help"]));
     assert_eq!(code, 0);

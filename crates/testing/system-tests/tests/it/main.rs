@@ -7,6 +7,7 @@ mod build;
 mod compose;
 mod consul_template;
 mod demo;
+mod flags;
 mod hints;
 mod links;
 mod metrics;
