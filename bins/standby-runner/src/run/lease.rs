@@ -95,16 +95,19 @@ async fn hold(node: &Arc<Node>, Won { keeper, epoch, deadline }: Won) {
 }
 
 async fn lead(node: &Arc<Node>, fence: &Fence) {
+    match node.unless(|plan| plan.resign.is_some(), node.on_disk(LocalCopy::sync)).await {
+        Some(Ok(())) => node.update(Machine::copy_synced),
+        Some(Err(error)) => return cannot_lead(node, &error),
+        None => return,
+    }
+
     let Some(epoch) = node.until(|plan| plan.lead.is_some() || plan.resign.is_some()).await.lead else {
         return;
     };
     let (verify, requests) = mpsc::channel(1);
     let term = match begin(node, epoch, verify).await {
         Ok(term) => Arc::new(term),
-        Err(error) => {
-            node.problem(Topic::Disk, format!("cannot become the primary: {error}"));
-            return node.update(Machine::write_failed);
-        }
+        Err(error) => return cannot_lead(node, &error),
     };
     tracing::info!(epoch, "this machine is the primary");
     node.counters.terms.inc();
@@ -128,6 +131,11 @@ async fn lead(node: &Arc<Node>, fence: &Fence) {
         node.on_disk(LocalCopy::forget_history).await;
     }
     tracing::info!(epoch, "this machine is no longer the primary: {}", node.plan().resign.map_or("", reason));
+}
+
+fn cannot_lead(node: &Node, error: &io::Error) {
+    node.problem(Topic::Disk, format!("cannot become the primary: {error}"));
+    node.update(Machine::write_failed);
 }
 
 /// If all machines stop now, the floor is all that tells their copies from an earlier snapshot.

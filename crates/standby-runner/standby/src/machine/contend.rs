@@ -30,6 +30,7 @@ impl Machine {
             epoch,
             granted_until: deadline,
             promised_until: Duration::ZERO,
+            is_copy_synced: false,
             claimed: false,
             term: None,
             unsettled: false,
@@ -37,6 +38,16 @@ impl Machine {
             successor: None,
             resigned: None,
         });
+    }
+
+    /// The winner's copy is on its disk, so it may write its epoch (rule 1).
+    ///
+    /// The service's `fsync` returns when the standbys have the data, and the order to sync it may never have
+    /// followed. Yet after a power cut, rule 5 trusts the disk of whichever copy the record names.
+    pub fn copy_synced(&mut self) {
+        if let Some(lease) = &mut self.lease {
+            lease.is_copy_synced = true;
+        }
     }
 
     pub(super) fn primary_to_follow(&self) -> Option<u64> {
@@ -75,6 +86,10 @@ impl Machine {
     }
 
     pub(super) fn claim(&self, lease: &Lease, record: &Record) -> Option<Record> {
+        if !lease.is_copy_synced {
+            return None;
+        }
+
         let mut new = Record { epoch: lease.epoch, primary: self.me, successor: None, ..record.clone() };
         new.copies.retain(|copy, address| *address != self.address || record.in_sync.contains(copy));
         new.copies.insert(self.me, self.address.clone());

@@ -90,6 +90,8 @@ struct Lease {
     granted_until: Duration,
     /// The deadline by the promises of the members.
     promised_until: Duration,
+    /// The copy is on its disk, so the record may name it.
+    is_copy_synced: bool,
     /// The record has this epoch.
     claimed: bool,
     term: Option<Term>,

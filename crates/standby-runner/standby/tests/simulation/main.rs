@@ -7,6 +7,7 @@ mod disks;
 mod faults;
 mod links;
 mod pace;
+mod power_cuts;
 mod promises;
 mod rules;
 mod runner;

@@ -154,6 +154,7 @@ fn a_machine_that_wins_the_lease_while_it_is_bound_claims_nothing() {
     let machine = &mut machine(1, &[0, 1]);
     machine.promise(Duration::ZERO, 0).unwrap();
     machine.won(EPOCH, EXPIRY);
+    machine.copy_synced();
     assert_eq!(machine.propose(), None);
 }
 

@@ -24,6 +24,7 @@ pub(crate) fn machine(primary: u64, members: &[u64]) -> Machine {
 pub(crate) fn primary(members: &[u64]) -> Machine {
     let mut machine = machine(0, members);
     machine.won(EPOCH, EXPIRY);
+    machine.copy_synced();
     let claim = machine.propose().expect("a claim");
     machine.written(claim);
     machine.begin_term();

@@ -78,12 +78,17 @@ impl Host {
         self.reached = position.or(self.reached);
     }
 
-    pub(crate) fn apply(&mut self, entry: Entry) {
-        let write = u64::from_le_bytes(entry.change[..].try_into().expect("a number"));
-        self.files.push(write);
-        if write % 2 == 0 {
+    fn sync_if_asked(&mut self) {
+        if self.files.last().is_some_and(|write| write % 2 == 0) {
             self.synced = self.files.len();
         }
+    }
+
+    pub(crate) fn apply(&mut self, entry: Entry) {
+        let write = u64::from_le_bytes(entry.change[..].try_into().expect("a number"));
+        // A standby may get the order to sync a write as late as with the next one.
+        self.sync_if_asked();
+        self.files.push(write);
         self.runner.as_mut().and_then(|runner| runner.ring.as_mut()).expect("a position").push(entry);
     }
 }
@@ -218,7 +223,7 @@ impl World {
             // As in the runner, a damaged copy forgets its position before it can follow another primary.
             return self.mind_damage();
         }
-        let Some(epoch) = lead else { return };
+        let Some(epoch) = lead else { return self.sync_before_claim(at) };
         if !self.runner(at).began {
             self.begin_term(at, epoch);
         } else if !self.runner(at).serves {
@@ -229,6 +234,13 @@ impl World {
             self.fail_service(at);
         } else if self.chance(50) && self.runner(at).answers.len() < 4 && self.disk_responds(at) {
             self.handle_request(at, epoch);
+        }
+    }
+
+    fn sync_before_claim(&mut self, at: usize) {
+        if self.runner(at).token.is_some() && self.disk_responds(at) {
+            self.hosts[at].synced = self.hosts[at].files.len();
+            self.runner(at).machine.copy_synced();
         }
     }
 
@@ -250,6 +262,7 @@ impl World {
         if self.chance(80) && self.takes_a_write(at) {
             self.writes += 1;
             self.hosts[at].apply(Entry { epoch, change: self.writes.to_le_bytes().to_vec().into() });
+            self.hosts[at].sync_if_asked();
         }
         let (files, runner) = (self.hosts[at].files.clone(), self.runner(at));
         runner.answers.push_back((epoch, runner.ring.as_ref().expect("a position").head().number, files));
