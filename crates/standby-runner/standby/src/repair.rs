@@ -25,6 +25,30 @@ pub(crate) fn risk_for_member(reported: Option<Local>, is_another_partial: bool)
     (local.has_room && !is_another_partial).then_some(Risk::IntactMember)
 }
 
+/// How long a refill will probably take, the shortest first. Only the refill itself could measure it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Effort {
+    /// A member has missed next to nothing, and its trail says where.
+    LastChanges,
+    /// Another copy with a trail needs what has changed since it left the set.
+    MissedChanges,
+    /// A member without a trail has all files, but they must be read.
+    ReadingAll,
+    /// Another copy without a trail may be empty.
+    SendingAll,
+}
+
+impl Effort {
+    pub(crate) fn of(is_member: bool, has_trail: bool) -> Self {
+        match (is_member, has_trail) {
+            (true, true) => Self::LastChanges,
+            (false, true) => Self::MissedChanges,
+            (true, false) => Self::ReadingAll,
+            (false, false) => Self::SendingAll,
+        }
+    }
+}
+
 /// Whose version of a file the copies support.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Vote {

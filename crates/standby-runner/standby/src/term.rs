@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::copy::{Integrity, Local};
 use crate::record::{Id, Record};
-use crate::repair::{Risk, risk_for_member};
+use crate::repair::{Effort, Risk, risk_for_member};
 use crate::ring::Position;
 use crate::slow::{Lateness, Probation};
 
@@ -33,6 +33,9 @@ pub struct Hello {
     /// How many additions to the orders of a mirror it knows. None in 0.3.
     #[serde(default)]
     pub revision: u32,
+    /// Its trail knows no position, so a refill has to look at all files. Versions up to 0.4 do not say.
+    #[serde(default)]
+    pub lacks_trail: bool,
 }
 
 /// What the primary does on a link.
@@ -80,6 +83,8 @@ pub(crate) struct Term {
     pub(crate) recorded: BTreeSet<Id>,
     /// The standbys that were dropped as slow.
     probations: BTreeMap<Id, Probation>,
+    /// The copies for which a refill was interrupted, and whose own has not succeeded since.
+    interrupters: BTreeMap<Id, Probation>,
     /// The copy that was refilled last, and until when.
     last_refill: Option<(Id, Duration)>,
 }
@@ -97,6 +102,7 @@ impl Term {
             shown: None,
             recorded: record.in_sync.clone(),
             probations: BTreeMap::new(),
+            interrupters: BTreeMap::new(),
             last_refill: None,
         }
     }
@@ -132,6 +138,7 @@ impl Term {
         if let Some(link) = self.links.get_mut(&id) {
             link.duty = Duty::Stream;
             self.confirmed.insert(link.hello.copy, number);
+            self.interrupters.remove(&link.hello.copy);
         }
     }
 
@@ -255,11 +262,13 @@ impl Term {
     }
 
     /// Rule 6: a refill spoils a copy until it is done, so there is one at a time, and intact members come last.
+    /// But while clients wait for a refill, the shortest one comes first.
     ///
     /// `reported` gives what a machine last said of its copy, and when.
     pub(crate) fn assign(
         &mut self,
         now: Duration,
+        min_copies: usize,
         reaches: &dyn Fn(Position) -> bool,
         reported: impl Fn(Id) -> Option<(Local, Duration)>,
     ) {
@@ -269,17 +278,51 @@ impl Term {
             }
         }
 
-        if !self.is_doing(Duty::Refill) {
-            let waiting = self.links.iter().filter(|(_, link)| link.duty == Duty::Wait);
-            let risks = waiting.filter_map(|(id, link)| Some((self.risk(link.hello.copy, &reported)?, *id)));
-            if let Some((_, id)) = risks.min() {
-                self.links.entry(id).and_modify(|link| link.duty = Duty::Refill);
+        let followers = self.links.values().filter(|link| link.duty == Duty::Stream).count();
+        let do_clients_wait = followers + 1 < min_copies;
+        if let Some(next) = self.next_to_refill(do_clients_wait, reported) {
+            if do_clients_wait {
+                self.interrupt_longer_refill(now, next);
+            }
+            if !self.is_doing(Duty::Refill) {
+                self.links.entry(next).and_modify(|link| link.duty = Duty::Refill);
             }
         }
 
         if let Some(link) = self.links.values().find(|link| link.duty == Duty::Refill) {
             self.last_refill = Some((link.hello.copy, now));
         }
+    }
+
+    fn next_to_refill(
+        &self,
+        do_clients_wait: bool,
+        reported: impl Fn(Id) -> Option<(Local, Duration)>,
+    ) -> Option<LinkId> {
+        let waiting = self.links.iter().filter(|(_, link)| link.duty == Duty::Wait);
+        let ranked = waiting.filter_map(|(id, link)| {
+            let effort = do_clients_wait.then(|| self.effort(link));
+            Some((effort, self.risk(link.hello.copy, &reported)?, *id))
+        });
+        ranked.min().map(|(.., id)| id)
+    }
+
+    /// Closes the link of a refill that takes longer than that of `next` would. Its standby connects again.
+    fn interrupt_longer_refill(&mut self, now: Duration, next: LinkId) {
+        let next = &self.links[&next];
+        let is_longer = |link: &Link| link.duty == Duty::Refill && self.effort(link) > self.effort(next);
+        let Some((&longer, _)) = self.links.iter().find(|(_, link)| is_longer(link)) else { return };
+
+        // A short refill that fails again and again must not keep the long one from ending.
+        let probation = self.interrupters.entry(next.hello.copy).or_default();
+        if now >= probation.until {
+            probation.begin(now);
+            self.links.remove(&longer);
+        }
+    }
+
+    fn effort(&self, link: &Link) -> Effort {
+        Effort::of(self.recorded.contains(&link.hello.copy), !link.hello.lacks_trail)
     }
 
     /// `None` if this copy must not be refilled now.

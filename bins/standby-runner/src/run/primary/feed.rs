@@ -44,16 +44,19 @@ pub(crate) async fn standby(node: &Arc<Node>, mut hello: Hello, mut stream: Stre
         tokio::try_join!(listening, do_duties(node, &term, id, &hello, &link))
     };
     let ended = node.unless(|plan| !plan.links.contains_key(&id), serve).await;
-    term.standbys.lock().remove(&id);
+    let removed = term.standbys.lock().remove(&id);
+    let was_refilling = removed.is_some_and(|(_, link)| link.refill.lock().is_some());
     report_room(node, &term);
     if node.plan().links.get(&id) == Some(&Duty::Fetch) {
         drop(node.copy.applying.lock().await);
     }
     node.update(|machine| machine.detach(id));
     if node.plan().lead == Some(term.epoch) {
-        let why = ended
-            .and_then(Result::err)
-            .map_or("it is silent or too slow".to_owned(), |error| error.to_string());
+        let why = match ended {
+            Some(Err(error)) => error.to_string(),
+            _ if was_refilling => "it is silent, or its refill gives way to a shorter one".to_owned(),
+            _ => "it is silent or too slow".to_owned(),
+        };
         tracing::warn!(standby = hello.address, "lost a standby: {why}");
     }
     Ok(())

@@ -81,9 +81,14 @@ async fn session(
         })
     })
     .await?;
-    let (address, position) = (node.run.address.clone(), node.copy.local().position);
-    let hello =
-        Hello { epoch: record.epoch, copy: node.copy.id, address, position, revision: protocol::REVISION };
+    let hello = Hello {
+        epoch: record.epoch,
+        copy: node.copy.id,
+        address: node.run.address.clone(),
+        position: node.copy.local().position,
+        revision: protocol::REVISION,
+        lacks_trail: node.on_disk(|copy| copy.trail.history().spans.is_empty()).await,
+    };
     let setup = Some(node.setup());
     let ((), stream) = peer.call(&Call::Follow { group: record.group, hello, setup }).await?;
     *was_accepted = true;

@@ -204,7 +204,7 @@ impl Machine {
         term.gather(self.now, head, |copy| self.peers.contains_key(&copy));
         if term.gathering.is_none() && !term.is_behind_a_member(head) {
             let reported = |copy| self.peers.get(&copy).map(|(report, heard)| (report.local, *heard));
-            term.assign(self.now, reaches, reported);
+            term.assign(self.now, min_copies, reaches, reported);
         }
     }
 

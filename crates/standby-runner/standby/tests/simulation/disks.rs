@@ -13,6 +13,8 @@ pub(crate) struct Disk {
     /// How many writes fit, if that is limited.
     capacity: Option<usize>,
     pub(crate) file: OldFile,
+    /// While this is set, it has no trail, and its refill does not end.
+    pub(crate) is_new: bool,
 }
 
 impl World {
@@ -96,7 +98,7 @@ fn a_primary_stays_when_all_disks_fill_up_at_once() {
     });
 }
 
-fn hear(machine: &mut Machine, copy: u64, local: Local) {
+pub(crate) fn hear(machine: &mut Machine, copy: u64, local: Local) {
     machine.heard(Report { copy: Id(copy), local, ..machine.report() });
 }
 

@@ -55,6 +55,7 @@ impl World {
             address: standby.to_string(),
             position,
             revision: 1,
+            lacks_trail: self.hosts[standby].disk.is_new,
         };
         let Ok(id) = self.runner(primary).machine.attach(hello.clone()) else { return };
         self.step(primary);
@@ -124,7 +125,7 @@ impl World {
                 link.refills = true;
                 link.orders.push_back(Order::Overwrite(block));
             }
-            (Duty::Refill, None) if self.chance(80) => {}
+            (Duty::Refill, None) if self.hosts[link.standby].disk.is_new || self.chance(80) => {}
             (_, None) => {
                 link.sent = if link.refills { Some(head) } else { link.hello.position };
                 link.orders

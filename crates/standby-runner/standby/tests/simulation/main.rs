@@ -6,6 +6,7 @@ mod damage;
 mod disks;
 mod faults;
 mod links;
+mod long_fills;
 mod pace;
 mod power_cuts;
 mod promises;

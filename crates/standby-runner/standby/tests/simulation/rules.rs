@@ -34,7 +34,14 @@ pub(crate) fn primary(members: &[u64]) -> Machine {
 pub(crate) fn attach(machine: &mut Machine, copy: u64, number: Option<u64>) -> LinkId {
     let position = number.map(|number| Position { epoch: 1, number });
     machine
-        .attach(Hello { epoch: EPOCH, copy: Id(copy), address: copy.to_string(), position, revision: 1 })
+        .attach(Hello {
+            epoch: EPOCH,
+            copy: Id(copy),
+            address: copy.to_string(),
+            position,
+            revision: 1,
+            lacks_trail: false,
+        })
         .expect("room")
 }
 
