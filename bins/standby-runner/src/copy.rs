@@ -93,7 +93,9 @@ impl LocalCopy {
         let position = stored.marks.start(&boot);
         position.map_or(Ok(()), |position| trail.begin(position)).with_context(cannot_write)?;
 
-        let reached = Reached::open(&dir.file(reached::FILE_NAME)).with_context(cannot_write)?;
+        let reached = dir.file(reached::FILE_NAME);
+        let reached = Reached::open(&reached)
+            .with_context(|| format!("cannot use {}: check the disk and the rights", reached.display()))?;
         let copy = Self {
             id: stored.marks.copy,
             tree: Tree::open(&data)?,
@@ -217,8 +219,10 @@ impl LocalCopy {
     pub(crate) fn mark(&self, change: impl FnOnce(&mut Marks)) -> io::Result<()> {
         change(&mut self.stored.lock().marks);
         let (file, written) = &mut *self.file.lock();
-        let has_files = is_empty(&self.dir.file(DATA)).is_ok_and(|is_empty| !is_empty);
-        self.stored.lock().has_files = has_files;
+        // A directory that cannot be read is not empty, and the marks may have to say that it has failed.
+        if let Ok(is_empty) = is_empty(&self.dir.file(DATA)) {
+            self.stored.lock().has_files = !is_empty;
+        }
         let sector = self.stored.lock().sector()?;
         if sector != std::mem::take(written) {
             file.write_all_at(&sector, 0)
@@ -341,5 +345,17 @@ mod tests {
         assert_ne!(copy.id, Id(5));
         assert_eq!((copy.marks().group, copy.marks().epoch), (Some(Id(7)), 12));
         assert_eq!((copy.local().integrity, copy.local().position), (Integrity::Doubtful, None));
+    }
+
+    #[test]
+    fn a_directory_that_cannot_be_read_is_not_noted_as_empty() {
+        let dir = testkit::TempDir::new();
+        let copy = LocalCopy::open(&dir).unwrap();
+        dir.write("data/note", "kept");
+        copy.probe().unwrap();
+
+        fs::rename(dir.join(DATA), dir.join("away")).unwrap();
+        copy.probe().unwrap();
+        assert!(Stored::read(&dir).unwrap().unwrap().has_files);
     }
 }

@@ -22,9 +22,10 @@ pub(crate) struct Reached {
 
 impl Reached {
     /// A file that is missing, as in a directory of version 0.3, or that a power cut has damaged, says nothing.
+    /// One that cannot be read is an error, because it may say that the copy was rolled back.
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
         let file = File::options().read(true).write(true).create(true).truncate(false).open(path)?;
-        let noted = io::read_to_string(&file).ok().and_then(|text| parse(&text));
+        let noted = parse(&String::from_utf8_lossy(&std::fs::read(path)?));
         Ok(Self { file: Mutex::new(file), noted: Mutex::new(noted) })
     }
 

@@ -68,7 +68,7 @@ fn check_is_outside_group(config: &Config, group: &Group, dir: &Path) -> anyhow:
 fn open_earlier(config: &Config, group: &Group, earlier: &Path, new: &Path) -> anyhow::Result<Option<Tree>> {
     let earlier = real_path(earlier)?;
     let shown = earlier.display();
-    if !earlier.exists() {
+    if !earlier.try_exists().with_context(|| format!("cannot read {shown}: check --share-with"))? {
         say(format!("{shown} does not exist, so all files are fetched."))?;
         return Ok(None);
     }

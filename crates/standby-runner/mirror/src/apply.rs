@@ -307,9 +307,8 @@ fn adopt(parent: &Inode, new: &Inode, mode: u32, creator: Creator, time: Option<
     let gid = if inherits_group { above.gid() } else { creator.gid };
 
     // A default ACL takes the place of the umask, and the kernel has applied it.
-    let has_default_acl = || parent.xattr(b"system.posix_acl_default").is_ok();
     let masked = mode & !creator.umask;
-    let mode = if masked == found.mode() || has_default_acl() { found.mode() } else { masked };
+    let mode = if masked == found.mode() || has_default_acl(parent)? { found.mode() } else { masked };
     let mode = if inherits_group && new.kind().is_dir() { mode | SET_GID } else { mode };
 
     let has_other_owner = (creator.uid, gid) != (found.uid(), found.gid());
@@ -322,6 +321,15 @@ fn adopt(parent: &Inode, new: &Inode, mode: u32, creator: Creator, time: Option<
         mtime: time,
     };
     set(new, corrections)
+}
+
+fn has_default_acl(directory: &Inode) -> io::Result<bool> {
+    match directory.xattr(b"system.posix_acl_default") {
+        Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::NODATA | Errno::NOTSUP)) => {
+            Ok(false)
+        }
+        read => read.map(|_| true),
+    }
 }
 
 pub(crate) fn edit(inode: &Inode, edit: Edit<'_>, stamp: &mut Stamp) -> Result<(), Failure> {

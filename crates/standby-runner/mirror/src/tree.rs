@@ -125,8 +125,10 @@ impl Tree {
                 if is_it(entry.ino()) {
                     return Ok(Some(path.join(&entry.file_name())));
                 }
-                if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-                    pending.push(path.join(&entry.file_name()));
+                match entry.file_type() {
+                    Ok(kind) if kind.is_dir() => pending.push(path.join(&entry.file_name())),
+                    Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(path.blame(error)),
+                    _ => {}
                 }
             }
         }
