@@ -140,7 +140,7 @@ fn hindrance(survey: &Survey, machine: &Details) -> Option<String> {
 pub(super) fn difference(primary: &Details) -> Option<String> {
     let (standby, path) = primary.standbys.iter().find_map(|one| Some((&one.address, one.differs_at()?)))?;
     let has_witness =
-        primary.standbys.iter().any(|one| one.comparison.is_some() && one.differs_at().is_none());
+        primary.standbys.iter().any(|one| one.comparison.is_some() && one.differs_at() != Some(path));
     Some(if has_witness {
         format!("The copy of {standby} differed at {path}, and is being refilled: check its disk.")
     } else {

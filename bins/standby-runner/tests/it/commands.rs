@@ -112,7 +112,12 @@ async fn a_backup_under_load_is_of_one_moment_and_restores() {
 
 /// Changes a file behind the runner's back, and keeps its size and time.
 pub(crate) fn damage(group: &Group, machine: usize) {
-    let path = group.data(machine).join("a");
+    damage_file(group, machine, "a");
+}
+
+/// Overwrites four bytes, and keeps the mtime.
+pub(crate) fn damage_file(group: &Group, machine: usize, name: &str) {
+    let path = group.data(machine).join(name);
     let time = path.metadata().unwrap().modified().unwrap();
     fs::write(&path, "evil").unwrap();
     fs::File::open(path).unwrap().set_modified(time).unwrap();

@@ -4,7 +4,7 @@ use std::fs;
 
 use testkit::eventually;
 
-use crate::commands::damage;
+use crate::commands::{damage, damage_file};
 use crate::harness::{Group, SOON};
 
 async fn group_with_rotten_primary() -> Group {
@@ -84,4 +84,24 @@ async fn verify_finds_a_file_that_another_program_deleted_deep_in_a_standby() {
     group.says("verify", 1, "differed at ./pages").await;
 
     eventually("the repair", SOON, async || (fs::read(&page).ok()? == b"good").then_some(())).await;
+}
+
+#[tokio::test]
+async fn a_different_rotten_file_on_each_machine_is_repaired() {
+    testkit::needs::root();
+    let group = Group::new().up().await;
+    let names = ["c", "a", "b"];
+    for (machine, name) in names.iter().enumerate() {
+        group.ask(0, &format!("put {name} good")).await;
+        damage_file(&group, machine, name);
+    }
+
+    let is_good =
+        |machine| names.iter().all(|name| fs::read(group.data(machine).join(name)).unwrap() == b"good");
+    eventually("the repair", SOON, async || {
+        group.whole().await;
+        group.call("verify").await;
+        (0..3).all(is_good).then_some(())
+    })
+    .await;
 }

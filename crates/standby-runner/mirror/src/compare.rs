@@ -19,14 +19,33 @@ pub(crate) enum Difference {
     Edited(RelativePath, InodeId, Range<u64>),
 }
 
-/// The first place at which a standby differs from the primary.
+/// A comparison ends after so many mismatches.
+pub(crate) const MOST_MISMATCHES: usize = 1000;
+
+/// A place at which a standby differs from the primary.
 #[derive(Clone, Debug)]
 pub struct Mismatch {
     /// Of the file or directory.
     pub path: RelativePath,
     /// `None` if not its content differs, but its attributes or its existence.
     pub block: Option<u64>,
+    /// The primary has a directory there.
+    pub(crate) is_directory: bool,
+    /// One copy has nothing there, or another kind of thing, so the content was not compared.
+    is_replaced: bool,
     theirs: Option<Checksum>,
+}
+
+impl Mismatch {
+    /// Sorts in the order of a comparison.
+    pub(crate) fn place(&self) -> (&RelativePath, Option<u64>) {
+        (&self.path, self.block)
+    }
+
+    /// Whether this standby differs from the primary at the place of another's mismatch.
+    pub fn covers(&self, other: &Self) -> bool {
+        self.place() == other.place() || self.is_replaced && other.path.is_within(&self.path)
+    }
 }
 
 impl PartialEq for Mismatch {
@@ -95,7 +114,7 @@ pub(crate) fn compare(
     }
 }
 
-/// Returns the first place at which a copy that follows the journal differs. What the service changes meanwhile
+/// Returns the first places at which a copy that follows the journal differs. What the service changes meanwhile
 /// is not compared.
 ///
 /// `scan` waits until the copy has every change so far, and then starts its [`Scan`]. `pace` is told of the
@@ -104,8 +123,9 @@ pub fn verify(
     source: &Source,
     mut scan: impl FnMut(Option<RelativePath>) -> io::Result<Checksums>,
     mut pace: impl FnMut(u64) -> io::Result<()>,
-) -> io::Result<Option<Mismatch>> {
-    let (mut after, mut differs) = (None, None);
+) -> io::Result<Vec<Mismatch>> {
+    let mut after = None;
+    let mut mismatches = Vec::new();
     loop {
         let tracker = source.track();
         let mut ours = Scan::new(&source.tree, after.clone());
@@ -116,6 +136,7 @@ pub fn verify(
                 return Err(source.found(Damage::Unreadable(here.path.clone())));
             }
 
+            let is_replaced = matches!(difference, Difference::Replaced(..));
             let changed = tracker.freeze()?;
             let (is_explained, path) = match difference {
                 Difference::Replaced(path, links) => {
@@ -127,17 +148,19 @@ pub fn verify(
                 return Ok(true);
             }
 
-            if changed.is_complete() {
-                let block = here.or(there).and_then(|checksum| checksum.block);
-                differs = Some(Mismatch { path, block, theirs: there.cloned() });
-            } else {
+            if !changed.is_complete() {
                 // Too much has changed to tell, so go on behind this path with fresh notes.
                 after = Some(path);
+                return Ok(false);
             }
-            Ok(false)
+
+            let block = here.or(there).and_then(|checksum| checksum.block);
+            let is_directory = source.tree.is_directory(&path)?;
+            mismatches.push(Mismatch { path, block, is_directory, is_replaced, theirs: there.cloned() });
+            Ok(mismatches.len() < MOST_MISMATCHES)
         })?;
         if after.is_none() {
-            return Ok(differs);
+            return Ok(mismatches);
         }
     }
 }

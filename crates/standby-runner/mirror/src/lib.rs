@@ -35,6 +35,7 @@ mod syncs;
 mod target;
 mod trail;
 mod tree;
+mod verdict;
 
 pub use apply::{Applied, Applier};
 pub use aside::keep_aside;
@@ -57,3 +58,4 @@ pub use syncs::Syncs;
 pub use target::Target;
 pub use trail::{Ending, History, Milestone, OwnChanges, Point, Step, Trail};
 pub use tree::{Tree, is_full};
+pub use verdict::{Verdict, judge};

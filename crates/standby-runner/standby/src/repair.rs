@@ -112,7 +112,9 @@ impl<T: Copy + PartialEq> Dispute<T> {
         let Some(target) = self.target else { return Repair::Overwrite };
 
         match self.witness.map_or(Vote::Undecided, |witness| vote(&primary, &[target, witness])) {
-            Vote::AgainstPrimary => Repair::Stop,
+            Vote::AgainstPrimary if self.is_explained => Repair::Stop,
+            // The target may be damaged in another file, for which this primary's vote is needed.
+            Vote::AgainstPrimary => Repair::Leave,
             _ if self.is_explained => Repair::Overwrite,
             Vote::ForPrimary => Repair::OverwriteOutvoted,
             Vote::Undecided => Repair::OverwriteOnceKept,

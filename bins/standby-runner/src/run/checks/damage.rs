@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use mirror::{Damage, RelativePath};
 use standby::Machine;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::copy::{LocalCopy, OUTVOTED};
 use crate::protocol::Answer;
@@ -15,6 +15,8 @@ use crate::run::state::term::Term;
 
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 const LIST_EVERY: Duration = Duration::from_secs(1);
+/// How long an outvoted primary goes on serving for the sake of a refill.
+const WAIT_FOR_REFILL: Duration = Duration::from_secs(60);
 
 /// Once damage is found in the primary's copy, gives the service to a standby. The next primary repairs it.
 pub(crate) async fn hand_over(node: &Arc<Node>, term: &Term) -> Infallible {
@@ -33,10 +35,18 @@ pub(crate) async fn hand_over(node: &Arc<Node>, term: &Term) -> Infallible {
     );
     if let Damage::Outvoted(path, block) = damage {
         keep_before_refill(node, path, block).await;
+        let _ = timeout(WAIT_FOR_REFILL, until_standbys_are_in_sync(node)).await;
     }
 
     loop {
         node.update(Machine::damaged);
+        sleep(LOOK_EVERY).await;
+    }
+}
+
+/// The successor may be damaged in another file. It needs a witness, or it would copy that file to this machine.
+async fn until_standbys_are_in_sync(node: &Node) {
+    while node.ask(|machine| machine.in_sync().count()) < node.plan().links.len() {
         sleep(LOOK_EVERY).await;
     }
 }

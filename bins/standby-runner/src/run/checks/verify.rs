@@ -4,8 +4,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mirror::{Damage, Mismatch};
-use standby::{Vote, vote};
+use mirror::{Damage, Mismatch, Verdict};
+use standby::Vote;
 use tokio::sync::mpsc;
 
 use crate::protocol::{Answer, Comparison, Details, Order, unix_time};
@@ -15,6 +15,12 @@ use crate::run::state::term::{Term, VerifyRequest};
 
 /// The first comparison of a term comes no later than this.
 const FIRST: Duration = Duration::from_secs(60);
+
+struct Outcome {
+    details: Details,
+    /// A second standby waits for its turn, which takes another comparison.
+    is_repair_left: bool,
+}
 
 pub(crate) async fn keep_comparing(
     node: &Node,
@@ -29,16 +35,17 @@ pub(crate) async fn keep_comparing(
             _ = tuning.changed() => continue,
         };
         let result = compare_all(node, term, request.is_none().then(|| node.tuning().verify_rate)).await;
-        longest = if result.is_ok() { Duration::MAX } else { FIRST };
+        let is_settled = result.as_ref().is_ok_and(|outcome| !outcome.is_repair_left);
+        longest = if is_settled { Duration::MAX } else { FIRST };
         match (request, result) {
-            (Some(request), result) => drop(request.send(result)),
+            (Some(request), result) => drop(request.send(result.map(|outcome| outcome.details))),
             (None, Err(why)) if requests.is_empty() => tracing::warn!("{why}"),
             (None, _) => {}
         }
     }
 }
 
-async fn compare_all(node: &Node, term: &Arc<Term>, rate: Option<u64>) -> Answer<Details> {
+async fn compare_all(node: &Node, term: &Arc<Term>, rate: Option<u64>) -> Answer<Outcome> {
     let mut standbys: Vec<_> = term.standbys.lock().values().cloned().collect();
     standbys.retain(|(_, link)| link.applied.borrow().is_some());
     *term.verified_bytes.lock() = 0;
@@ -49,58 +56,53 @@ async fn compare_all(node: &Node, term: &Arc<Term>, rate: Option<u64>) -> Answer
             let (term, link) = (term.clone(), link.clone());
             move || compare(&term, &link, rate)
         });
-        let mismatch = compared
+        let mismatches = compared
             .await
             .map_err(|error| format!("cannot compare the copy of {}: {error}", hello.address))?;
-        *link.comparison.lock() =
-            Some(Comparison { time: unix_time(), differs_at: mismatch.as_ref().map(ToString::to_string) });
-        findings.push(mismatch);
+        findings.push(mismatches);
+    }
+
+    let verdict = mirror::judge(&findings);
+    for ((_, link), mismatches) in standbys.iter().zip(&findings) {
+        let differs_at = place_to_show(mismatches, verdict).map(ToString::to_string);
+        node.counters.differences.inc_by(differs_at.is_some().into());
+        *link.comparison.lock() = Some(Comparison { time: unix_time(), differs_at });
     }
 
     let details = node.details();
-    let verdict = judge(node, &findings).await;
-    for ((hello, link), mismatch) in standbys.iter().zip(&findings) {
-        let Some(Mismatch { path, block, .. }) = mismatch else { continue };
-        let standby = &hello.address;
-        node.counters.differences.inc();
-        match verdict {
-            Vote::ForPrimary => {
-                tracing::error!(standby, %path, "a copy differs from the others: refilling it; check its disk");
-                let _ = link.order(&Order::Discard(path.clone())).await;
-            }
-            Vote::AgainstPrimary if is_shared(mismatch, &findings) => {
-                term.source.found(Damage::Outvoted(path.clone(), *block));
-            }
-            Vote::AgainstPrimary => {}
-            Vote::Undecided => {
-                tracing::error!(standby, %path, "no copy agrees with the primary: keeping all; see `standby-runner status`");
-            }
+    if let Some(verdict) = verdict {
+        let (hello, link) = &standbys[verdict.standby];
+        carry_out(verdict, term, &hello.address, link).await;
+    }
+
+    let damaged_standbys = findings.iter().filter(|mismatches| !mismatches.is_empty()).count();
+    let is_refilling = verdict.is_some_and(|verdict| verdict.vote == Vote::ForPrimary);
+    Ok(Outcome { details, is_repair_left: is_refilling && damaged_standbys > 1 })
+}
+
+/// `status` names one place for each standby: that of the verdict if it differs there, or else its first.
+fn place_to_show<'a>(mismatches: &'a [Mismatch], verdict: Option<Verdict<'a>>) -> Option<&'a Mismatch> {
+    let deciding = verdict.map(|verdict| verdict.mismatch);
+    deciding.filter(|deciding| mismatches.iter().any(|own| own.covers(deciding))).or(mismatches.first())
+}
+
+async fn carry_out(verdict: Verdict<'_>, term: &Term, standby: &str, link: &Link) {
+    let Mismatch { path, block, .. } = verdict.mismatch;
+    match verdict.vote {
+        Vote::ForPrimary => {
+            tracing::error!(standby, %path, "a copy differs from the others: refilling it; check its disk");
+            let _ = link.order(&Order::Discard(path.clone())).await;
+        }
+        Vote::AgainstPrimary => {
+            term.source.found(Damage::Outvoted(path.clone(), *block));
+        }
+        Vote::Undecided => {
+            tracing::error!(standby, %path, "no copy agrees with the primary: keeping all; see `standby-runner status`");
         }
     }
-    Ok(details)
 }
 
-/// It may be the primary's disk that is damaged. So a copy is overwritten only if two others agree.
-async fn judge(node: &Node, findings: &[Option<Mismatch>]) -> Vote {
-    let verdict = vote(&None, findings);
-    if verdict != Vote::AgainstPrimary {
-        return verdict;
-    }
-
-    // Where a directory differs, the standbys may lack any number of files, as after the same `rm` on both. Those
-    // could not be kept aside, so a person decides.
-    let tree = node.copy.tree.clone();
-    let paths: Vec<_> = findings.iter().flatten().map(|mismatch| mismatch.path.clone()).collect();
-    let is_directory =
-        threads::blocking(move || paths.iter().any(|path| tree.is_directory(path).unwrap_or(true)));
-    if is_directory.await { Vote::Undecided } else { verdict }
-}
-
-fn is_shared(finding: &Option<Mismatch>, findings: &[Option<Mismatch>]) -> bool {
-    findings.iter().filter(|other| *other == finding).count() > 1
-}
-
-fn compare(term: &Term, link: &Arc<Link>, rate: Option<u64>) -> io::Result<Option<Mismatch>> {
+fn compare(term: &Term, link: &Arc<Link>, rate: Option<u64>) -> io::Result<Vec<Mismatch>> {
     let scan = |after| {
         link.wait(link.has_applied(term.journal.hurry())).and_then(|()| link.scan(&Order::Scan(after)))
     };

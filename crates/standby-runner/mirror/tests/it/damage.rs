@@ -7,6 +7,7 @@ use std::{fs, io};
 
 use bytes::Bytes;
 use mirror::{Applier, Change, Checksums, Damage, RelativePath, Scan, Scope, Target, Tree, block_values};
+use standby::Vote;
 use testkit::TempDir;
 
 use crate::disk::Disk;
@@ -131,6 +132,32 @@ fn of_a_large_file_only_the_blocks_are_kept_and_the_number_of_files_is_bounded()
 
     shell(&aside, "touch {1..999}");
     assert!(keep().is_err());
+}
+
+/// The verdict after a script has run on the primary's disk and on that of each standby.
+fn verdict_after(scripts: [&str; 3]) -> (Vote, String) {
+    let primary = Primary::new();
+    shell(&primary.at, "echo good | tee a b; truncate -s 70M a; touch -d @1 . *");
+    let standbys = [Standby::of(&primary), Standby::of(&primary)];
+    for (dir, script) in [&*primary.data, &standbys[0].dir, &standbys[1].dir].into_iter().zip(scripts) {
+        shell(dir, &format!("{script}; touch -d @1 . *"));
+    }
+
+    let findings = standbys.map(|standby| standby.mismatches(&primary, || {}));
+    let verdict = mirror::judge(&findings).unwrap();
+    (verdict.vote, verdict.mismatch.to_string())
+}
+
+#[test]
+fn each_place_has_its_own_vote() {
+    assert_eq!(verdict_after(["echo 1<>b", "echo 1<>a", ":"]), (Vote::AgainstPrimary, "./b".into()));
+    assert_eq!(verdict_after([":", "echo 1<>a", "echo 1<>b"]), (Vote::ForPrimary, "./a".into()));
+}
+
+#[test]
+fn a_standby_does_not_vote_where_it_was_not_compared() {
+    assert_eq!(verdict_after(["echo 1<>b", ":", "rm b"]), (Vote::Undecided, "./b".into()));
+    assert_eq!(verdict_after(["echo 1<>b", ":", "yes | head -c 70M >a"]), (Vote::ForPrimary, "./a".into()));
 }
 
 /// Btrfs answers a read with EIO where the data does not match its checksum.

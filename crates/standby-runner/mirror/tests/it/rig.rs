@@ -10,8 +10,8 @@ use std::{fs, io, thread};
 
 use bytes::Bytes;
 use mirror::{
-    Applier, Change, Checksums, Journal, Mount, PendingSync, Reader, RelativePath, Scan, Scope, Source,
-    Target, Trail, Tree,
+    Applier, Change, Checksums, Journal, Mismatch, Mount, PendingSync, Reader, RelativePath, Scan, Scope,
+    Source, Target, Trail, Tree,
 };
 use parking_lot::Mutex;
 use rustix::mount::{MountFlags, UnmountFlags};
@@ -207,7 +207,11 @@ impl Standby {
         repeating([follow], work);
     }
 
-    pub(crate) fn verify(&self, primary: &Primary, mut between: impl FnMut()) -> Option<String> {
+    pub(crate) fn verify(&self, primary: &Primary, between: impl FnMut()) -> Option<String> {
+        self.mismatches(primary, between).first().map(ToString::to_string)
+    }
+
+    pub(crate) fn mismatches(&self, primary: &Primary, mut between: impl FnMut()) -> Vec<Mismatch> {
         let scan = |after| {
             self.catch_up(primary);
             Ok(Box::new(Scan::new(&Tree::open(&self.dir)?, after)) as Checksums)
@@ -216,7 +220,7 @@ impl Standby {
             between();
             Ok(())
         };
-        mirror::verify(&primary.source, scan, pace).unwrap().map(|path| path.to_string())
+        mirror::verify(&primary.source, scan, pace).unwrap()
     }
 
     pub(crate) fn assert_mirrors(&self, primary: &Primary) {
