@@ -23,6 +23,8 @@ const FORMAT: u32 = 1;
 pub(crate) const DATA: &str = "data";
 /// Holds versions of files that a repair has overwritten.
 pub(crate) const OUTVOTED: &str = "outvoted";
+/// Holds versions of files that no other copy had when a refill replaced them.
+pub(crate) const RESCUED: &str = "rescued";
 const TRAIL: &str = "trail";
 /// The runner's own entries in the state directory. Any other may have data of the service.
 pub(crate) const BOOKKEEPING: [&str; 5] =
@@ -72,7 +74,7 @@ impl LocalCopy {
         let (dir, data) = (StateDir::open(path)?, path.join(DATA));
         dir.check_format("standby-runner", FORMAT)?;
         // A service that found the plain files could change them behind the mirror's back.
-        dir.restrict(|name| [DATA, OUTVOTED].contains(&name) || BOOKKEEPING.contains(&name));
+        dir.restrict(|name| [DATA, OUTVOTED, RESCUED].contains(&name) || BOOKKEEPING.contains(&name));
         fs::create_dir_all(&data).with_context(|| format!("cannot create {}", data.display()))?;
 
         let cannot_write = || format!("cannot write to {}", path.display());
@@ -231,6 +233,11 @@ impl LocalCopy {
         }
         *written = sector;
         Ok(())
+    }
+
+    /// Whatever this copy has is part of the group's history, or has been rescued.
+    pub(crate) fn note_nothing_to_rescue(&self) -> io::Result<()> {
+        if self.marks().may_have_more { self.mark(|marks| marks.may_have_more = false) } else { Ok(()) }
     }
 
     /// Writes the marks again, and waits for the disk.

@@ -64,9 +64,9 @@ pub struct Client {
     pub service: String,
 }
 
-/// What this version sends as [`Hello::revision`]. Revision 1 has added the orders from [`Order::Measure`] on, and
-/// revision 2 those from [`Order::History`] on.
-pub const REVISION: u32 = 2;
+/// What this version sends as [`Hello::revision`]. Revision 1 has added the orders from [`Order::Measure`] on,
+/// revision 2 those from [`Order::History`] on, and revision 3 those from [`Order::Rescue`] on.
+pub const REVISION: u32 = 3;
 
 /// From the primary to a standby.
 #[derive(Debug, Serialize, Deserialize)]
@@ -101,12 +101,15 @@ pub enum Order<'a> {
     History,
     /// Send the `Regions` that have changed after this point, and then `Done`.
     ChangedSince(Point),
-    /// Add these to the scope of the next `ScanIncluded`.
+    /// Add these to the scope of the next `ScanIncluded` or `Rescue`.
     Include(Vec<Region>),
     /// Begin a scan of what was included.
     ScanIncluded,
     /// Note in the trail that the refill has come this far.
     Pass(Milestone),
+    /// Save what was included, which is about to be overwritten. With `is_last`, the comparison has reached its end.
+    /// Answered with `Kept`.
+    Rescue { is_last: bool },
 }
 
 /// From a standby to the primary.

@@ -7,7 +7,7 @@ use anyhow::{Context, bail, ensure};
 use daemon::Failure;
 use daemon::settings::{Values, key};
 use daemon::state_dir::StateDirError;
-use standby::{Halt, Integrity, Marks, Record};
+use standby::{Halt, Integrity, Marks, Record, Setback};
 use standby_setup::InstalledGroup;
 
 use super::advice::candidate;
@@ -134,8 +134,9 @@ pub(crate) async fn promote(config: &Config, values: &Values) -> anyhow::Result<
     let now = (unix_time() + 1) * 1000;
     let (epoch, counter) = (now.max(old.epoch.max(marks.epoch) + 1), now.max(old.counter.max(marks.counter)));
     let in_sync = BTreeSet::from([marks.copy]);
+    let setback = Some(Setback::by_promotion(epoch));
     let promoted =
-        Record { epoch, counter, primary: marks.copy, in_sync, floor: None, successor: None, ..old };
+        Record { epoch, counter, primary: marks.copy, in_sync, floor: None, successor: None, setback, ..old };
     write(&mut store, &promoted).await?;
     say(format!(
         "The copy in {dir} leads next, with min-copies {}. Start the runners that are not running.",

@@ -154,7 +154,7 @@ async fn begin(node: &Arc<Node>, epoch: u64, verify: mpsc::Sender<VerifyRequest>
         );
     }
     let journal = node.on_disk(move |copy| {
-        copy.mark(|_| {})?;
+        copy.mark(|marks| marks.may_have_more = false)?;
         copy.journal().map_or_else(|| copy.complete(Position { epoch, number: 0 }), Ok)
     });
     let (journal, owner) = (journal.await?, node.clone());

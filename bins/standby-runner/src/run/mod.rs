@@ -28,7 +28,7 @@ use tokio::task::JoinSet;
 use crate::config::Config;
 use crate::copy::LocalCopy;
 use crate::store::Store;
-use checks::{damage, owners, preflight, probe, upkeep};
+use checks::{kept, owners, preflight, probe, upkeep};
 use clients::gate;
 use host::installation;
 use primary::service;
@@ -76,7 +76,7 @@ pub(crate) async fn run(start: &Start<Config>) -> anyhow::Result<()> {
     tasks.spawn(observe::keep_record(node.clone(), store));
     tasks.spawn(observe::remember_machines(node.clone()));
     tasks.spawn(observe::exchange_reports(node.clone()));
-    tasks.spawn(damage::show_kept_files(node.clone()));
+    tasks.spawn(kept::keep_showing(node.clone()));
     tasks.spawn(lease::take_turns(node.clone()));
     tasks.spawn(calls::listen(node.clone(), peers));
     tasks.spawn(preflight::keep_inspecting(node.clone()));

@@ -105,3 +105,16 @@ async fn a_different_rotten_file_on_each_machine_is_repaired() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_full_outvoted_directory_stops_no_refill_and_loses_no_version() {
+    testkit::needs::root();
+    let mut group = group_with_rotten_primary().await;
+    fs::create_dir(group.dir.join("state1/outvoted")).unwrap();
+    (0..1000).for_each(|number| _ = group.dir.write(format!("state1/outvoted/{number}"), ""));
+
+    group.lose(2);
+    group.runner(1).kill9();
+    group.start(1).logs("this copy is refilled").await;
+    assert_eq!(fs::read(group.dir.join("state1/rescued/1/files/a")).unwrap(), b"good");
+}

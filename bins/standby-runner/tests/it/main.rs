@@ -15,6 +15,7 @@ mod guide;
 mod harness;
 mod pause;
 mod services;
+mod setbacks;
 mod sick_machines;
 mod space;
 mod starting;

@@ -17,10 +17,11 @@ use crate::tree::{Tree, is_unreadable, read_at};
 pub(crate) const MOST_BYTES: u64 = 1 << 30;
 const MOST_FILES: usize = 1000;
 /// Of a larger file, only the blocks that differ are kept.
-const LARGEST_WHOLE_FILE: u64 = 256 << 20;
+pub(crate) const LARGEST_WHOLE_FILE: u64 = 256 << 20;
 /// Leaves space for the checksum in a name of 255 bytes.
 const LONGEST_NAME: usize = 200;
-const UNFINISHED: &str = "unfinished";
+/// The name of a copy that is being made, or was interrupted. Its original is still in place.
+pub const UNFINISHED: &str = "unfinished";
 
 /// Copies a file into `directory`, which is on the same disk, and returns the copy's path. `None` if it is not a
 /// regular file.

@@ -143,6 +143,16 @@ impl<'a> Copier<'a> {
     }
 
     pub(crate) fn create(&mut self, path: &RelativePath, inode: &Inode) -> io::Result<()> {
+        self.create_with(path, inode, std::iter::once(0..u64::MAX))
+    }
+
+    /// Like [`Self::create`], but leaves holes outside these ranges.
+    pub(crate) fn create_with(
+        &mut self,
+        path: &RelativePath,
+        inode: &Inode,
+        ranges: impl Iterator<Item = Range<u64>>,
+    ) -> io::Result<()> {
         self.reached(path, 0)?;
 
         let found = inode.metadata()?;
@@ -167,7 +177,10 @@ impl<'a> Copier<'a> {
         }
         if found.is_file() && found.len() > 0 {
             self.edit(path, Edit::Resize(found.len()))?;
-            self.content(path, &inode.open(false)?, 0..found.len())?;
+            let file = inode.open(false)?;
+            for range in ranges {
+                self.content(path, &file, range.start..range.end.min(found.len()))?;
+            }
         }
         self.attributes(path, inode)
     }

@@ -8,9 +8,9 @@ use standby::{Dispute, Repair};
 use crate::compare::{Difference, compare};
 use crate::dirty::Dirty;
 use crate::path::RelativePath;
-use crate::ranges::BLOCK;
+use crate::ranges::{BLOCK, Ranges};
 use crate::scan::{Links, Scan, value_of};
-use crate::scope::Scope;
+use crate::scope::{Region, Scope};
 use crate::source::{Damage, Source, Tracker};
 use crate::target::Target;
 use crate::tree::InodeId;
@@ -20,23 +20,41 @@ const BLOCKS_AT_ONCE: usize = 32;
 /// More blocks of one file are not named to the target, since they would not fit into what it keeps aside.
 const MOST_KEPT_BLOCKS: usize = (crate::aside::MOST_BYTES / BLOCK) as usize + 1;
 
+pub(crate) struct Findings {
+    pub(crate) differences: Dirty,
+    pub(crate) links: Links,
+    /// What the target has to save before the differences may be copied.
+    pub(crate) to_rescue: Scope,
+}
+
 /// Finds what a refill has to copy. Nothing is changed, except that the target may keep files aside.
+///
+/// In `at_stake`, the target may have the only copy of changes that clients have seen.
 pub(crate) fn differences(
     source: &Source,
     tracker: &Tracker<'_>,
     target: &mut impl Target,
     scope: Scope,
-) -> io::Result<(Dirty, Links)> {
+    at_stake: &Scope,
+) -> io::Result<Findings> {
     let theirs = target.scan(&scope)?;
     let mut ours = Scan::within(&source.tree, scope);
-    let mut inquiry = Inquiry { source, tracker, target, dirty: Dirty::default() };
+    let mut inquiry = Inquiry {
+        source,
+        tracker,
+        target,
+        dirty: Dirty::default(),
+        at_stake,
+        to_rescue: Scope::default(),
+        can_keep_aside: true,
+    };
     let mut current: Option<DifferingFile> = None;
 
     compare(&mut ours, theirs, |bytes, difference, both| {
         inquiry.target.compared(bytes);
         match difference {
             None => {}
-            Some(Difference::Replaced(path, _)) => inquiry.dirty.replace(&path),
+            Some(Difference::Replaced(path, _)) => inquiry.replace(path),
             Some(Difference::Edited(path, id, range)) => {
                 if let Some(previous) = current.take_if(|file| file.path != path) {
                     inquiry.conclude(previous)?;
@@ -51,7 +69,7 @@ pub(crate) fn differences(
     if let Some(last) = current {
         inquiry.conclude(last)?;
     }
-    Ok((inquiry.dirty, ours.links))
+    Ok(Findings { differences: inquiry.dirty, links: ours.links, to_rescue: inquiry.to_rescue })
 }
 
 struct DifferingFile {
@@ -60,20 +78,27 @@ struct DifferingFile {
     /// Its attributes differ, such as size or mtime, so the target has missed a change to it.
     is_behind: bool,
     undecided: Vec<DifferingBlock>,
-    to_keep: Vec<u64>,
+    to_keep: Ranges,
     /// Nobody has confirmed the primary's version of one of those.
     must_be_kept: bool,
 }
 
 impl DifferingFile {
     fn new(path: RelativePath, id: InodeId) -> Self {
-        Self { path, id, is_behind: false, undecided: Vec::new(), to_keep: Vec::new(), must_be_kept: false }
+        Self {
+            path,
+            id,
+            is_behind: false,
+            undecided: Vec::new(),
+            to_keep: Ranges::default(),
+            must_be_kept: false,
+        }
     }
 
     fn keep(&mut self, block: &DifferingBlock, is_required: bool) {
         // Zeros are what a power cut leaves of unsynced data, in any number of files, and are not worth keeping.
-        if block.theirs != Some(0) && self.to_keep.len() < MOST_KEPT_BLOCKS {
-            self.to_keep.push(block.number());
+        if block.theirs != Some(0) {
+            self.to_keep.insert(block.range.clone());
             self.must_be_kept |= is_required;
         }
     }
@@ -96,15 +121,30 @@ struct Inquiry<'a, T> {
     tracker: &'a Tracker<'a>,
     target: &'a mut T,
     dirty: Dirty,
+    at_stake: &'a Scope,
+    to_rescue: Scope,
+    /// The target has not yet refused to keep a file aside.
+    can_keep_aside: bool,
 }
 
 impl<T: Target> Inquiry<'_, T> {
+    fn replace(&mut self, path: RelativePath) {
+        self.dirty.replace(&path);
+        if self.at_stake.has_path(&path) {
+            self.to_rescue.add(Region::Tree(path));
+        }
+    }
+
     fn note(
         &mut self,
         file: &mut DifferingFile,
         range: Range<u64>,
         [ours, theirs]: [Option<u128>; 2],
     ) -> io::Result<()> {
+        if self.at_stake.has_path(&file.path) && !file.id.is_directory() {
+            self.to_rescue.add(Region::Bytes(file.path.clone(), range.clone()));
+        }
+
         // A scan has a file's attributes before its blocks.
         file.is_behind |= range.is_empty();
 
@@ -121,17 +161,21 @@ impl<T: Target> Inquiry<'_, T> {
 
     fn conclude(&mut self, mut file: DifferingFile) -> io::Result<()> {
         self.decide(&mut file)?;
-        if file.to_keep.is_empty() {
+        if file.to_keep.len() == 0 || self.at_stake.has_path(&file.path) {
             return Ok(());
         }
 
-        match self.target.keep_aside(&file.path, file.to_keep)? {
-            Err(why) if file.must_be_kept => Err(io::Error::other(format!(
-                "{} differs where no change explains it, no third copy can tell which is right, and {why}",
-                file.path
-            ))),
-            _ => Ok(()),
+        let ranges = || file.to_keep.below(u64::MAX);
+        // Once it has refused, the files that must be kept are rescued together, which only the disk limits.
+        if self.can_keep_aside || !file.must_be_kept {
+            let blocks = ranges().flat_map(|range| range.start / BLOCK..range.end / BLOCK);
+            let kept = self.target.keep_aside(&file.path, blocks.take(MOST_KEPT_BLOCKS).collect())?;
+            self.can_keep_aside = kept.is_ok();
         }
+        if !self.can_keep_aside && file.must_be_kept {
+            self.to_rescue.extend(ranges().map(|range| Region::Bytes(file.path.clone(), range)));
+        }
+        Ok(())
     }
 
     fn decide(&mut self, file: &mut DifferingFile) -> io::Result<()> {

@@ -11,13 +11,13 @@ use standby::{Pace, Position, Urgency};
 
 use crate::change::Change;
 use crate::copy::{Copier, Sink, UNKNOWN_NAMES};
-use crate::damage::differences;
+use crate::damage::{Findings, differences};
 use crate::dirty::Dirty;
 use crate::journal::Reader;
 use crate::path::RelativePath;
-use crate::resume::{Milestones, scope_of_differences};
+use crate::resume::{Milestones, scope_of_differences, scope_of_own_changes};
 use crate::scan::Links;
-use crate::scope::Region;
+use crate::scope::{Region, Scope};
 use crate::source::{Damage, Frozen, Source, Tracker};
 use crate::target::Target;
 
@@ -31,6 +31,7 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(100);
 pub fn refill(source: &Source, target: &mut impl Target) -> io::Result<Reader> {
     let mut refill = Refill {
         source,
+        may_have_more: target.may_have_more(),
         target,
         tracker: source.track(),
         pace: Pace::default(),
@@ -63,6 +64,8 @@ struct Refill<'a, T> {
     began: Instant,
     /// An attempt has met a hard link.
     needs_all_names: bool,
+    /// The target may have changes that the source has lost, and has not rescued them all yet.
+    may_have_more: bool,
 }
 
 /// What a comparison has learnt of the hard links.
@@ -98,12 +101,23 @@ impl<T: Target> Refill<'_, T> {
 
         let are_all = scope.has_all_names();
         let rest_begins = scope.rest_begins();
-        let (differences, links) = differences(self.source, &self.tracker, self.target, scope)?;
+        let at_stake = if self.may_have_more {
+            scope_of_own_changes(self.source, self.target)?
+        } else {
+            Scope::default()
+        };
+        let Findings { differences, links, to_rescue } =
+            differences(self.source, &self.tracker, self.target, scope, &at_stake)?;
         if !are_all && !links.is_empty() {
             return Err(UNKNOWN_NAMES.into());
         }
 
         let found_all = differences.is_complete();
+        if self.may_have_more || to_rescue.size() > 0 {
+            self.target.rescue(&to_rescue, found_all)?;
+            self.may_have_more &= !found_all;
+        }
+
         let mut links = KnownLinks { links, are_all };
         let mut sink = Milestones::new(self.target, self.source.epoch, since, rest_begins);
         copy(self.source, differences, &mut links, &mut sink)?;

@@ -36,6 +36,15 @@ pub(crate) fn scope_of_differences(source: &Source, target: &mut impl Target) ->
     Ok(scope)
 }
 
+/// Where the target has changes that the source may never have got. Elsewhere it is only behind.
+pub(crate) fn scope_of_own_changes(source: &Source, target: &mut impl Target) -> io::Result<Scope> {
+    let theirs = target.history()?.unwrap_or_default();
+    match last_common_position(&source.trail.history().spans, &theirs.spans) {
+        Some(parting) => target.changed_since(Point::Position(parting)),
+        None => Ok(Scope::everything()),
+    }
+}
+
 /// Sends the changes of a first round, and tells the target now and then how far they have brought it.
 pub(crate) struct Milestones<'a, T> {
     target: &'a mut T,

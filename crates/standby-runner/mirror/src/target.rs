@@ -37,6 +37,14 @@ pub trait Target {
     fn ask_witness(&mut self, path: &RelativePath, blocks: Vec<u64>) -> Vec<Option<u128>>;
     /// Has it [keep a file aside](crate::keep_aside). The inner error says why it could not.
     fn keep_aside(&mut self, path: &RelativePath, blocks: Vec<u64>) -> io::Result<Result<(), String>>;
+    /// Whether it may have changes that clients have seen, and that the source lacks.
+    fn may_have_more(&self) -> bool {
+        false
+    }
+    /// Has it [rescue](crate::rescue) a part of its files. With `is_last`, no other part has such changes.
+    fn rescue(&mut self, _scope: &Scope, _is_last: bool) -> io::Result<()> {
+        Err(io::Error::other("no third copy has its versions of some files, and it cannot keep them"))
+    }
     /// Decides whether the service is slowed down for it. Asked again for each round.
     fn urgency(&self) -> Urgency {
         Urgency::Needed

@@ -211,6 +211,12 @@ pub(crate) struct InodeId {
     kind: u32,
 }
 
+impl InodeId {
+    pub(crate) fn is_directory(self) -> bool {
+        FileType::from_raw_mode(self.kind).is_dir()
+    }
+}
+
 /// A file of any type, which stays the same one whatever happens to its names.
 #[derive(Debug)]
 pub(crate) struct Inode {

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::record::{Id, Record};
+use crate::record::{Id, Record, Setback};
 use crate::ring::Position;
 
 /// Whether a copy still has all that it acknowledged.
@@ -34,6 +34,10 @@ pub struct Marks {
     pub boot: Option<String>,
     /// Saved only at a clean stop.
     pub position: Option<Position>,
+    /// It may have changes that the group has lost in a [`Setback`]. That ends when they have been rescued, or when
+    /// it follows or leads with the files that it has.
+    #[serde(default)]
+    pub may_have_more: bool,
 }
 
 /// Why a runner must stop and leave its files alone (rule 6).
@@ -58,6 +62,7 @@ impl Marks {
             integrity: Integrity::Partial,
             boot: None,
             position: None,
+            may_have_more: false,
         }
     }
 
@@ -83,7 +88,13 @@ impl Marks {
 
     /// The copy acts on this record, and will refuse older ones.
     pub fn accept(&mut self, record: &Record) {
+        self.may_have_more |= record.setback.as_ref().is_some_and(|setback| self.was_spared_by(setback));
         (self.group, self.epoch, self.counter) = (Some(record.group), record.epoch, record.counter);
+    }
+
+    /// Rule 11. A copy that has accepted a later epoch has dealt with this setback then.
+    fn was_spared_by(&self, setback: &Setback) -> bool {
+        self.group.is_some() && self.epoch < setback.epoch && !setback.also_hit.contains(&self.copy)
     }
 
     /// Why the copy must not act on what the store has, if so.

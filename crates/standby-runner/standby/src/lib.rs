@@ -22,7 +22,7 @@ pub use copy::{Halt, Integrity, Local, Marks};
 pub use history::{Span, last_common_position};
 pub use machine::{Gate, Machine, Plan, RAN_WELL, Report, Resignation};
 pub use pace::{Allowance, Brake, Pace, Urgency};
-pub use record::{Id, Record};
+pub use record::{Id, Record, Setback};
 pub use repair::{Dispute, Repair, Vote, vote};
 pub use ring::{Entry, Position, Ring};
 pub use room::{Room, may_grow};

@@ -17,6 +17,23 @@ impl Id {
     }
 }
 
+/// The group has gone on from a copy that may lack changes which clients have seen: after a power cut, or by a
+/// promotion. Other copies may still have them (rule 11).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Setback {
+    /// The first epoch after it.
+    pub epoch: u64,
+    /// The copies that were known to have lost power too. Their unsynced changes are given up, as on one server.
+    pub also_hit: BTreeSet<Id>,
+}
+
+impl Setback {
+    /// Any other copy may have more than a promoted one, even changes that were synced.
+    pub fn by_promotion(epoch: u64) -> Self {
+        Self { epoch, also_hit: BTreeSet::new() }
+    }
+}
+
 /// Changed only by compare-and-set.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
@@ -43,6 +60,9 @@ pub struct Record {
     /// An operator has stopped the service. Version 0.3 ignores this field, and drops it when it writes.
     #[serde(default)]
     pub paused: bool,
+    /// The last one. Versions up to 0.4 ignore this field, and drop it when they write.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub setback: Option<Setback>,
 }
 
 impl Record {
@@ -59,6 +79,7 @@ impl Record {
             floor: None,
             successor: None,
             paused: false,
+            setback: None,
         }
     }
 

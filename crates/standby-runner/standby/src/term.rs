@@ -36,6 +36,9 @@ pub struct Hello {
     /// Its trail knows no position, so a refill has to look at all files. Versions up to 0.4 do not say.
     #[serde(default)]
     pub lacks_trail: bool,
+    /// As in its [`Marks`](crate::Marks). Versions up to 0.4 do not say.
+    #[serde(default)]
+    pub may_have_more: bool,
 }
 
 /// What the primary does on a link.

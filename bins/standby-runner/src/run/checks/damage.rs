@@ -14,7 +14,6 @@ use crate::run::state::node::{Node, Topic};
 use crate::run::state::term::Term;
 
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-const LIST_EVERY: Duration = Duration::from_secs(1);
 /// How long an outvoted primary goes on serving for the sake of a refill.
 const WAIT_FOR_REFILL: Duration = Duration::from_secs(60);
 
@@ -82,25 +81,5 @@ pub(crate) fn keep_aside(copy: &LocalCopy, path: &RelativePath, blocks: &[u64]) 
             tracing::error!("{path} differs from the other copies, and {why}");
             Err(why)
         }
-    }
-}
-
-/// `status` names the directory for as long as it has files, also after a restart.
-pub(crate) async fn show_kept_files(node: Arc<Node>) {
-    let directory = node.copy.path().join(OUTVOTED);
-    loop {
-        let listed = directory.clone();
-        let has_files =
-            threads::blocking(move || listed.read_dir().is_ok_and(|mut files| files.next().is_some()));
-        if has_files.await {
-            let advice = "check that the service's own are right, and then delete them";
-            node.problem(
-                Topic::Outvoted,
-                format!("{} has versions of files that a repair has replaced: {advice}", directory.display()),
-            );
-        } else {
-            node.solved(Topic::Outvoted);
-        }
-        sleep(LIST_EVERY).await;
     }
 }

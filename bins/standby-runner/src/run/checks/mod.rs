@@ -1,6 +1,7 @@
 //! The tasks that look for trouble before a failover meets it: in the disk, the copies and the service.
 
 pub(super) mod damage;
+pub(super) mod kept;
 pub(super) mod owners;
 pub(super) mod preflight;
 pub(super) mod probe;

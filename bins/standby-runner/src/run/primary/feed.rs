@@ -198,6 +198,10 @@ impl Recipient for Standby {
         if let Ok(Reply::Blocks(values)) = answer { values } else { Vec::new() }
     }
 
+    fn may_have_more(&self) -> bool {
+        self.hello.may_have_more
+    }
+
     fn revision(&self) -> u32 {
         self.hello.revision
     }
@@ -223,6 +227,10 @@ impl Recipient for Backup {
 
     fn ask_witness(&self, _: &RelativePath, _: Vec<u64>) -> Vec<Option<u128>> {
         Vec::new()
+    }
+
+    fn may_have_more(&self) -> bool {
+        false
     }
 
     fn revision(&self) -> u32 {

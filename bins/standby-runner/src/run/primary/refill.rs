@@ -11,11 +11,12 @@ use crate::protocol::{self, Answer, Order, Progress, Reply};
 use crate::replica::unexpected;
 use crate::run::state::link::{BATCH, Link};
 
-/// In what the refills of a standby and of a backup differ. The first three methods are those of [`Target`].
+/// In what the refills of a standby and of a backup differ. The first four methods are those of [`Target`].
 pub(super) trait Recipient: Send + 'static {
     fn urgency(&self) -> Urgency;
     fn falls_behind(&self) -> io::Result<()>;
     fn ask_witness(&self, path: &RelativePath, blocks: Vec<u64>) -> Vec<Option<u128>>;
+    fn may_have_more(&self) -> bool;
     /// Which orders it knows: see [`protocol::REVISION`].
     fn revision(&self) -> u32;
 }
@@ -65,6 +66,11 @@ impl<R> Remote<R> {
         self.link.wait(self.link.frames(frames))
     }
 
+    fn include(&mut self, scope: &Scope) -> io::Result<()> {
+        protocol::in_batches(scope).try_for_each(|regions| self.order(&Order::Include(regions)))?;
+        self.send_frames()
+    }
+
     /// Returns the first reply to an order.
     fn call(&mut self, order: &Order<'_>) -> io::Result<Reply> {
         protocol::put(&mut self.frames, order);
@@ -81,8 +87,7 @@ impl<R: Recipient> Target for Remote<R> {
             return self.link.scan(&Order::Scan(None));
         }
 
-        protocol::in_batches(scope).try_for_each(|regions| self.order(&Order::Include(regions)))?;
-        self.send_frames()?;
+        self.include(scope)?;
         self.link.scan(&Order::ScanIncluded)
     }
 
@@ -132,6 +137,25 @@ impl<R: Recipient> Target for Remote<R> {
 
         match self.link.wait(self.link.ask(&Order::Keep { path: path.clone(), blocks }))? {
             Reply::Kept(answer) => Ok(answer),
+            _ => Err(unexpected()),
+        }
+    }
+
+    fn may_have_more(&self) -> bool {
+        self.recipient.may_have_more()
+    }
+
+    fn rescue(&mut self, scope: &Scope, is_last: bool) -> io::Result<()> {
+        if self.recipient.revision() < 3 {
+            return Err(io::Error::other(
+                "more of its files differ than it can keep in `outvoted`, and no third copy can tell which are \
+                 right: upgrade that runner, or stop it, move its state directory away, and start it again",
+            ));
+        }
+
+        self.include(scope)?;
+        match self.link.wait(self.link.ask(&Order::Rescue { is_last }))? {
+            Reply::Kept(answer) => answer.map_err(io::Error::other),
             _ => Err(unexpected()),
         }
     }

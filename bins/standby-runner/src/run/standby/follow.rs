@@ -88,6 +88,7 @@ async fn session(
         position: node.copy.local().position,
         revision: protocol::REVISION,
         lacks_trail: node.on_disk(|copy| copy.trail.history().spans.is_empty()).await,
+        may_have_more: node.copy.marks().may_have_more,
     };
     let setup = Some(node.setup());
     let ((), stream) = peer.call(&Call::Follow { group: record.group, hello, setup }).await?;

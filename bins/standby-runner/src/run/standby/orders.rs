@@ -10,7 +10,7 @@ use standby::{Integrity, Machine, Position};
 
 use crate::protocol::{self, Order, Reply};
 use crate::replica::{Replica, unexpected};
-use crate::run::checks::damage;
+use crate::run::checks::{damage, kept};
 use crate::run::state::node::{Node, Topic};
 
 enum Stage {
@@ -123,6 +123,7 @@ impl<'a> Standby<'a> {
             Order::Include(regions) => self.included.extend(regions),
             Order::ScanIncluded => self.replica.begin_scan_within(std::mem::take(&mut self.included)),
             Order::Pass(milestone) => self.written(copy.trail.pass(milestone))?,
+            Order::Rescue { is_last } => self.rescue(is_last)?,
             Order::Discard(path) => {
                 copy.doubt();
                 let error = io::Error::other(format!("this copy differs from the others at {path}"));
@@ -131,6 +132,21 @@ impl<'a> Standby<'a> {
             }
         }
         Ok(())
+    }
+
+    fn rescue(&mut self, is_last: bool) -> io::Result<()> {
+        let answer = kept::rescue(self.node, &std::mem::take(&mut self.included));
+        if answer.is_ok() && is_last {
+            self.written(self.node.copy.note_nothing_to_rescue())?;
+        }
+
+        let has_failed = answer.is_err();
+        let replied = self.replica.reply(&Reply::Kept(answer));
+        if has_failed {
+            // The pause lets other copies have their refills.
+            self.node.update(Machine::write_failed);
+        }
+        replied
     }
 
     fn send_history(&self) -> io::Result<()> {
@@ -221,6 +237,7 @@ impl<'a> Standby<'a> {
         self.stage = Stage::Following(
             copy.journal().filter(|journal| journal.head() == position).ok_or_else(unexpected)?,
         );
+        self.written(copy.note_nothing_to_rescue())?;
         self.node.solved(Topic::Disk);
         self.node.is_vetted.send_replace(true);
         Ok(())

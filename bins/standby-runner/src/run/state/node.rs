@@ -43,6 +43,7 @@ pub(crate) enum Topic {
     Damage,
     /// Files that were kept aside.
     Outvoted,
+    Rescued,
 }
 
 #[derive(Default)]

@@ -1,5 +1,6 @@
 //! Copies with trails, which take turns to lead, and are stopped, killed and cut from power at any point.
 
+use std::cell::Cell;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::{fs, io};
@@ -20,6 +21,7 @@ const MIB: u64 = 1 << 20;
 struct Machine {
     trail: Arc<Trail>,
     position: Option<Position>,
+    may_have_more: Cell<bool>,
     dir: TempDir,
 }
 
@@ -33,7 +35,12 @@ struct Cost {
 
 impl Machine {
     fn new() -> Self {
-        let mut machine = Self { trail: Arc::default(), position: None, dir: TempDir::new() };
+        let mut machine = Self {
+            trail: Arc::default(),
+            position: None,
+            may_have_more: Cell::new(false),
+            dir: TempDir::new(),
+        };
         fs::create_dir(machine.data()).unwrap();
         machine.restart(Ending::Untraced);
         machine
@@ -184,6 +191,18 @@ impl<F: FnMut(&Cost) -> bool> Target for Refilled<'_, F> {
 
         self.cost.sent += change.data_length();
         self.applier.apply(&change)
+    }
+
+    fn may_have_more(&self) -> bool {
+        self.machine.may_have_more.get()
+    }
+
+    fn rescue(&mut self, scope: &Scope, is_last: bool) -> io::Result<()> {
+        self.step()?;
+        let tree = Tree::open(&self.machine.data())?;
+        mirror::rescue(&tree, &scope.regions().collect(), &self.machine.dir.join("rescued"))?;
+        self.machine.may_have_more.set(!is_last);
+        Ok(())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -458,4 +477,35 @@ fn the_trail_stays_within_a_hundredth_of_the_disk() {
         .filter(|file| file.file_name().to_string_lossy().starts_with("log"));
     assert!(logs.map(|file| file.metadata().unwrap().len()).sum::<u64>() < 16 * MIB / 90);
     assert!(machine.trail.since(Point::Position(start)).is_everything());
+}
+
+#[test]
+fn changes_of_every_kind_that_the_primary_has_lost_are_rescued_once() {
+    let mut founder = Machine::founder(|data| {
+        shell(data, "mkdir d; echo old | tee edited cut deleted d/moved outdated untouched")
+    });
+    let mut spared = Machine::new();
+    let primary = founder.lead(1);
+    spared.refill(&primary);
+    founder.checkpoint();
+
+    shell(
+        &primary.at,
+        "echo new 1<>edited; : >cut; rm deleted; mv d e; echo new >new; ln new link; ln -s new s",
+    );
+    spared.follow(&primary, usize::MAX);
+    shell(&spared.dir, "cp -a data expected; rm expected/{outdated,untouched}; touch -r data expected");
+    drop(primary);
+    founder.cut_power(true);
+
+    let primary = founder.lead(2);
+    shell(&primary.at, "echo later >outdated; echo later >later");
+    spared.may_have_more.set(true);
+    assert!(spared.try_refill(&primary, |cost| cost.sent < 10).is_none());
+    spared.restart(Ending::Complete);
+    spared.refill(&primary);
+
+    snapshot(&spared.dir.join("expected")).assert_equals(&snapshot(&spared.dir.join("rescued/1/files")));
+    assert_eq!(fs::read_to_string(spared.dir.join("rescued/1/absent.txt")).unwrap(), "./d\n./deleted\n");
+    assert_eq!(spared.dir.join("rescued").read_dir().unwrap().count(), 1);
 }

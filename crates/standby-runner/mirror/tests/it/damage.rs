@@ -6,7 +6,9 @@ use std::process::Command;
 use std::{fs, io};
 
 use bytes::Bytes;
-use mirror::{Applier, Change, Checksums, Damage, RelativePath, Scan, Scope, Target, Tree, block_values};
+use mirror::{
+    Applier, Change, Checksums, Damage, Region, RelativePath, Scan, Scope, Target, Tree, block_values,
+};
 use standby::Vote;
 use testkit::TempDir;
 
@@ -132,6 +134,23 @@ fn of_a_large_file_only_the_blocks_are_kept_and_the_number_of_files_is_bounded()
 
     shell(&aside, "touch {1..999}");
     assert!(keep().is_err());
+}
+
+#[test]
+fn a_rescue_lists_the_ranges_of_a_large_file_and_replaces_only_an_unfinished_one() {
+    let [data, rescued] = [TempDir::new(), TempDir::new()];
+    shell(&data, "yes | head -c 1M >f; truncate -s 2G f");
+    shell(&rescued, "mkdir -p 1 unfinished/files/f");
+
+    let scope = Scope::from_iter([Region::Bytes(RelativePath::new(b"f").unwrap(), 70_000..70_001)]);
+    mirror::rescue(&Tree::open(&data).unwrap(), &scope, &rescued).unwrap();
+
+    let listed = fs::read_to_string(rescued.join("2/partial.txt")).unwrap();
+    assert_eq!(listed, "./f has only the bytes [65536..131072]\n");
+    shell(
+        &rescued,
+        "cmp -n 64K 2/files/f /dev/zero; yes | cmp -i 64K -n 64K 2/files/f; test ! -e unfinished",
+    );
 }
 
 /// The verdict after a script has run on the primary's disk and on that of each standby.

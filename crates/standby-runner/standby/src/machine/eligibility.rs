@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{Machine, Report};
 use crate::copy::Integrity;
-use crate::record::{Id, Record};
+use crate::record::{Id, Record, Setback};
 
 /// After a power cut, how long the last primary waits for members that may have more than it has.
 const WAIT_FOR_ABSENT: Duration = Duration::from_secs(30);
@@ -64,6 +64,14 @@ impl Machine {
         let has_waited = self.now >= self.intact_member_seen + WAIT_FOR_ABSENT;
 
         record.primary == self.me && (are_all_members_hit || is_majority_hit && has_waited)
+    }
+
+    /// What the record says when this copy resumes by rule 5.
+    pub(super) fn setback(&self, epoch: u64, record: &Record) -> Setback {
+        // A copy that has not read the record may have been spared by the setback which this one replaces.
+        let informed = self.peers.values().filter(|(peer, _)| peer.epoch == record.epoch);
+        let hit = informed.map(|(peer, _)| peer.copy).filter(|copy| self.is_known_not_intact(*copy));
+        Setback { epoch, also_hit: hit.chain([self.me]).collect() }
     }
 
     fn is_known_not_intact(&self, copy: Id) -> bool {

@@ -6,13 +6,14 @@ use crate::damage::OldFile;
 use crate::faults::Fault;
 use crate::histories;
 use crate::rules::{attach, local, primary, step};
-use crate::world::World;
+use crate::world::{Files, World};
 
 #[derive(Default)]
 pub(crate) struct Disk {
     /// How many writes fit, if that is limited.
     capacity: Option<usize>,
     pub(crate) file: OldFile,
+    pub(crate) rescued: Vec<Files>,
     /// While this is set, it has no trail, and its refill does not end.
     pub(crate) is_new: bool,
 }

@@ -56,6 +56,7 @@ impl World {
             position,
             revision: 1,
             lacks_trail: self.hosts[standby].disk.is_new,
+            may_have_more: self.hosts[standby].marks.may_have_more,
         };
         let Ok(id) = self.runner(primary).machine.attach(hello.clone()) else { return };
         self.step(primary);
@@ -167,11 +168,14 @@ impl World {
         let runner = host.runner.as_mut()?;
         match order {
             Order::Overwrite(block) => {
+                if std::mem::take(&mut host.marks.may_have_more) {
+                    host.disk.rescued.push(host.files.clone());
+                }
                 host.disk.file.block = block;
                 (host.marks.integrity, host.files, host.synced, runner.ring) =
                     (Integrity::Partial, vec![], 0, None)
             }
-            Order::Follow(_, None) => {}
+            Order::Follow(_, None) => host.marks.may_have_more = false,
             _ if is_full => {
                 runner.machine.write_failed();
                 return None;

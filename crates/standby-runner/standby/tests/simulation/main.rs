@@ -53,6 +53,7 @@ fn the_service_outlives_the_loss_of_any_one_machine() {
             world.expect("three copies again", 60 + probation, World::is_whole);
         }
         assert_eq!(world.resumptions, 0);
+        world.require(world.hosts.iter().all(|host| host.disk.rescued.is_empty()), "nothing to be rescued");
     });
 }
 
@@ -94,6 +95,7 @@ fn any_faults_that_spare_the_disks_heal_without_a_person() {
         world.storm(&Fault::ALL[2..]);
         world.expect("three copies again", 90 + LONGEST_PROBATION, World::is_whole);
         assert_eq!(world.resumptions, 0);
+        world.require(world.hosts.iter().all(|host| host.disk.rescued.is_empty()), "nothing to be rescued");
     });
 }
 

@@ -41,6 +41,7 @@ pub(crate) fn attach(machine: &mut Machine, copy: u64, number: Option<u64>) -> L
             position,
             revision: 1,
             lacks_trail: false,
+            may_have_more: false,
         })
         .expect("room")
 }

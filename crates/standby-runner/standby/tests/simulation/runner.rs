@@ -156,6 +156,7 @@ impl World {
                 self.hosts[at].marks.objection(Some(&record)).is_none(),
                 "no objection to the record",
             );
+            self.hosts[at].marks.accept(&record);
             self.runner(at).machine.read(record);
             self.runner(at).version = self.version;
             self.runner(at).must_read = false;
@@ -251,6 +252,7 @@ impl World {
             self.seen.truncate(self.seen.iter().rposition(|write| write % 2 == 0).map_or(0, |last| last + 1));
             self.hosts[at].marks.integrity = Integrity::Intact;
         }
+        self.hosts[at].marks.may_have_more = false;
         let runner = self.runner(at);
         runner.ring.get_or_insert(Ring::new(Position { epoch, number: 0 }, RING));
         runner.began = true;

@@ -1,0 +1,76 @@
+//! The group goes on from a copy that may lack changes: after a power cut, or by a promotion.
+
+use std::fs;
+
+use crate::harness::Group;
+
+/// More than `outvoted` takes.
+const MANY: usize = 1100;
+
+/// Machine 0 is down, and has the only copy of so many files. The others serve without them.
+async fn group_after_promotion(files: usize) -> Group {
+    let mut group = Group::new().up().await;
+    group.runner(2).stop().await;
+    (0..files).for_each(|number| fs::write(group.mount(0).join(number.to_string()), "lost").unwrap());
+    assert_eq!(group.ask(0, "get 0").await, "lost");
+
+    group.lose(1);
+    group.cut_power(&[0]);
+    group.done("promote --state-dir state2 --accept-loss").await;
+    (1..3).for_each(|machine| _ = group.start(machine));
+    group.status("The service runs").await;
+    group
+}
+
+#[tokio::test]
+async fn what_a_promotion_gives_up_is_rescued_and_shown_until_it_is_removed() {
+    testkit::needs::root();
+    let mut group = group_after_promotion(MANY).await;
+    group.done("switchover").await;
+    group.start(0);
+    group.whole().await;
+
+    let rescued = group.dir.join("state0/rescued/1");
+    assert!((0..MANY).all(|number| fs::read(rescued.join(format!("files/{number}"))).unwrap() == b"lost"));
+    assert_eq!(group.ask(0, "get 0").await, "none");
+
+    group.runner(0).kill9();
+    group.start(0);
+    group.status("state0/rescued has versions of files").await;
+    fs::remove_dir_all(rescued).unwrap();
+    group.status("there is nothing to do").await;
+}
+
+#[tokio::test]
+async fn a_copy_without_room_for_a_rescue_is_not_overwritten() {
+    testkit::needs::root();
+    let mut group = group_after_promotion(20).await;
+    group.prelude = Some("mkdir state0/rescued; mount -t tmpfs -o size=64k small state0/rescued; exec");
+    group.start(0);
+    group.prelude = None;
+
+    assert_eq!(group.status("needs 1 MiB more free space): make room there").await.0, 1);
+    assert_eq!(group.data(0).read_dir().unwrap().count(), 20);
+
+    group.runner(0).kill9();
+    group.start(0);
+    group.whole().await;
+    assert_eq!(group.dir.join("state0/rescued/1/files").read_dir().unwrap().count(), 20);
+}
+
+#[tokio::test]
+async fn an_ordinary_failover_rescues_nothing() {
+    testkit::needs::root();
+    let mut group = Group::new().up().await;
+    (1..3).for_each(|standby| group.runner(standby).sigstop());
+    (1..3).for_each(|standby| _ = group.runner(standby).kill9());
+    fs::write(group.mount(0).join("unacknowledged"), "").unwrap();
+    group.runner(0).kill9();
+
+    (1..3).for_each(|standby| _ = group.start(standby));
+    group.status("The service runs").await;
+    group.start(0);
+    group.whole().await;
+    assert!(!group.data(0).join("unacknowledged").exists());
+    assert!(!group.dir.join("state0/rescued").exists());
+}
