@@ -10,7 +10,7 @@ use std::io;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use mirror::{Checksum, History, Milestone, Point, Region, RelativePath, Scope};
+use mirror::{Checksum, Doubt, History, Milestone, Point, Region, RelativePath, Scope};
 use serde::{Deserialize, Serialize};
 pub use standby::status::{Comparison, Progress};
 use standby::{Hello, Id, Position, Report, Room};
@@ -110,6 +110,8 @@ pub enum Order<'a> {
     /// Save what was included, which is about to be overwritten. With `is_last`, the comparison has reached its end.
     /// Answered with `Kept`.
     Rescue { is_last: bool },
+    /// Send each `Doubt` that power cuts have left since the copy last had a position, and then `Done`.
+    Doubts,
 }
 
 /// From a standby to the primary.
@@ -133,6 +135,7 @@ pub enum Reply {
     Kept(Answer<()>),
     History(History),
     Regions(Vec<Region>),
+    Doubt(Doubt),
 }
 
 /// What a runner shows of itself. Only the primary has a service and standbys.

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use crate::commands::damage_file;
 use crate::harness::Group;
 
 /// More than `outvoted` takes.
@@ -73,4 +74,22 @@ async fn an_ordinary_failover_rescues_nothing() {
     group.whole().await;
     assert!(!group.data(0).join("unacknowledged").exists());
     assert!(!group.dir.join("state0/rescued").exists());
+}
+
+#[tokio::test]
+async fn old_bytes_that_a_power_cut_leaves_under_a_new_mtime_are_not_damage() {
+    testkit::needs::root();
+    let mut group = Group::new().up().await;
+    assert_eq!(group.ask(0, "put a good").await, "ok");
+
+    group.cut_power(&[0, 1, 2]);
+    (1..3).for_each(|standby| damage_file(&group, standby, "a"));
+    (0..3).for_each(|machine| _ = group.start(machine));
+    group.whole().await;
+
+    for machine in 0..3 {
+        assert_eq!(fs::read(group.data(machine).join("a")).unwrap(), b"good");
+        assert!(!group.dir.join(format!("state{machine}/outvoted")).exists());
+        assert!(!group.dir.join(format!("state{machine}/rescued")).exists());
+    }
 }

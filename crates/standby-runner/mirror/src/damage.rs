@@ -9,10 +9,12 @@ use crate::compare::{Difference, compare};
 use crate::dirty::Dirty;
 use crate::path::RelativePath;
 use crate::ranges::{BLOCK, Ranges};
+use crate::resume::doubts_of_both;
 use crate::scan::{Links, Scan, value_of};
 use crate::scope::{Region, Scope};
 use crate::source::{Damage, Source, Tracker};
 use crate::target::Target;
+use crate::trail::Doubts;
 use crate::tree::InodeId;
 
 /// The witness is asked about this many blocks at once.
@@ -37,6 +39,7 @@ pub(crate) fn differences(
     scope: Scope,
     at_stake: &Scope,
 ) -> io::Result<Findings> {
+    let doubts = doubts_of_both(source, target)?;
     let theirs = target.scan(&scope)?;
     let mut ours = Scan::within(&source.tree, scope);
     let mut inquiry = Inquiry {
@@ -45,6 +48,7 @@ pub(crate) fn differences(
         target,
         dirty: Dirty::default(),
         at_stake,
+        doubts,
         to_rescue: Scope::default(),
         can_keep_aside: true,
     };
@@ -122,6 +126,7 @@ struct Inquiry<'a, T> {
     target: &'a mut T,
     dirty: Dirty,
     at_stake: &'a Scope,
+    doubts: Doubts,
     to_rescue: Scope,
     /// The target has not yet refused to keep a file aside.
     can_keep_aside: bool,
@@ -190,6 +195,7 @@ impl<T: Target> Inquiry<'_, T> {
             let witness = testimony.get(index).copied().flatten();
             match self.dispute(file, block, witness)?.repair() {
                 Repair::Overwrite => {}
+                Repair::OverwriteOutvoted | Repair::OverwriteOnceKept if self.is_in_doubt(file, block)? => {}
                 Repair::OverwriteOutvoted => file.keep(block, false),
                 Repair::OverwriteOnceKept => file.keep(block, true),
                 Repair::Leave => {
@@ -218,6 +224,12 @@ impl<T: Target> Inquiry<'_, T> {
             witness: witness.filter(|_| changed.is_complete() && !has_changed),
             is_explained: file.is_behind || has_changed,
         })
+    }
+
+    /// What a power cut explains is not damage, so the target's version is not worth keeping.
+    fn is_in_doubt(&self, file: &DifferingFile, block: &DifferingBlock) -> io::Result<bool> {
+        let Some(inode) = self.source.tree.find(&file.path)? else { return Ok(false) };
+        Ok(self.doubts.explain(&file.path, &block.range, inode.mtime()?))
     }
 
     fn blame_primary(&self, file: &DifferingFile, block: &DifferingBlock) -> io::Error {

@@ -58,6 +58,6 @@ pub use sharing::SharedCopy;
 pub use source::{Damage, Fault, Source};
 pub use syncs::Syncs;
 pub use target::Target;
-pub use trail::{Ending, History, Milestone, OwnChanges, Point, Step, Trail};
+pub use trail::{Doubt, Doubts, Ending, History, Milestone, OwnChanges, Point, Step, Trail};
 pub use tree::{Tree, is_full};
 pub use verdict::{Verdict, judge};

@@ -10,7 +10,7 @@ use crate::path::RelativePath;
 use crate::scope::{Region, Scope};
 use crate::source::Source;
 use crate::target::Target;
-use crate::trail::{Milestone, Point};
+use crate::trail::{Doubts, Milestone, Point};
 
 /// An interrupted refill repeats no more than this.
 const BYTES_BETWEEN_MILESTONES: u64 = 2 << 20;
@@ -43,6 +43,19 @@ pub(crate) fn scope_of_own_changes(source: &Source, target: &mut impl Target) ->
         Some(parting) => target.changed_since(Point::Position(parting)),
         None => Ok(Scope::everything()),
     }
+}
+
+/// What power cuts have left in doubt on either side since the target last followed a primary.
+pub(crate) fn doubts_of_both(source: &Source, target: &mut impl Target) -> io::Result<Doubts> {
+    let theirs = target.history()?.unwrap_or_default();
+    let last_epoch =
+        theirs.spans.last().map(|span| span.epoch).or(theirs.milestone.map(|passed| passed.epoch));
+
+    let mut doubts = target.doubts()?;
+    if let Some(epoch) = last_epoch {
+        doubts.extend(source.trail.doubts_after(epoch).iter());
+    }
+    Ok(doubts)
 }
 
 /// Sends the changes of a first round, and tells the target now and then how far they have brought it.

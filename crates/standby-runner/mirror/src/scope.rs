@@ -156,6 +156,12 @@ impl Scope {
             || path.parent().is_some_and(|parent| self.covers(&Region::Directory(parent)))
     }
 
+    /// Whether its trees, ranges or directories have these bytes.
+    pub(crate) fn has_bytes(&self, path: &RelativePath, range: &Range<u64>) -> bool {
+        let is_in_directory = || path.parent().is_some_and(|parent| self.covers(&Region::Directory(parent)));
+        self.covers(&Region::Bytes(path.clone(), range.clone())) || range.end <= EXTENT && is_in_directory()
+    }
+
     /// Regions that make up this scope.
     pub fn regions(&self) -> impl Iterator<Item = Region> {
         let unbounded =

@@ -8,7 +8,7 @@ use standby::Urgency;
 use crate::path::RelativePath;
 use crate::scan::Checksums;
 use crate::scope::Scope;
-use crate::trail::{History, Milestone, Point};
+use crate::trail::{Doubts, History, Milestone, Point};
 
 /// The copy that is refilled.
 pub trait Target {
@@ -21,6 +21,10 @@ pub trait Target {
     /// Where it [has changed](crate::Trail::since) after a point of its history.
     fn changed_since(&mut self, _point: Point) -> io::Result<Scope> {
         Ok(Scope::everything())
+    }
+    /// What power cuts have [left in doubt](crate::Trail::doubts_after) since it last had a position.
+    fn doubts(&mut self) -> io::Result<Doubts> {
+        Ok(Doubts::default())
     }
     /// Has it note in its trail how far the changes that were sent have brought it.
     fn pass(&mut self, _milestone: Milestone) -> io::Result<()> {

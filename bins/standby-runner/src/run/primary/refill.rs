@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mirror::{Checksums, History, Milestone, Point, Reader, RelativePath, Scope, Source, Target};
+use mirror::{Checksums, Doubts, History, Milestone, Point, Reader, RelativePath, Scope, Source, Target};
 use standby::Urgency;
 
 use crate::protocol::{self, Answer, Order, Progress, Reply};
@@ -107,6 +107,20 @@ impl<R: Recipient> Target for Remote<R> {
             reply = self.link.wait(self.link.reply())?;
         }
         matches!(reply, Reply::Done).then_some(scope).ok_or_else(unexpected)
+    }
+
+    fn doubts(&mut self) -> io::Result<Doubts> {
+        let mut doubts = Doubts::default();
+        if self.recipient.revision() < 3 {
+            return Ok(doubts);
+        }
+
+        let mut reply = self.call(&Order::Doubts)?;
+        while let Reply::Doubt(doubt) = reply {
+            doubts.extend([doubt]);
+            reply = self.link.wait(self.link.reply())?;
+        }
+        matches!(reply, Reply::Done).then_some(doubts).ok_or_else(unexpected)
     }
 
     fn pass(&mut self, milestone: Milestone) -> io::Result<()> {

@@ -124,6 +124,7 @@ impl<'a> Standby<'a> {
             Order::ScanIncluded => self.replica.begin_scan_within(std::mem::take(&mut self.included)),
             Order::Pass(milestone) => self.written(copy.trail.pass(milestone))?,
             Order::Rescue { is_last } => self.rescue(is_last)?,
+            Order::Doubts => self.send_doubts()?,
             Order::Discard(path) => {
                 copy.doubt();
                 let error = io::Error::other(format!("this copy differs from the others at {path}"));
@@ -152,6 +153,19 @@ impl<'a> Standby<'a> {
     fn send_history(&self) -> io::Result<()> {
         self.written(self.node.copy.mark_trail())?;
         self.replica.reply(&Reply::History(self.node.copy.trail.history()))
+    }
+
+    fn send_doubts(&self) -> io::Result<()> {
+        let copy = &self.node.copy;
+        let was_being_refilled = copy.local().integrity == Integrity::Partial;
+
+        for mut doubt in copy.trail.doubts_after(u64::MAX).iter() {
+            if was_being_refilled {
+                doubt.synced = None;
+            }
+            self.replica.reply(&Reply::Doubt(doubt))?;
+        }
+        self.replica.reply(&Reply::Done)
     }
 
     fn send_regions(&self, scope: &Scope) -> io::Result<()> {

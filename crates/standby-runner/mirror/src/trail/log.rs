@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use standby::Span;
 
 use super::files::{Series, damaged, put, take};
-use super::{History, Milestone, Point};
+use super::{Doubt, Doubts, History, Milestone, Point};
 use crate::scope::{Region, Scope};
 
 /// The log is split into this many files, and the oldest is dropped.
@@ -26,6 +26,8 @@ pub(super) enum Record {
     Mark(Span),
     Region(Region),
     Milestone(Milestone),
+    /// Also counts as a region. Version 0.4 takes it for damage, and compares everything.
+    Doubt(Doubt),
 }
 
 /// The end of the log at one moment.
@@ -111,7 +113,7 @@ impl Log {
     fn remember(&mut self, record: Record) {
         match record {
             Record::Summary(history) => self.history = history,
-            Record::Region(region) => self.recent.add(region),
+            Record::Region(region) | Record::Doubt(Doubt { area: region, .. }) => self.recent.add(region),
             Record::Milestone(milestone) => {
                 self.history.milestone = Some(milestone);
                 self.recent = Scope::default();
@@ -145,6 +147,11 @@ impl Log {
         self.file.metadata()?.modified()
     }
 
+    /// The part after the last mark of this epoch or an earlier one.
+    pub(super) fn after_epoch(&self, epoch: u64) -> Tail {
+        Tail { series: self.series.clone(), start: Start::EndOfEpoch(epoch), end: self.end }
+    }
+
     /// `None` if the copy has not been at this point.
     pub(super) fn after(&self, point: Point) -> Option<Tail> {
         let start = match point {
@@ -168,6 +175,7 @@ pub(super) struct Tail {
 enum Start {
     LastMarkIn(Span),
     LastMilestone,
+    EndOfEpoch(u64),
 }
 
 impl Start {
@@ -175,6 +183,7 @@ impl Start {
         match (self, record) {
             (Self::LastMarkIn(span), Record::Mark(mark)) => mark.begins_like(span) && mark.last <= span.last,
             (Self::LastMilestone, Record::Milestone(_)) => true,
+            (Self::EndOfEpoch(epoch), Record::Mark(mark)) => mark.epoch <= *epoch,
             _ => false,
         }
     }
@@ -184,15 +193,33 @@ impl Tail {
     /// Fails if a part of it has been dropped.
     pub(super) fn read(&self) -> io::Result<Scope> {
         let mut scope = Scope::default();
+        self.visit_backwards(|record| {
+            if let Record::Region(region) | Record::Doubt(Doubt { area: region, .. }) = record {
+                scope.add(region);
+            }
+        })?;
+        Ok(scope)
+    }
+
+    pub(super) fn doubts(&self) -> Doubts {
+        let mut doubts = Doubts::default();
+        // The log may not reach its start. A doubt that is missed only makes a refill keep more aside.
+        let _ = self.visit_backwards(|record| {
+            if let Record::Doubt(doubt) = record {
+                doubts.extend([doubt]);
+            }
+        });
+        doubts
+    }
+
+    fn visit_backwards(&self, mut visit: impl FnMut(Record)) -> io::Result<()> {
         for number in (0..=self.end.file).rev() {
             let length = (number == self.end.file).then_some(self.end.length);
             for record in read(&self.series, number, length)?.into_iter().rev() {
                 if self.start.is_at(&record) {
-                    return Ok(scope);
+                    return Ok(());
                 }
-                if let Record::Region(region) = record {
-                    scope.add(region);
-                }
+                visit(record);
             }
         }
         Err(damaged())

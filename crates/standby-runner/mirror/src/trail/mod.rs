@@ -4,6 +4,7 @@
 //! [`Trail::since`] returns.** A trail that cannot keep this up deletes itself, and the whole tree is compared.
 
 mod activity;
+mod doubt;
 mod files;
 mod footprint;
 mod log;
@@ -24,6 +25,7 @@ use crate::path::RelativePath;
 use crate::scope::{Region, Scope};
 use crate::tree::{Tree, ctime};
 use activity::{Activity, Blank};
+pub use doubt::{Doubt, Doubts};
 use footprint::footprints;
 use log::{Log, Record};
 
@@ -223,6 +225,12 @@ impl Trail {
         tail.and_then(|tail| tail.read().ok()).unwrap_or_else(Scope::everything)
     }
 
+    /// What power cuts have left in doubt since the copy last had a position of this epoch or an earlier one.
+    pub fn doubts_after(&self, epoch: u64) -> Doubts {
+        let tail = self.state.lock().open.as_ref().map(|(log, _)| log.after_epoch(epoch));
+        tail.map(|tail| tail.doubts()).unwrap_or_default()
+    }
+
     /// The files may differ anywhere, so the next refill compares them all.
     pub fn forget(&self) -> io::Result<()> {
         let mut state = self.state.lock();
@@ -354,7 +362,9 @@ impl Home {
             }
             Ending::PowerCut => {
                 let mut log = Log::open(&self.directory, self.most_bytes, Some(checkpoint.log_end))?;
-                in_use.regions().try_for_each(|area| log.append(Record::Region(area)))?;
+                for area in in_use.regions() {
+                    log.append(Record::Doubt(Doubt { area, synced: Some(checkpoint.time) }))?;
+                }
                 (log, OwnChanges { until: checkpoint.time.into(), later: in_use })
             }
         };

@@ -7,8 +7,8 @@ use std::{fs, io};
 
 use bytes::Bytes;
 use mirror::{
-    Applier, Change, Checksums, Ending, History, Journal, Milestone, Point, RelativePath, Scan, Scope, Step,
-    Target, Trail, Tree,
+    Applier, Change, Checksums, Doubts, Ending, History, Journal, Milestone, Point, RelativePath, Scan,
+    Scope, Step, Target, Trail, Tree,
 };
 use standby::{Entry, Position};
 use testkit::{Rng, TempDir, snapshot};
@@ -31,6 +31,7 @@ struct Cost {
     compared: u64,
     sent: u64,
     has_compared_all: bool,
+    kept_aside: Vec<String>,
 }
 
 impl Machine {
@@ -180,6 +181,10 @@ impl<F: FnMut(&Cost) -> bool> Target for Refilled<'_, F> {
         self.step().map(|()| self.machine.trail.since(point))
     }
 
+    fn doubts(&mut self) -> io::Result<Doubts> {
+        Ok(self.machine.trail.doubts_after(u64::MAX))
+    }
+
     fn pass(&mut self, milestone: Milestone) -> io::Result<()> {
         self.step().and_then(|()| self.machine.trail.pass(milestone))
     }
@@ -218,7 +223,8 @@ impl<F: FnMut(&Cost) -> bool> Target for Refilled<'_, F> {
         Vec::new()
     }
 
-    fn keep_aside(&mut self, _: &RelativePath, _: Vec<u64>) -> io::Result<Result<(), String>> {
+    fn keep_aside(&mut self, path: &RelativePath, _: Vec<u64>) -> io::Result<Result<(), String>> {
+        self.cost.kept_aside.push(path.to_string());
         Ok(Ok(()))
     }
 }
@@ -508,4 +514,35 @@ fn changes_of_every_kind_that_the_primary_has_lost_are_rescued_once() {
     snapshot(&spared.dir.join("expected")).assert_equals(&snapshot(&spared.dir.join("rescued/1/files")));
     assert_eq!(fs::read_to_string(spared.dir.join("rescued/1/absent.txt")).unwrap(), "./d\n./deleted\n");
     assert_eq!(spared.dir.join("rescued").read_dir().unwrap().count(), 1);
+}
+
+#[test]
+fn a_power_cut_on_either_side_explains_old_bytes_in_recent_files_once() {
+    let spoil = |machine: &Machine, names: &str| {
+        let script =
+            format!("for f in {names}; do touch -r $f ../time; echo $$ 1<>$f; touch -r ../time $f; done");
+        shell(&machine.data(), &script);
+    };
+
+    for hit in 0..2 {
+        let founder = Machine::founder(|data| shell(data, "seq 9 | tee {1..9} archive; touch -d @1 archive"));
+        let mut machines = [founder, Machine::new()];
+        let primary = machines[0].lead(1);
+        machines[1].refill(&primary);
+        shell(&primary.at, "for f in {1..9}; do echo new 1<>$f; done");
+        machines[1].follow(&primary, usize::MAX);
+        machines[0].resign(primary);
+
+        spoil(&machines[hit], "*");
+        machines[hit].cut_power(false);
+        machines[hit].restart(Ending::Complete);
+        let primary = machines[0].lead(2);
+        assert_eq!(machines[1].refill(&primary).kept_aside, ["./archive"]);
+
+        shell(&primary.at, "echo newer 1<>1");
+        machines[1].follow(&primary, usize::MAX);
+        machines[1].restart(Ending::Complete);
+        spoil(&machines[1], "1");
+        assert_eq!(machines[1].refill(&primary).kept_aside, ["./1"]);
+    }
 }
