@@ -10,6 +10,7 @@ import time
 from pathlib import Path
 
 import disks
+from service import GAUGES, WIDTH
 from testbed.group import SERVICE, Group, start_etcd
 from testbed.machine import Machine
 from testbed.network import Router
@@ -42,6 +43,10 @@ class Cluster:
         start_etcd(self.machines, [machine.disk / "etcd" for machine in self.machines], "--heartbeat-interval=50", "--election-timeout=300")
         (seed := self.run.data / "seed").mkdir()
         (seed / "bulk").write_bytes(self.random.randbytes(BULK_BYTES))
+        (seed / "gauges").mkdir()
+        for number in range(GAUGES):
+            (seed / "gauges" / str(number)).write_bytes(self.random.randbytes(WIDTH))
+
         script = Path(__file__).resolve().with_name("service.py")
         service_address = "127.0.0.1" if self.gated else "0.0.0.0"
         service = [sys.executable, "-S", str(script), str(self.group.mount), service_address, str(SERVICE)]

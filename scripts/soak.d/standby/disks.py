@@ -95,6 +95,14 @@ def damage(data: Path, safe: dict[Path, os.stat_result], rng: random.Random) -> 
             os.utime(path, ns=(now.st_atime_ns, now.st_mtime_ns))
 
 
+def restore_bytes(path: Path, old: bytes) -> None:
+    """Leaves old bytes under the new mtime, as ext4 does if only its journal was written."""
+    facts = path.stat()
+    with path.open("r+b") as file:
+        file.write(old)
+    os.utime(path, ns=(facts.st_atime_ns, facts.st_mtime_ns))
+
+
 def rot(path: Path, rng: random.Random) -> None:
     """Zeroes one sector, and keeps the size and the mtime."""
     facts = path.stat()

@@ -4,13 +4,20 @@ import random
 import signal
 from dataclasses import dataclass
 
-from cluster import BULK_BYTES, Cluster
-from interruptions import interrupt_catch_up
+from cluster import Cluster
+from fills import (
+    LONG_FILL_SECONDS,
+    SHORT_FILL_SECONDS,
+    await_writes_before_fill_ends,
+    begin_refill,
+)
+from gauges import measure_and_cut_power
+from interruptions import end_somehow, interrupt_catch_up
 from load import Request
 from sicknesses import clone, fill_all_disks, roll_back, rot, slow_down
 from testbed.group import RUNNERS
 from testbed.machine import Machine
-from testbed.waiting import PATIENCE, Stuck
+from testbed.waiting import Stuck
 from weaknesses import WEAKNESSES, challenge_status
 
 WAYS = [
@@ -31,12 +38,15 @@ SLOW_LINK, ROLLED_BACK, ONE_STAYS_OFF = ["standby with a slow link", "rolled bac
 CLONE, CLONE_STARTS_FIRST, ALL_FULL = ["a clone", "a clone, and first to start", "all disks full"]
 CHALLENGES = {f"status when a standby's {weakness}": weakness for weakness in WEAKNESSES}
 CATCH_UPS = [f"{role} lost, and again as it catches up" for role in ("primary", "standby")]
+CRASHES_IN_FILL = [f"{role} crashes during a long fill" for role in ("primary", "standby")]
+POWER_CUT_IN_FILL = "all lose power during a long fill"
 SICKNESSES = [f"{role} with a {way}" for role in ("primary", "standby") for way in ("hung disk", "rotten file")]
 SICKNESSES += [SLOW_LINK, ROLLED_BACK, ONE_STAYS_OFF, CLONE, CLONE_STARTS_FIRST, ALL_FULL, *CHALLENGES, *CATCH_UPS]
+SICKNESSES += [*CRASHES_IN_FILL, POWER_CUT_IN_FILL]
 KINDS = [f"{role} {way}" for role in ("primary", "standby") for way in WAYS] + DISASTERS + SICKNESSES
 UPGRADE = "a machine is upgraded"
 # After these, what the service had not synced may be gone.
-POWER_CUTS = (POWER_CUT, ONE_STAYS_OFF)
+POWER_CUTS = (POWER_CUT, ONE_STAYS_OFF, POWER_CUT_IN_FILL)
 
 
 def lose(cluster: Cluster, victim: Machine, way: str, rng: random.Random) -> None:
@@ -74,19 +84,6 @@ def lose(cluster: Cluster, victim: Machine, way: str, rng: random.Random) -> Non
             raise ValueError(way)
 
 
-def begin_refill(cluster: Cluster, target: Machine) -> None:
-    """Wipes a standby, and returns while it is being refilled over a slow link."""
-
-    def not_begun() -> str | None:
-        trouble = cluster.group.trouble()
-        return None if cluster.group.row(target).get("role") == "refilling" else f"{target.name} was not seen refilling: {trouble}"
-
-    cluster.wipe(target)
-    cluster.router.throttle(target, BULK_BYTES / (6 * PATIENCE))
-    target.revive()
-    cluster.wait(not_begun, every=0.15)
-
-
 def take_store_away(cluster: Cluster) -> None:
     starts = cluster.service_starts()
     for machine in cluster.machines:
@@ -110,7 +107,7 @@ class Fault:
         primary, *standbys = cluster.group.by_role()
         standby, third = self.rng.sample(standbys, 2)
         if self.kind == POWER_CUT:
-            cluster.cut_power(*cluster.machines)
+            measure_and_cut_power(cluster, cluster.machines, self.rng)
         elif self.kind == STORE_AWAY:
             take_store_away(cluster)
             return f"{primary.name} leads", cluster.machines
@@ -119,7 +116,7 @@ class Fault:
             cluster.group.upgrade(machine, cluster.run.program)
             return machine.name, cluster.machines
         elif self.kind == ONE_STAYS_OFF:
-            cluster.cut_power(*cluster.machines)
+            measure_and_cut_power(cluster, cluster.machines, self.rng)
             primary.revive()
             standby.revive()
             return f"{third.name} stays off", [primary, standby]
@@ -143,9 +140,21 @@ class Fault:
             return interrupt_catch_up(cluster, victim, self.rng), [machine for machine in cluster.machines if machine is not victim]
         elif self.kind in CHALLENGES:
             return challenge_status(cluster, standby, CHALLENGES[self.kind], self.rng)
+        elif self.kind in CRASHES_IN_FILL:
+            victim = primary if self.kind.startswith("primary") else third
+            begin_refill(cluster, standby, LONG_FILL_SECONDS)
+            cluster.linger(self.rng.uniform(0, 2))
+            way = end_somehow(cluster, victim, self.rng)
+            await_writes_before_fill_ends(cluster, standby, requests)
+            return f"{victim.name} {way} while {primary.name} fills {standby.name}", []
+        elif self.kind == POWER_CUT_IN_FILL:
+            begin_refill(cluster, standby, LONG_FILL_SECONDS)
+            measure_and_cut_power(cluster, [primary, third], self.rng)
+            await_writes_before_fill_ends(cluster, standby, requests)
+            return f"{primary.name} filled {standby.name}", []
         elif self.kind == SECOND_FAULT:
             victim, way = [primary, third, standby][self.earlier % 3], self.rng.choice(["killed", "cut off", "frozen", "rebooted"])
-            begin_refill(cluster, standby)
+            begin_refill(cluster, standby, SHORT_FILL_SECONDS)
             cluster.linger(self.rng.uniform(0, 1))
             lose(cluster, victim, way, self.rng)
             cluster.linger(1.5 * cluster.expiry)

@@ -14,14 +14,16 @@ INTERRUPTIONS = 3
 
 
 def churn(cluster: Cluster, doors: list[Machine], rng: random.Random) -> None:
-    request = f"churn {rng.random()}"
+    ask_until_done(cluster, doors, f"churn {rng.random()}")
 
+
+def ask_until_done(cluster: Cluster, doors: list[Machine], request: str) -> None:
     def not_done() -> str | None:
         for door in doors:
             with contextlib.closing(Connection(door, PUBLIC if cluster.gated else SERVICE)) as connection:
                 if (answer := connection.ask(request)) == []:
                     return None
-        return f"the service does not churn: {answer}"
+        return f"the service does not carry out `{request}`: {answer}"
 
     cluster.wait(not_done)
 

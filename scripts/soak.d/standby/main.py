@@ -12,6 +12,7 @@ import time
 from pathlib import Path
 
 import disks
+import gauges
 import history
 from cluster import Cluster
 from faults import KINDS, POWER_CUTS, Fault
@@ -54,6 +55,7 @@ class Soak:
         self.run.counts["faults at the first green `status`"] += len(series) - 1
         self.check_ledgers(requests, power_back)
         self.check_copies()
+        self.run.report(gauges.taken_for_damage(cluster))
 
     def suffer(self, fault: Fault, requests: list[Request], is_first: bool, is_last: bool) -> float:
         """Strikes at once, and returns as soon as `status` exits with 0 again. The result is when the strike was complete."""

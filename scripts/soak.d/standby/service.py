@@ -6,6 +6,7 @@ A request is a line: `add LEDGER NUMBER`, `last LEDGER` or `all LEDGER`. The ans
 ledger's length and last number, for the third all its numbers, and for an error a string. Every answer is read from the files.
 
 `churn SEED` changes the folder `churn` at random, which gives a machine that is away more to miss than the ring holds.
+`measure NUMBER` overwrites all files in the folder `gauges` in place and without a sync, as a store of metrics does. Each `add` overwrites one.
 """
 
 import functools
@@ -23,6 +24,8 @@ from pathlib import Path
 
 SYNCED, UNSYNCED = ("wal", "journal"), ("appended", "renamed")
 LEDGERS = SYNCED + UNSYNCED
+# More files than the runner keeps in `outvoted`.
+GAUGES = 1100
 # Bytes for each number. It divides a block, so a full disk tears no number.
 WIDTH = array("q").itemsize
 
@@ -121,13 +124,23 @@ def churn(rng: random.Random) -> None:
     old.rename(new)
 
 
+def set_gauge(number: int, value: int) -> None:
+    with Path(sys.argv[1], "gauges", str(number)).open("r+b") as file:
+        file.write(array("q", [value]).tobytes())
+
+
 def answer(verb: str, name: str, value: str = "") -> object:
     try:
         if verb == "churn":
             churn(random.Random(name))
             return []
+        if verb == "measure":
+            for number in range(GAUGES):
+                set_gauge(number, int(name))
+            return []
         with LOCKS[name]:
             if verb == "add":
+                set_gauge(int(value) % GAUGES, int(value))
                 ledger(name).add(int(value))
             return ledger(name).all() if verb == "all" else ledger(name).last()
     except (OSError, ValueError, sqlite3.Error) as error:
