@@ -130,3 +130,13 @@ fn revision_2_adds_these_bytes() {
     let history = History { spans: vec![Span { epoch: 7, first: 1, last: 9 }], milestone: None };
     assert_eq!(frame(&[Reply::History(history), Reply::Regions(vec![])])[4..], [8, 1, 7, 1, 9, 0, 9, 0]);
 }
+
+#[test]
+fn revision_3_adds_these_bytes() {
+    assert_eq!(frame(&[Order::Rescue { is_last: true }, Order::Doubts])[4..], [16, 1, 17]);
+
+    let bytes = [10, 2, 1, b'd', 1, 14, 18];
+    let reply: Reply = protocol::decode(&bytes).unwrap();
+    assert!(matches!(&reply, Reply::Doubt(doubt) if doubt.synced == Some(mirror::Time(7, 9))));
+    assert_eq!(frame(&reply)[4..], bytes);
+}
