@@ -9,7 +9,7 @@ use crate::compare::{Difference, compare};
 use crate::dirty::Dirty;
 use crate::path::RelativePath;
 use crate::ranges::{BLOCK, Ranges};
-use crate::resume::doubts_of_both;
+use crate::resume::doubts_of_source;
 use crate::scan::{Links, Scan, value_of};
 use crate::scope::{Region, Scope};
 use crate::source::{Damage, Source, Tracker};
@@ -39,7 +39,8 @@ pub(crate) fn differences(
     scope: Scope,
     at_stake: &Scope,
 ) -> io::Result<Findings> {
-    let doubts = doubts_of_both(source, target)?;
+    let our_doubts = doubts_of_source(source, target)?;
+    let their_doubts = target.doubts()?;
     let theirs = target.scan(&scope)?;
     let mut ours = Scan::within(&source.tree, scope);
     let mut inquiry = Inquiry {
@@ -48,7 +49,8 @@ pub(crate) fn differences(
         target,
         dirty: Dirty::default(),
         at_stake,
-        doubts,
+        our_doubts,
+        their_doubts,
         to_rescue: Scope::default(),
         can_keep_aside: true,
     };
@@ -99,6 +101,10 @@ impl DifferingFile {
         }
     }
 
+    fn has_changed(&self, block: &DifferingBlock, changed: &Dirty) -> bool {
+        changed.covers(&self.path) || changed.touches(self.id, &block.range)
+    }
+
     fn keep(&mut self, block: &DifferingBlock, is_required: bool) {
         // Zeros are what a power cut leaves of unsynced data, in any number of files, and are not worth keeping.
         if block.theirs != Some(0) {
@@ -126,7 +132,8 @@ struct Inquiry<'a, T> {
     target: &'a mut T,
     dirty: Dirty,
     at_stake: &'a Scope,
-    doubts: Doubts,
+    our_doubts: Doubts,
+    their_doubts: Doubts,
     to_rescue: Scope,
     /// The target has not yet refused to keep a file aside.
     can_keep_aside: bool,
@@ -160,8 +167,20 @@ impl<T: Target> Inquiry<'_, T> {
             return Ok(());
         }
 
-        file.undecided.push(DifferingBlock { range, ours, theirs });
+        let block = DifferingBlock { range, ours, theirs };
+        if ours.is_some() && self.is_vote_useless(file, &block)? {
+            return self.overwrite(file, &block);
+        }
+
+        file.undecided.push(block);
         if file.undecided.len() < BLOCKS_AT_ONCE { Ok(()) } else { self.decide(file) }
+    }
+
+    /// A vote takes a round trip for each file. It says nothing about a block that has changed meanwhile, or about one
+    /// that the source's own power cut has left in doubt, since the witness was made equal to the source after that.
+    fn is_vote_useless(&self, file: &DifferingFile, block: &DifferingBlock) -> io::Result<bool> {
+        let has_changed = file.has_changed(block, &*self.tracker.freeze()?);
+        Ok(has_changed || self.is_in_doubt(&self.our_doubts, file, block)?)
     }
 
     fn conclude(&mut self, mut file: DifferingFile) -> io::Result<()> {
@@ -195,7 +214,8 @@ impl<T: Target> Inquiry<'_, T> {
             let witness = testimony.get(index).copied().flatten();
             match self.dispute(file, block, witness)?.repair() {
                 Repair::Overwrite => {}
-                Repair::OverwriteOutvoted | Repair::OverwriteOnceKept if self.is_in_doubt(file, block)? => {}
+                Repair::OverwriteOutvoted | Repair::OverwriteOnceKept
+                    if self.is_in_doubt(&self.their_doubts, file, block)? => {}
                 Repair::OverwriteOutvoted => file.keep(block, false),
                 Repair::OverwriteOnceKept => file.keep(block, true),
                 Repair::Leave => {
@@ -217,7 +237,7 @@ impl<T: Target> Inquiry<'_, T> {
         witness: Option<u128>,
     ) -> io::Result<Dispute<u128>> {
         let changed = self.tracker.freeze()?;
-        let has_changed = changed.covers(&file.path) || changed.touches(file.id, &block.range);
+        let has_changed = file.has_changed(block, &changed);
         Ok(Dispute {
             primary: block.ours,
             target: block.theirs,
@@ -227,9 +247,9 @@ impl<T: Target> Inquiry<'_, T> {
     }
 
     /// What a power cut explains is not damage, so the target's version is not worth keeping.
-    fn is_in_doubt(&self, file: &DifferingFile, block: &DifferingBlock) -> io::Result<bool> {
+    fn is_in_doubt(&self, doubts: &Doubts, file: &DifferingFile, block: &DifferingBlock) -> io::Result<bool> {
         let Some(inode) = self.source.tree.find(&file.path)? else { return Ok(false) };
-        Ok(self.doubts.explain(&file.path, &block.range, inode.mtime()?))
+        Ok(doubts.explain(&file.path, &block.range, inode.mtime()?))
     }
 
     fn blame_primary(&self, file: &DifferingFile, block: &DifferingBlock) -> io::Error {

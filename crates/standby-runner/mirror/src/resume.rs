@@ -45,17 +45,13 @@ pub(crate) fn scope_of_own_changes(source: &Source, target: &mut impl Target) ->
     }
 }
 
-/// What power cuts have left in doubt on either side since the target last followed a primary.
-pub(crate) fn doubts_of_both(source: &Source, target: &mut impl Target) -> io::Result<Doubts> {
+/// What power cuts have left in doubt on the source since the target last followed a primary.
+pub(crate) fn doubts_of_source(source: &Source, target: &mut impl Target) -> io::Result<Doubts> {
     let theirs = target.history()?.unwrap_or_default();
     let last_epoch =
         theirs.spans.last().map(|span| span.epoch).or(theirs.milestone.map(|passed| passed.epoch));
 
-    let mut doubts = target.doubts()?;
-    if let Some(epoch) = last_epoch {
-        doubts.extend(source.trail.doubts_after(epoch).iter());
-    }
-    Ok(doubts)
+    Ok(last_epoch.map(|epoch| source.trail.doubts_after(epoch)).unwrap_or_default())
 }
 
 /// Sends the changes of a first round, and tells the target now and then how far they have brought it.

@@ -20,7 +20,7 @@ pub struct Doubt {
     pub synced: Option<Time>,
 }
 
-/// The doubts of one or more copies.
+/// The doubts of one copy.
 #[derive(Debug, Default)]
 pub struct Doubts {
     areas: Scope,

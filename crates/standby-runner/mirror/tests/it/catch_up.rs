@@ -32,6 +32,7 @@ struct Cost {
     sent: u64,
     has_compared_all: bool,
     kept_aside: Vec<String>,
+    votes: u64,
 }
 
 impl Machine {
@@ -220,6 +221,7 @@ impl<F: FnMut(&Cost) -> bool> Target for Refilled<'_, F> {
     }
 
     fn ask_witness(&mut self, _: &RelativePath, _: Vec<u64>) -> Vec<Option<u128>> {
+        self.cost.votes += 1;
         Vec::new()
     }
 
@@ -537,7 +539,9 @@ fn a_power_cut_on_either_side_explains_old_bytes_in_recent_files_once() {
         machines[hit].cut_power(false);
         machines[hit].restart(Ending::Complete);
         let primary = machines[0].lead(2);
-        assert_eq!(machines[1].refill(&primary).kept_aside, ["./archive"]);
+        let cost = machines[1].refill(&primary);
+        assert_eq!(cost.kept_aside, ["./archive"]);
+        assert_eq!(cost.votes, if hit == 0 { 1 } else { 10 });
 
         shell(&primary.at, "echo newer 1<>1");
         machines[1].follow(&primary, usize::MAX);
@@ -545,4 +549,20 @@ fn a_power_cut_on_either_side_explains_old_bytes_in_recent_files_once() {
         spoil(&machines[1], "1");
         assert_eq!(machines[1].refill(&primary).kept_aside, ["./1"]);
     }
+}
+
+#[test]
+fn files_that_change_during_a_comparison_cost_no_votes() {
+    let mut founder = Machine::founder(|data| shell(data, "echo old | tee {1..9}"));
+    let mut standby = Machine::new();
+    let primary = founder.lead(1);
+    standby.refill(&primary);
+    standby.restart(Ending::Untraced);
+
+    let once = std::sync::Once::new();
+    let cost = standby.try_refill(&primary, |_| {
+        once.call_once(|| shell(&primary.at, "for f in *; do echo new 1<>$f; done"));
+        true
+    });
+    assert_eq!(cost.unwrap().votes, 0);
 }
