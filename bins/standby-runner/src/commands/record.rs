@@ -126,7 +126,7 @@ pub(crate) async fn promote(config: &Config, values: &Values) -> anyhow::Result<
     {
         bail!("{} has the latest data and needs no promotion: see `standby-runner status`", machine.address);
     }
-    let warning = "all other copies will be overwritten with this one, and what only they have is lost: make sure \
+    let warning = "all other copies will be overwritten with this one, and the service loses what only they have: make sure \
                    that their runners are stopped, save their `data` directories if you can, and add --accept-loss";
     ensure!(values.switch(key!("accept-loss")), Failure::usage(warning));
     let old = stored.unwrap_or(Record::new(group, marks.copy, 2));
