@@ -14,7 +14,7 @@ use mirror::{Change, Journal, Operation, OwnChanges, Time, Trail, Tree};
 use parking_lot::Mutex;
 use standby::{Halt, Id, Integrity, Local, Marks, Position, Record};
 
-use crate::known_machines;
+use crate::last_record;
 use crate::marks_file::{MARKS, Stored};
 use crate::reached::{self, Reached};
 use crate::reserve::{self, Reserve};
@@ -28,7 +28,7 @@ pub(crate) const RESCUED: &str = "rescued";
 const TRAIL: &str = "trail";
 /// The runner's own entries in the state directory. Any other may have data of the service.
 pub(crate) const BOOKKEEPING: [&str; 5] =
-    [MARKS, TRAIL, known_machines::FILE_NAME, reached::FILE_NAME, reserve::FILE_NAME];
+    [MARKS, TRAIL, last_record::FILE_NAME, reached::FILE_NAME, reserve::FILE_NAME];
 /// How long a start looks for files that were changed after the last stop.
 const LONGEST_CHECK: Duration = Duration::from_secs(10);
 

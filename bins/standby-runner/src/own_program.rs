@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, anyhow, bail};
 use gone::lock::Id;
+use standby::Record;
 use standby::status::Status;
 use standby_setup::{CopyState, Host, Runner};
 use tokio::runtime::Handle;
@@ -16,7 +17,7 @@ use crate::commands::ask_machine;
 use crate::copy::{self, LocalCopy};
 use crate::peer::Keys;
 use crate::store::{COMMAND_TIMEOUT, Store};
-use crate::{known_machines, reached};
+use crate::{last_record, reached};
 
 /// See [`standby_setup::this_machine`].
 pub(crate) fn this_machine(runtime: &Handle, is_confirmed: bool) -> Host {
@@ -55,11 +56,11 @@ impl Runner for OwnProgram {
         Ok(answer.err().is_none_or(|why| why.contains(Keys::OTHER_SECRET)))
     }
 
-    fn dismiss(&self, id: &str, lock: &str, recovered_on: IpAddr) -> anyhow::Result<()> {
+    fn dismiss(&self, id: &str, lock: &str, old_address: SocketAddr, new_ip: IpAddr) -> anyhow::Result<()> {
         let id = Id::new(id).map_err(anyhow::Error::msg)?;
         self.runtime.block_on(async {
             let lock = gone::lock::dial(lock)?;
-            Store::at(&*lock, &id, COMMAND_TIMEOUT)?.dismiss(recovered_on).await
+            Store::at(&*lock, &id, COMMAND_TIMEOUT)?.dismiss(&old_address.to_string(), new_ip).await
         })
     }
 
@@ -73,9 +74,8 @@ impl Runner for OwnProgram {
         Ok(Some(CopyState { integrity: marks.integrity, reached: position.or(reached::peek(state_dir)?) }))
     }
 
-    fn known_machines(&self, state_dir: &Path) -> anyhow::Result<Vec<IpAddr>> {
-        let addresses = known_machines::read(state_dir)?;
-        Ok(addresses.iter().filter_map(|address| Some(address.parse::<SocketAddr>().ok()?.ip())).collect())
+    fn last_record(&self, state_dir: &Path) -> anyhow::Result<Option<Record>> {
+        last_record::read(state_dir)
     }
 
     fn is_bookkeeping(&self, name: &str) -> bool {

@@ -9,10 +9,9 @@ use serde_json::Value;
 use standby::Record;
 
 use crate::config::Config;
+use crate::dismissed::Dismissed;
 
 const FORMAT: u64 = 1;
-/// Only the record of a group that `recover` has ended has this field.
-const RECOVERED_ON: &str = "recovered_on";
 /// How often a command tries to write between two writes of the floor.
 const ATTEMPTS: usize = 3;
 /// How long a command waits for the store.
@@ -60,17 +59,23 @@ impl Store {
         self.write_json(serde_json::to_value(record)?).await
     }
 
-    /// Ends the group for good. To older versions, what is left looks like the record of another group, at which
-    /// their runners stop too.
-    pub(crate) async fn dismiss(&mut self, recovered_on: IpAddr) -> anyhow::Result<()> {
-        match self.read().await {
-            Ok(Some(_)) => {}
-            Ok(None) => return Ok(()),
-            Err(error) if error.is::<Dismissed>() => return Ok(()),
-            Err(error) => return Err(error),
-        }
+    /// Ends the group for good.
+    pub(crate) async fn dismiss(&mut self, old_address: &str, new_ip: IpAddr) -> anyhow::Result<()> {
+        let record = match self.read().await {
+            Err(error) if error.is::<Dismissed>() => None,
+            read => read?,
+        };
+        let Some(record) = record else { return Ok(()) };
 
-        ensure!(self.write_json(dismissal(recovered_on)?).await?, "the group has changed just now");
+        let Some(notice) = Dismissed::of(&record, old_address, new_ip) else {
+            tracing::error!(
+                "the group from before `recover` had removed this machine, and goes on without it: run \
+                 `standby-runner leave --force` here, unless you want two services"
+            );
+            return Ok(());
+        };
+        ensure!(self.write_json(notice.as_record()?).await?, "the group has changed just now");
+        tracing::info!("the group from before `recover` has ended, so its machines will not run the service");
         Ok(())
     }
 
@@ -100,13 +105,6 @@ impl Store {
     }
 }
 
-fn dismissal(recovered_on: IpAddr) -> anyhow::Result<Value> {
-    let nobody = standby::Id(0);
-    let mut json = serde_json::to_value(Record::new(nobody, nobody, 1))?;
-    json[RECOVERED_ON] = recovered_on.to_string().into();
-    Ok(json)
-}
-
 fn parse(text: &str) -> anyhow::Result<Record> {
     const FAILED: &str = "cannot read the group's record";
     let json: Value = serde_json::from_str(text).context(FAILED)?;
@@ -116,8 +114,8 @@ fn parse(text: &str) -> anyhow::Result<Record> {
         "{FAILED}: it has format {format}, and this version knows {FORMAT}: use a newer version"
     );
 
-    match json[RECOVERED_ON].as_str() {
-        Some(address) => Err(Dismissed(address.to_owned()).into()),
+    match Dismissed::find_in(&json) {
+        Some(notice) => Err(notice.into()),
         None => serde_json::from_str(text).context(FAILED),
     }
 }
@@ -131,28 +129,9 @@ pub(crate) struct NoGroup(String);
 #[error("cannot reach the store: {0}")]
 pub(crate) struct Unreachable(String);
 
-/// `recover` has ended the group in this store.
-#[derive(Debug, thiserror::Error)]
-#[error(
-    "the group was recovered on {0} without this machine, whose copy is untouched: run `standby-runner token` there, \
-     and here the line that it prints, with --replace and this machine's address"
-)]
-pub(crate) struct Dismissed(String);
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_dismissal_stops_the_runners_of_every_version() {
-        let mut json = dismissal("10.0.0.3".parse().unwrap()).unwrap();
-        json["format"] = FORMAT.into();
-        assert!(parse(&json.to_string()).unwrap_err().is::<Dismissed>());
-
-        let as_older_versions_read_it: Record = serde_json::from_str(&json.to_string()).unwrap();
-        let marks = standby::Marks { group: Some(standby::Id(7)), ..standby::Marks::new(standby::Id(1)) };
-        assert_eq!(marks.objection(Some(&as_older_versions_read_it)), Some(standby::Halt::OtherGroup));
-    }
 
     #[test]
     fn format_1_is_read_and_a_later_one_is_refused() {

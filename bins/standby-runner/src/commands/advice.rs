@@ -7,6 +7,8 @@ use super::store_members::StoreMembers;
 use super::takeover;
 use crate::protocol::{Details, ServiceState};
 
+const ADD_MACHINE: &str = "let one more machine join with `standby-runner token`, or start `standby-runner run` on it if you did not use `setup`";
+
 /// `Ok` if the service works, and would work after the loss of any one machine.
 pub(super) fn advice(survey: &Survey, store: &StoreMembers) -> Result<String, String> {
     let primary = survey.primary().ok_or_else(|| without_primary(survey))?;
@@ -25,7 +27,7 @@ pub(super) fn advice(survey: &Survey, store: &StoreMembers) -> Result<String, St
             }
         })
         .collect();
-    let step = hindrances.first().map_or("start `standby-runner run` on one more machine", String::as_str);
+    let step = hindrances.first().map_or(ADD_MACHINE, String::as_str);
     if primary.report.disk_stalls {
         Err(format!(
             "The service cannot write, because the disk of {} does not respond: check it; a standby takes over if that lasts.",

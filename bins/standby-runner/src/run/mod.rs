@@ -74,7 +74,7 @@ pub(crate) async fn run(start: &Start<Config>) -> anyhow::Result<()> {
     tasks.spawn(upkeep::keep_checkpointing(node.clone()));
     tasks.spawn(upkeep::look_for_foreign_changes(node.clone()));
     tasks.spawn(observe::keep_record(node.clone(), store));
-    tasks.spawn(observe::remember_machines(node.clone()));
+    tasks.spawn(observe::remember_record(node.clone()));
     tasks.spawn(observe::exchange_reports(node.clone()));
     tasks.spawn(kept::keep_showing(node.clone()));
     tasks.spawn(lease::take_turns(node.clone()));

@@ -14,10 +14,11 @@ use tokio::time::{sleep, timeout};
 use super::checks::probe;
 use super::state::node::{Node, Topic};
 use crate::copy::LocalCopy;
-use crate::known_machines;
+use crate::dismissed::Dismissed;
+use crate::last_record;
 use crate::peer::{Peer, Purpose, within};
 use crate::protocol::Call;
-use crate::store::{Dismissed, Store};
+use crate::store::Store;
 
 const TICK: Duration = Duration::from_millis(100);
 /// A new primary announces itself by its reports, so the record need not be read often.
@@ -141,16 +142,17 @@ fn explain(node: &Node, halt: Halt) -> Failure {
     })
 }
 
-/// Keeps the addresses of the record on disk. A failed write is repeated, and the probes report the disk.
-pub(super) async fn remember_machines(node: Arc<Node>) {
-    let mut written = Vec::new();
+/// Keeps the record on disk, without its floor, which moves all the time. A failed write is repeated, and the probes
+/// report the disk.
+pub(super) async fn remember_record(node: Arc<Node>) {
+    let mut written = None;
     loop {
-        let addresses: Vec<_> =
-            node.record().into_iter().flat_map(|record| record.copies.into_values()).collect();
-        if addresses != written && !addresses.is_empty() {
+        let record = node.record().map(|record| Record { floor: None, ..record });
+        if let Some(record) = record.filter(|record| written.as_ref() != Some(record)) {
             let state_dir = node.copy.path().to_owned();
-            let write = move || known_machines::write(&state_dir, &addresses).map(|()| addresses);
-            written = threads::blocking(write).await.unwrap_or_default();
+            written = threads::blocking(move || last_record::write(&state_dir, &record).map(|()| record))
+                .await
+                .ok();
         }
         sleep(READ_EVERY).await;
     }

@@ -5,7 +5,7 @@
 //! a unit on the recovered machine keeps the old certificates, waits for that moment, and ends the group in that store.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
@@ -28,6 +28,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 struct FormerStore {
     /// `None` for an etcd of the group's own.
     lock: Option<String>,
+    /// This machine's, as that group knows it.
+    address: SocketAddr,
     machines: BTreeSet<IpAddr>,
     until: SystemTime,
 }
@@ -46,10 +48,15 @@ pub(crate) fn remember(home: &Home, old: &Settings, machines: &BTreeSet<IpAddr>)
     }
     let former = FormerStore {
         lock: Member::of(home, old).is_none().then(|| old.lock().to_owned()),
+        address: old.addresses().runner,
         machines: machines.clone(),
         until: home.host.clock.date() + LONGEST_WATCH,
     };
     home.write_json(&format!("{FORMER}/{number}/{NOTE}"), &former)
+}
+
+pub(crate) fn is_pending(home: &Home) -> anyhow::Result<bool> {
+    Ok(!home.disk().names(&home.file(FORMER))?.is_empty())
 }
 
 pub(crate) fn cancel(home: &Home) -> anyhow::Result<()> {
@@ -78,7 +85,7 @@ pub(crate) fn try_all(host: &Host, name: &str) -> anyhow::Result<bool> {
             home.delete(&[&format!("{directory}/{NOTE}"), &directory])?;
         }
     }
-    Ok(home.disk().names(&home.file(FORMER))?.is_empty())
+    Ok(!is_pending(&home)?)
 }
 
 /// True if there is no more to do about this store.
@@ -102,12 +109,6 @@ fn try_one(home: &Home, settings: &Settings, directory: &str) -> anyhow::Result<
     };
     let Some(lock) = lock else { return Ok(false) };
 
-    let dismissed = host.runner.dismiss(&home.name, &lock, settings.addresses().ip());
-    match &dismissed {
-        Ok(()) => tracing::info!(
-            "the group from before `recover` has ended, so its machines will not run the service"
-        ),
-        Err(error) => tracing::debug!("the former store does not work: {error:#}"),
-    }
-    Ok(dismissed.is_ok())
+    let dismissed = host.runner.dismiss(&home.name, &lock, former.address, settings.addresses().ip());
+    Ok(dismissed.inspect_err(|error| tracing::debug!("the former store does not work: {error:#}")).is_ok())
 }

@@ -4,9 +4,11 @@
 use std::net::IpAddr;
 
 use anyhow::ensure;
+use standby::status::Activity;
 
 use crate::dismiss;
 use crate::home::{Home, NOTES, Role};
+use crate::place;
 use crate::protocol::{Offer, Secrets};
 use crate::settings::Settings;
 use crate::state_dir::StateDir;
@@ -28,6 +30,11 @@ impl<'a> Earlier<'a> {
 
     fn state_dir(&self) -> StateDir<'_> {
         StateDir::of(&self.home.host, &self.settings)
+    }
+
+    /// Whether this machine had this address, and another machine of the group has it now.
+    pub(crate) fn has_lost_address(&self, ip: IpAddr, offer: &Offer) -> bool {
+        ip == self.ip() && offer.alive.contains(&ip) && !place::has_address(&self.home.host, ip)
     }
 
     /// Checks that it can become a membership with these settings and this role.
@@ -93,6 +100,14 @@ impl<'a> Earlier<'a> {
     pub(crate) fn end(&self, new: &Settings, secrets: &Secrets, offer: &Offer) -> anyhow::Result<()> {
         let home = self.home;
         let is_same_group = self.is_same_group(secrets)?;
+        let is_primary = || home.status().machine(self.ip()).is_some_and(|own| own.role == Activity::Primary);
+        ensure!(
+            is_same_group || !is_primary(),
+            "this machine runs the service for another group {}: check that the token is the right one, and then run \
+             `standby-runner leave` first",
+            home.name
+        );
+
         let can_catch_up = is_same_group && self.is_copy_usable(new, offer)?;
         if can_catch_up && new.text() == self.settings.text() {
             return Ok(());

@@ -11,7 +11,7 @@ use etcd_gateway::Seat;
 use managed_service::Service;
 use serde_json::Value;
 use standby::status::Status;
-use standby::{Integrity, Position};
+use standby::{Integrity, Position, Record};
 
 use crate::disk::Disk;
 use crate::protocol::Request;
@@ -106,14 +106,15 @@ pub trait Runner: Send + Sync {
     /// Whether a runner responds at this address. One with another secret counts, since it may have been recovered.
     fn responds(&self, id: &str, secret_file: &Path, address: SocketAddr) -> anyhow::Result<bool>;
 
-    /// Ends the group in this store, so that its runners stop and leave their copies alone.
-    fn dismiss(&self, id: &str, lock: &str, recovered_on: IpAddr) -> anyhow::Result<()>;
+    /// Ends the group in this store, so that its runners stop and leave their copies alone. The addresses are those of
+    /// the recovered machine. A group that has removed that machine goes on.
+    fn dismiss(&self, id: &str, lock: &str, old_address: SocketAddr, new_ip: IpAddr) -> anyhow::Result<()>;
 
     /// `None` if the state directory belongs to no group.
     fn copy_in(&self, state_dir: &Path) -> anyhow::Result<Option<CopyState>>;
 
-    /// The group's machines, as the runner of this state directory last knew them.
-    fn known_machines(&self, state_dir: &Path) -> anyhow::Result<Vec<IpAddr>>;
+    /// The last record that the runner of this state directory has seen.
+    fn last_record(&self, state_dir: &Path) -> anyhow::Result<Option<Record>>;
 
     /// Whether this entry of a state directory is one of the runner's own, without any of the service's data.
     fn is_bookkeeping(&self, name: &str) -> bool;

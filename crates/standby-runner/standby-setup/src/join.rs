@@ -79,6 +79,14 @@ impl Joining<'_> {
         self.settings.addresses().ip()
     }
 
+    /// An operator who names this machine's old address means this machine, whichever has that address now.
+    fn replaced(&self) -> Option<IpAddr> {
+        let named = self.options.replaced?;
+        let means_this =
+            self.earlier.as_ref().is_some_and(|earlier| earlier.has_lost_address(named, &self.offer));
+        Some(if means_this { self.ip() } else { named })
+    }
+
     fn role(&self) -> Role {
         if self.options.is_witness { Role::Witness } else { Role::Member }
     }
@@ -96,7 +104,7 @@ impl Joining<'_> {
             home: self.home,
             inviter: &self.inviter,
             is_witness: self.options.is_witness,
-            lost: self.options.replaced.filter(|replaced| *replaced != self.ip()),
+            lost: self.replaced().filter(|replaced| *replaced != self.ip()),
             data_bytes: self.data_bytes(),
         }
     }
@@ -107,7 +115,7 @@ impl Joining<'_> {
         let ip = self.ip();
 
         if let Some(earlier) = &self.earlier {
-            earlier.check(settings, self.role(), options.replaced, offer)?;
+            earlier.check(settings, self.role(), self.replaced(), offer)?;
         } else {
             place::check_unused(&home.host, settings)?;
             self.state_dir().check_room(self.data_bytes())?;
@@ -118,7 +126,7 @@ impl Joining<'_> {
                 home.host.etcd.program()?;
                 let is_stale = offer.seated.contains(&ip) && !member.has_data()?;
                 ensure!(
-                    !is_stale || options.replaced.is_some(),
+                    !is_stale || self.replaced().is_some(),
                     "the group had another machine at {ip}: add `--replace {ip}` if that is lost for good"
                 );
             }
@@ -127,7 +135,7 @@ impl Joining<'_> {
                 "this group has a store of its own choice, so it needs no witness"
             ),
         }
-        if let Some(replaced) = options.replaced.filter(|replaced| *replaced != ip) {
+        if let Some(replaced) = self.replaced().filter(|replaced| *replaced != ip) {
             ensure!(
                 !offer.alive.contains(&replaced),
                 "{replaced} still responds: run `standby-runner leave` there instead"
@@ -170,6 +178,7 @@ impl Joining<'_> {
         if self.options.is_witness {
             return host.say("As a witness, it runs only a member of etcd.\n");
         }
+        host.say(format!("It keeps its copy in {}.", self.settings.state_dir().display()));
         if self.earlier.is_some() && place.is_some() {
             host.say("Its earlier membership ends. A copy of this same group catches up, and any other is kept aside.");
         }
@@ -187,7 +196,7 @@ impl Joining<'_> {
         let progress = spinner("joining");
         let secrets: Secrets = inviter.ask_patiently(Step::Admit)?;
 
-        match (&self.earlier, options.replaced) {
+        match (&self.earlier, self.replaced()) {
             (None, _) => home.delete(&NOTES)?,
             (Some(earlier), None) => earlier.check_is_same_group(&secrets)?,
             (Some(earlier), Some(_)) => earlier.end(&self.settings, &secrets, &self.offer)?,
@@ -201,7 +210,7 @@ impl Joining<'_> {
         if let Some((member, authority)) = Member::of(home, &settings).zip(secrets.authority) {
             progress.set_message("joining the store");
             member.certify(&authority)?;
-            member.join(inviter.ip(), options.replaced)?;
+            member.join(inviter.ip(), self.replaced())?;
         }
 
         if !options.is_witness {

@@ -79,6 +79,16 @@ impl Leaving<'_> {
         })
     }
 
+    fn confirm(&self) -> anyhow::Result<()> {
+        if dismiss::is_pending(&self.home)? {
+            self.host.say(
+                "It will no longer stop the machines that `recover` has left behind. If they boot, run \
+                 `standby-runner leave --force` on them before clients reach them.",
+            );
+        }
+        self.host.operator.confirm()
+    }
+
     fn by_force(&self) -> anyhow::Result<Departure> {
         let name = &self.home.name;
         self.host.say(format!("This machine leaves {name}, without asking or telling the other machines."));
@@ -92,7 +102,7 @@ impl Leaving<'_> {
                  `standby-runner recover` instead."
             }
         });
-        self.host.operator.confirm()?;
+        self.confirm()?;
 
         // Until now, a switch could go on.
         self.home.remove_unit(&self.home.invite_unit())?;
@@ -176,7 +186,7 @@ impl Leaving<'_> {
         }
 
         self.show_plan(outcome, &status)?;
-        self.host.operator.confirm()?;
+        self.confirm()?;
 
         // The question may have been open for long.
         let (outcome_now, status) = self.find_outcome().map_err(with_way_out)?;
@@ -362,12 +372,22 @@ impl Leaving<'_> {
                 "This machine's files from before the group are in {aside}, which you can delete."
             ));
         }
+        self.state_dir().name_what_is_kept()?;
+
         if departure.is_forced && departure.outcome != Outcome::Restored {
-            let ip = self.ip();
             self.host.say(format!(
-                "If the group goes on, run `standby-runner remove {ip}` on one of its machines."
+                "If the group goes on, run `standby-runner remove {}` on one of its machines, or \
+                 `standby-runner recover` if only one is left.",
+                self.ip()
             ));
         }
-        self.state_dir().name_what_is_kept()
+        if departure.is_forced && departure.outcome == Outcome::Retired {
+            self.host.say_list(
+                "These have this machine's files from before the group. To run the service here, first replace each \
+                 by the same path below `data` in the kept copy:",
+                self.settings.directories().iter().map(|directory| directory.display()),
+            );
+        }
+        Ok(())
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use indicatif::HumanDuration;
-use standby::{Integrity, Position};
+use standby::{Integrity, Position, Record};
 
 use crate::certificates::Authority;
 use crate::departure::{Departure, Step};
@@ -143,18 +143,29 @@ fn show_copy(host: &Host, settings: &Settings, copy: CopyState) -> anyhow::Resul
         let name = file.strip_prefix(&data).unwrap_or(&file).display();
         facts.push(format!("Its newest file was written at {date}, {age} ago: /{name}"));
     }
-    if let Some(Position { epoch, number }) = copy.reached {
-        facts.push(format!(
-            "It is at epoch {epoch}, change {number}. Of two copies, that with the higher numbers is later."
-        ));
+    if let Some(record) = host.runner.last_record(settings.state_dir())? {
+        facts.push(last_role(&record, &settings.addresses().runner.to_string()));
     }
-    facts.push(match copy.integrity {
-        Integrity::Intact => "It is intact.".to_owned(),
+    facts.push(match (copy.integrity, copy.reached) {
+        (Integrity::Intact, Some(Position { epoch, number })) => {
+            format!("It is intact, at epoch {epoch}, change {number}.")
+        }
+        (Integrity::Intact, None) => "It is intact.".to_owned(),
+        // The note of how far it had come is not synced either, and would mislead.
         _ => "It may lack what the service had not synced, as after a power cut.".to_owned(),
     });
 
     host.say_list(&format!("This machine's copy is in {}:", data.display()), facts);
     Ok(())
+}
+
+fn last_role(record: &Record, address: &str) -> String {
+    let role = match record.primary_address().unwrap_or(address) {
+        primary if primary == address => "the primary".to_owned(),
+        primary if record.is_in_sync_at(address) => format!("in sync with the primary {primary}"),
+        primary => format!("not in sync with the primary {primary}, so it probably lacks changes"),
+    };
+    format!("When it last reached the store, in epoch {}, this machine was {role}.", record.epoch)
 }
 
 fn show_plan(home: &Home, old: &Settings, ip: IpAddr, others: &BTreeSet<IpAddr>) {
@@ -165,7 +176,8 @@ fn show_plan(home: &Home, old: &Settings, ip: IpAddr, others: &BTreeSet<IpAddr>)
     );
     host.say(format!(
         "This machine, {ip}, becomes the only one of {}, with a new etcd and new secrets.\n\
-         The service goes on from this copy, without any changes that only other machines have.\n",
+         The service goes on from this copy, without any changes that only other machines have.\n\
+         If those return, or have been running all along, this machine stops their runners.\n",
         home.name
     ));
 

@@ -38,7 +38,11 @@ pub(crate) fn remembered_machines(home: &Home, settings: &Settings) -> anyhow::R
     let mut machines: BTreeSet<IpAddr> =
         entries.filter_map(|entry| ip_in(entry.split_once('=')?.1)).collect();
     machines.extend(unless_damaged(home.joined())?.unwrap_or_default().into_keys());
-    machines.extend(home.host.runner.known_machines(settings.state_dir())?);
+
+    let record = home.host.runner.last_record(settings.state_dir())?;
+    let addresses = record.iter().flat_map(|record| record.copies.values());
+    machines.extend(addresses.filter_map(|address| Some(address.parse::<SocketAddr>().ok()?.ip())));
+
     machines.remove(&settings.addresses().ip());
     Ok(machines)
 }

@@ -88,6 +88,11 @@ impl Record {
         self.copies.get(&self.primary).map(String::as_str)
     }
 
+    /// Whether a member of the in-sync set has this address.
+    pub fn is_in_sync_at(&self, address: &str) -> bool {
+        self.in_sync.iter().any(|copy| self.copies.get(copy).is_some_and(|known| known == address))
+    }
+
     /// Whether the two are equal, apart from their floors.
     pub fn equals_but_for_floor(&self, other: &Self) -> bool {
         *self == Self { floor: self.floor, ..other.clone() }

@@ -434,7 +434,13 @@ impl Runner for Process {
         Ok(self.connects(address))
     }
 
-    fn dismiss(&self, _id: &str, lock: &str, _recovered_on: IpAddr) -> anyhow::Result<()> {
+    fn dismiss(
+        &self,
+        _id: &str,
+        lock: &str,
+        _old_address: SocketAddr,
+        _new_ip: IpAddr,
+    ) -> anyhow::Result<()> {
         let cluster = self.reach_quorum(lock)?;
         self.step("dismiss", |world| {
             world.clusters[cluster].record.as_mut().map(|record| record.is_dismissed = true)
@@ -447,13 +453,13 @@ impl Runner for Process {
         Ok(has_marks.then_some(CopyState { integrity: Integrity::Intact, reached: None }))
     }
 
-    fn known_machines(&self, state_dir: &Path) -> anyhow::Result<Vec<IpAddr>> {
-        let lines = self.host().disk.read(&state_dir.join("machines"))?.unwrap_or_default();
-        Ok(lines.lines().map(|line| line.parse().unwrap()).collect())
+    fn last_record(&self, state_dir: &Path) -> anyhow::Result<Option<standby::Record>> {
+        let text = self.host().disk.read(&state_dir.join("record.json"))?;
+        Ok(text.map(|text| serde_json::from_str(&text).unwrap()))
     }
 
     fn is_bookkeeping(&self, name: &str) -> bool {
-        ["copy.json", "machines"].contains(&name)
+        ["copy.json", "record.json"].contains(&name)
     }
 }
 

@@ -274,6 +274,7 @@ fn the_survivor_recovers_and_the_lost_machines_do_no_harm() {
         |lab| lab.recover(1),
         |lab| {
             assert!(lab.has_said("was written at 1970-01-01 00:00:00 UTC"));
+            assert!(lab.has_said("this machine was in sync with the primary 10.0.0.1:7160"));
             assert!(secrets(lab).iter().all(|secret| !old_secrets.contains(secret)));
             lab.expect_group_of(&[1]);
 
@@ -326,6 +327,29 @@ fn all_machines_move_to_new_addresses() {
             lab.expect_group_of(&[0, 1, 2]);
         },
     );
+}
+
+#[test]
+fn two_machines_swap_their_addresses() {
+    let lab = Lab::with_group();
+    lab.switch_off(&[0, 1, 2]);
+    lab.machine(0).ip = ip(2);
+    lab.machine(1).ip = ip(1);
+    lab.boot(&[0, 1]);
+
+    lab.recover(0);
+    lab.join(1, &lab.token(0), Some(1));
+    lab.expect_group_of(&[0, 1]);
+}
+
+#[test]
+fn the_token_of_another_group_does_not_take_a_primary_away() {
+    let lab = Lab::with_group();
+    let token = lab.setup(3, &Choices::new());
+
+    let options = JoinOptions { replaced: Some(ip(1)), ..JoinOptions::default() };
+    lab.refuses(0, "runs the service for another group", |host| join(host, &token, &options));
+    lab.expect_group_of(&[0, 1, 2]);
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use etcd_gateway::Seat;
+use standby::Id;
 
 use super::files::{Files, Node};
 use crate::settings::Settings;
@@ -300,7 +301,7 @@ impl World {
         }
         record.in_sync.extend(present);
         if record.linked != were_linked {
-            self.remember_machines(record);
+            self.remember_record(record, runners[&primary].unwrap());
         }
     }
 
@@ -342,11 +343,17 @@ impl World {
         files.write_durably(&format!("{state_dir}/copy.json"), marks);
     }
 
-    fn remember_machines(&mut self, record: &Record) {
-        let lines: String = record.copies.values().map(|ip| format!("{ip}\n")).collect();
+    fn remember_record(&mut self, record: &Record, primary_copy: u64) {
+        let seen = standby::Record {
+            copies: record.copies.iter().map(|(copy, ip)| (Id(*copy), format!("{ip}:7160"))).collect(),
+            in_sync: record.in_sync.iter().copied().map(Id).collect(),
+            ..standby::Record::new(Id(record.group), Id(primary_copy), record.min_copies)
+        };
+        let text = serde_json::to_string(&seen).unwrap();
+
         for &number in &record.linked {
-            let file = format!("{}/machines", self.machines[number].state_dir());
-            self.machines[number].files.write_durably(&file, &lines);
+            let file = format!("{}/record.json", self.machines[number].state_dir());
+            self.machines[number].files.write_durably(&file, &text);
         }
     }
 
