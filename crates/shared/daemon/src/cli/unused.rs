@@ -31,7 +31,7 @@ impl Callee {
                 Treatment::Used
             }
             Self::Own(own) => own.uses.treatment(flag),
-            // Whoever gives one of these expects a verdict on the settings, and that nothing else happens.
+            // These flags promise to only inspect the settings, which a built-in subcommand cannot do.
             _ if matches!(flag, "check-config" | "print-config") => {
                 Treatment::Refused("leave out one or the other")
             }
