@@ -87,7 +87,8 @@ impl Ignored {
         if text.starts_with('/') {
             return Ok(Self::Path(text.into()));
         }
-        text.parse()
+        text.trim_end_matches("/udp")
+            .parse()
             .map(Self::Port)
             .map_err(|_| format!("'{text}' is neither an absolute path nor the number of a port"))
     }

@@ -184,9 +184,18 @@ const RUN: Subcommand = Subcommand {
             "ignore-unprotected",
             Kind::Texts,
             CHILD,
-            "Do not warn that this path, with all below it, or this port is not protected",
+            "Accept that this path, with all below it, this port or this unit stays with each machine",
         )
-        .value_name("PATH|PORT"),
+        .value_name("PATH|PORT|NAME"),
+        setting("equal-files", Kind::Texts, CHILD, "A file that is not mirrored, and must be equal on all machines")
+            .value_name("FILE"),
+        setting(
+            "undecided",
+            Kind::Texts,
+            CHILD,
+            "A path or a unit for which `status` fails until it is protected or ignored",
+        )
+        .value_name("PATH|NAME"),
         health::CHECK_CMD,
         health::CHECK_URL,
         health::CHECK_INTERVAL,

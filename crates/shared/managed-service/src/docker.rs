@@ -218,7 +218,7 @@ impl Container {
             let is_anonymous = mount.name.len() == 64 && mount.name.chars().all(|c| c.is_ascii_hexdigit());
             if !is_anonymous {
                 description.directories.insert(mount.source.clone());
-            } else if !crate::disposable::is_disposable(&mount.destination) {
+            } else if !crate::places::is_volatile(&mount.destination) {
                 let place = format!("{} in {}", mount.destination.display(), self.name());
                 description
                     .not_covered

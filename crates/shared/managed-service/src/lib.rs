@@ -14,7 +14,7 @@
 //! | `recognise` | finds `docker` and `systemctl` in a command |
 //! | `slice`, `requirements` | the slice and its permit; what they need of the machine |
 //! | `aftermath` | stops a service without a slice after its runner was killed |
-//! | `description`, `open_files`, [`sockets`], `disposable` | what a service uses, and which of it is data |
+//! | `description`, `open_files`, [`sockets`], [`places`] | what a service uses, and which of it is data |
 //! | `driver`, `report` | the guard's child, and what it tells the runner |
 //! | `manager`, `systemd`, `compose`, `docker`, `tool` | the managers, through their command lines |
 //! | `sync` | puts what they have written on disk |
@@ -24,12 +24,12 @@
 mod aftermath;
 mod compose;
 mod description;
-mod disposable;
 mod docker;
 mod driver;
 mod managed;
 mod manager;
 mod open_files;
+pub mod places;
 mod plan;
 mod recognise;
 mod report;
@@ -41,7 +41,6 @@ mod systemd;
 mod tool;
 
 pub use description::{Description, pids_in_cgroup};
-pub use disposable::is_disposable;
 pub use managed::{Findings, Inspector, Launch, Managed};
 pub use open_files::OpenFiles;
 pub use plan::{Options, Plan, Service, job_launch};

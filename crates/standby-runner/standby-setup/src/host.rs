@@ -14,8 +14,8 @@ use standby::status::Status;
 use standby::{Integrity, Position, Record};
 
 use crate::disk::Disk;
+use crate::fitting::Fitting;
 use crate::protocol::Request;
-use crate::requirements::Requirements;
 use crate::settings::Settings;
 use crate::survey::Survey;
 use crate::terminal::list;
@@ -32,6 +32,7 @@ pub struct Host {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) systemd: Arc<dyn Systemd>,
     pub(crate) service: Arc<dyn Installation>,
+    pub(crate) fitting: Arc<dyn Fitting>,
     pub(crate) etcd: Arc<dyn Etcd>,
     pub(crate) runner: Arc<dyn Runner>,
     pub(crate) network: Arc<dyn Network>,
@@ -53,20 +54,6 @@ pub(crate) trait Installation: Send + Sync {
 
     /// Checks what a runner needs of the kernel.
     fn check_kernel(&self, settings: &Settings) -> anyhow::Result<()>;
-
-    /// `top` is the directory below which this machine has the service's data.
-    fn requirements(&self, settings: &Settings, top: &Path) -> anyhow::Result<Requirements>;
-
-    /// Fails if this machine could not run the service. Otherwise it returns the differences that may be intended.
-    fn compare(
-        &self,
-        settings: &Settings,
-        wanted: &Requirements,
-        inviter: IpAddr,
-    ) -> anyhow::Result<Vec<String>>;
-
-    /// One of the service's ports at which something listens, although the service is stopped.
-    fn taken_port(&self, settings: &Settings) -> anyhow::Result<Option<u16>>;
 
     /// Starts the service as it was installed, now and at each boot.
     fn resume_alone(&self, settings: &Settings) -> anyhow::Result<()>;

@@ -205,7 +205,7 @@ impl Invitations {
             Role::Founder => PathBuf::from("/"),
             Role::Member | Role::Witness => StateDir::of(&home.host, &settings).data(),
         };
-        let requirements = home.host.service.requirements(&settings, &top)?;
+        let requirements = home.host.fitting.requirements(&settings, &top)?;
         Ok(Offer { settings: settings.text().to_owned(), requirements, seated, alive })
     }
 

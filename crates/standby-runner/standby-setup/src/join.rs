@@ -146,7 +146,7 @@ impl Joining<'_> {
 
     fn check_service(&self) -> anyhow::Result<Vec<String>> {
         let Self { home, settings, .. } = self;
-        let service = &home.host.service;
+        let Host { service, fitting, .. } = &home.host;
         if self.options.is_witness {
             return Ok(Vec::new());
         }
@@ -154,11 +154,11 @@ impl Joining<'_> {
         place::check_directories(home, settings)?;
         place::check_tls_files(&home.host, settings)?;
         service.check_kernel(settings)?;
-        let differences = service.compare(settings, &self.offer.requirements, self.inviter.ip())?;
+        let differences = fitting.compare(settings, &self.offer.requirements, self.inviter.ip())?;
 
         // The runner of an earlier membership may have the ports.
         if self.earlier.is_none()
-            && let Some(port) = service.taken_port(settings)?
+            && let Some(port) = fitting.taken_port(settings)?
         {
             bail!("another program listens on port {port}, which is the service's: stop it");
         }

@@ -13,10 +13,11 @@
 //! | `recover`, `dismiss` | goes on with one machine; stops the ones that were left behind |
 //! | `state_dir`, `aside` | the only places that delete data, or move it out of the way |
 //! | `survey`, `requirements`, `accounts`, `place` | what the service uses; whether a machine has that |
+//! | `single_file` | copies a file that cannot be mirrored |
 //! | `home`, `settings`, `units` | a group's files on one machine |
 //! | `store`, `certificates` | its etcd |
 //! | `runner`, `installed` | what it asks of the runner's commands; what they ask of it |
-//! | `host`, `disk` | the interfaces to a machine |
+//! | `host`, `disk`, `fitting` | the interfaces to a machine |
 //! | `linux`, `terminal`, `simulation` | a real machine and its operator; simulated ones, for the tests |
 
 #![forbid(unsafe_code)]
@@ -29,6 +30,7 @@ mod departure;
 mod disk;
 mod dismiss;
 mod earlier;
+mod fitting;
 mod home;
 mod host;
 mod installed;
@@ -47,6 +49,7 @@ mod settings;
 mod setup;
 #[cfg(test)]
 mod simulation;
+mod single_file;
 mod state_dir;
 mod store;
 mod survey;
@@ -67,4 +70,5 @@ pub use recover::recover;
 pub use requirements::size_of;
 pub use settings::Choices;
 pub use setup::{SetupOptions, setup};
+pub use single_file::{LARGEST_SINGLE_FILE, REPLACED_FILES, SingleFile};
 pub use terminal::{byte_bar, byte_counter, spinner};

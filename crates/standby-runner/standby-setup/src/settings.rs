@@ -94,6 +94,8 @@ struct Keys {
     #[serde(default)]
     ports: Vec<String>,
     #[serde(default)]
+    equal_files: Vec<PathBuf>,
+    #[serde(default)]
     api: ApiKeys,
     #[serde(default)]
     tls: BTreeMap<String, PathBuf>,
@@ -122,6 +124,11 @@ pub(crate) struct Draft<'a> {
     pub(crate) service: &'a Service,
     pub(crate) directories: &'a [PathBuf],
     pub(crate) ports: &'a [String],
+    pub(crate) equal_files: &'a [PathBuf],
+    /// As values of the setting `ignore-unprotected`.
+    pub(crate) accepted: &'a [String],
+    /// Paths and units about which the owner has yet to decide.
+    pub(crate) undecided: &'a [String],
 }
 
 impl Draft<'_> {
@@ -141,6 +148,15 @@ impl Draft<'_> {
         }
         file["directories"] = value(Array::from_iter(self.directories.iter().map(text)));
         file["ports"] = value(Array::from_iter(self.ports));
+
+        let optional_lists = [
+            ("equal-files", Array::from_iter(self.equal_files.iter().map(text))),
+            ("ignore-unprotected", Array::from_iter(self.accepted)),
+            ("undecided", Array::from_iter(self.undecided)),
+        ];
+        for (key, list) in optional_lists.into_iter().filter(|(_, list)| !list.is_empty()) {
+            file[key] = value(list);
+        }
 
         Settings::parse(&format!(
             "# Written by `standby-runner setup`. Make each change on all machines, and restart their runners in turn.\n\
@@ -201,6 +217,10 @@ impl Settings {
 
     pub(crate) fn ports(&self) -> &[String] {
         &self.keys.ports
+    }
+
+    pub(crate) fn equal_files(&self) -> &[PathBuf] {
+        &self.keys.equal_files
     }
 
     /// The numbers of the ports that the service keeps.
@@ -296,6 +316,9 @@ mod tests {
             service: &Service::Units(vec!["wiki.service".into()]),
             directories: &["/srv/a \"b\"".into()],
             ports: &["80".into(), "10.0.0.1:22".into(), "127.0.0.1:81".into()],
+            equal_files: &[],
+            accepted: &[],
+            undecided: &[],
         };
         let edited = format!("stop-grace = '1m' # slow\n{}", draft.into_settings().unwrap().text());
         let other = Settings::parse(&edited).unwrap().for_machine("fd00::2".parse().unwrap()).unwrap();

@@ -56,6 +56,9 @@ pub fn setup(host: &Host, options: &SetupOptions) -> anyhow::Result<()> {
         service: &options.service,
         directories: &survey.directories,
         ports: &survey.ports,
+        equal_files: &survey.equal_files,
+        accepted: &survey.accepted,
+        undecided: &survey.undecided,
     };
     let settings = draft.into_settings()?.with_choices(&options.choices)?;
 
@@ -145,6 +148,10 @@ fn show_plan(home: &Home, settings: &Settings, survey: &Survey) {
     host.say_list(
         "Each machine keeps its own settings in these. Keep them equal, or mirror a directory with --dir:",
         survey.own_settings.iter().map(|place| place.display()),
+    );
+    host.say_list(
+        "These files will be copied to the other machines:",
+        settings.equal_files().iter().map(|file| file.display()),
     );
     host.say_list("This will not be protected:", &survey.not_covered);
 

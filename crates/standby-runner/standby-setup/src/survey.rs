@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use managed_service::{Description, OpenFiles, is_disposable, sockets};
+use managed_service::places::is_volatile;
+use managed_service::{Description, OpenFiles, sockets};
 
 use crate::requirements::{places_of_settings, size_of};
 
@@ -28,6 +29,12 @@ pub(crate) struct Survey {
     pub(crate) directories: Vec<PathBuf>,
     /// As values of the setting `ports`.
     pub(crate) ports: Vec<String>,
+    /// Files in shared directories, which `join` copies.
+    pub(crate) equal_files: Vec<PathBuf>,
+    /// What stays with each machine, as values of the setting `ignore-unprotected`.
+    pub(crate) accepted: Vec<String>,
+    /// Paths and units for which `status` fails until the owner has protected or ignored them.
+    pub(crate) undecided: Vec<String>,
     /// The size of the directories.
     pub(crate) bytes: u64,
     /// Where the service has settings that are not mirrored.
@@ -75,12 +82,13 @@ impl Survey {
             own_settings: places_of_settings(description, &directories),
             directories,
             not_covered,
+            ..Self::default()
         })
     }
 }
 
 fn may_be_data(directory: &Path) -> bool {
-    !is_disposable(directory) && !PARENTS.iter().chain(&SHARED).any(|shared| directory == Path::new(shared))
+    !is_volatile(directory) && !PARENTS.iter().chain(&SHARED).any(|shared| directory == Path::new(shared))
 }
 
 /// `/var/lib/wiki` for `/var/lib/wiki/db/tables`.
@@ -119,7 +127,7 @@ fn kept_ports(listeners: &BTreeSet<SocketAddr>, own_ip: IpAddr) -> Vec<String> {
 fn links_leading_out(directories: &[PathBuf]) -> Vec<String> {
     let is_outside_data = |target: &PathBuf| {
         !directories.iter().any(|directory| target.starts_with(directory))
-            && !is_disposable(target)
+            && !is_volatile(target)
             && !target.starts_with("/usr")
     };
 
@@ -147,7 +155,7 @@ fn directories_in_use(pids: &[i32], open: &OpenFiles) -> BTreeSet<PathBuf> {
         .filter_map(|pid| fs::read_link(format!("/proc/{pid}/cwd")).ok())
         .filter(|path| path.starts_with("/var/lib") || path.starts_with("/var/spool"));
 
-    let written = open.written.values().flatten().filter(|path| path.is_file() && !is_disposable(path));
+    let written = open.written.values().flatten().filter(|path| path.is_file() && !is_volatile(path));
     written.filter_map(|file| file.parent()).map(Path::to_owned).chain(working_directories).collect()
 }
 

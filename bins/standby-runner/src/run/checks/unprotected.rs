@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use managed_service::OpenFiles;
+use managed_service::places::is_volatile;
 use managed_service::sockets::{self, Socket};
-use managed_service::{OpenFiles, is_disposable};
 use tokio::time::{Instant, sleep};
 
 use crate::layout::Layout;
@@ -105,7 +106,7 @@ fn links(node: &Node) -> Vec<Gap> {
 
 /// Tested on the path that the service uses, since a container's `/var/log` may be any volume.
 fn may_be_data(file: &Path) -> bool {
-    file.is_absolute() && !file.to_string_lossy().ends_with(" (deleted)") && !is_disposable(file)
+    file.is_absolute() && !file.to_string_lossy().ends_with(" (deleted)") && !is_volatile(file)
 }
 
 fn of_closed_file(pid: i32, file: &Path, processes: &Processes, layout: &Layout) -> Option<Gap> {

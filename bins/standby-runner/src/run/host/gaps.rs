@@ -5,7 +5,8 @@ use std::fmt;
 use std::mem::discriminant;
 use std::path::{Component, Path, PathBuf};
 
-use managed_service::{PublishedPort, Started, is_disposable};
+use managed_service::places::is_volatile;
+use managed_service::{PublishedPort, Started};
 
 use crate::config::Ignored;
 use crate::layout::Layout;
@@ -151,7 +152,7 @@ pub(crate) fn warnings(gaps: &BTreeSet<Gap>, ignored: &[Ignored]) -> Vec<String>
 }
 
 fn may_be_data_outside(path: &Path, layout: &Layout) -> bool {
-    !layout.contains(path) && !is_disposable(path)
+    !layout.contains(path) && !is_volatile(path)
 }
 
 fn without_dots(path: &Path) -> PathBuf {

@@ -3,6 +3,7 @@
 mod compare;
 mod disk;
 mod etcd;
+mod fitting;
 mod network;
 mod service;
 mod uncovered;
@@ -26,6 +27,7 @@ pub fn this_machine(runner: Arc<dyn Runner>, runtime: &Handle, is_confirmed: boo
         disk: Arc::new(LocalDisk),
         systemd: Arc::new(Systemctl),
         service: Arc::new(service::InstalledService),
+        fitting: Arc::new(fitting::ThisMachine),
         etcd: Arc::new(etcd::Gateway(runtime.clone())),
         runner,
         network: Arc::new(network::Tcp::new(runtime.clone())),

@@ -2,14 +2,13 @@
 
 use std::fs::File;
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
-use managed_service::{Service, sockets};
+use managed_service::Service;
 use transparent_relay::{PrivatePort, Rebinding};
 
 use crate::host::Installation;
-use crate::requirements::Requirements;
 use crate::settings::{Settings, plan_of};
 use crate::survey::Survey;
 
@@ -50,27 +49,6 @@ impl Installation for InstalledService {
             programs.with_context(refusal)?;
         }
         Ok(())
-    }
-
-    fn requirements(&self, settings: &Settings, top: &Path) -> anyhow::Result<Requirements> {
-        Requirements::of_this_machine(settings, top)
-    }
-
-    fn compare(
-        &self,
-        settings: &Settings,
-        wanted: &Requirements,
-        inviter: IpAddr,
-    ) -> anyhow::Result<Vec<String>> {
-        wanted.check(settings, &inviter.to_string())
-    }
-
-    fn taken_port(&self, settings: &Settings) -> anyhow::Result<Option<u16>> {
-        if !settings.plan()?.running_parts()?.is_empty() {
-            return Ok(None);
-        }
-        let listeners = sockets::listeners();
-        Ok(settings.port_numbers().find(|port| listeners.iter().any(|socket| socket.port == *port)))
     }
 
     fn resume_alone(&self, settings: &Settings) -> anyhow::Result<()> {

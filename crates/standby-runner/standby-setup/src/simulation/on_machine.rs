@@ -20,7 +20,6 @@ use crate::host::{Clock, CopyState, Desk, Etcd, Host, Installation, Network, Ope
 use crate::installed::InstalledGroup;
 use crate::invite::Invitations;
 use crate::protocol::{NoResponse, Request};
-use crate::requirements::Requirements;
 use crate::settings::Settings;
 use crate::store::ip_in;
 use crate::survey::Survey;
@@ -37,6 +36,7 @@ impl Process {
             disk: process.clone(),
             systemd: process.clone(),
             service: process.clone(),
+            fitting: process.clone(),
             etcd: process.clone(),
             runner: process.clone(),
             network: process.clone(),
@@ -151,23 +151,6 @@ impl Installation for Process {
 
     fn check_kernel(&self, _settings: &Settings) -> anyhow::Result<()> {
         Ok(())
-    }
-
-    fn requirements(&self, _settings: &Settings, _top: &Path) -> anyhow::Result<Requirements> {
-        Ok(Requirements::default())
-    }
-
-    fn compare(
-        &self,
-        _settings: &Settings,
-        _wanted: &Requirements,
-        _inviter: IpAddr,
-    ) -> anyhow::Result<Vec<String>> {
-        Ok(Vec::new())
-    }
-
-    fn taken_port(&self, _settings: &Settings) -> anyhow::Result<Option<u16>> {
-        Ok(None)
     }
 
     fn resume_alone(&self, _settings: &Settings) -> anyhow::Result<()> {

@@ -1,0 +1,244 @@
+//! A file that lies in a shared directory, such as `/etc/vsftpd.conf`. It cannot be mirrored, because editors replace
+//! it by renaming. So each machine has its own, and `join` and `protect` make them equal.
+
+use std::fs::{self, File, Permissions};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, lchown, symlink};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, bail, ensure};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use managed_service::sync_file_system;
+use serde::{Deserialize, Serialize};
+
+use crate::accounts::Kind;
+
+/// Where a machine keeps the files that were replaced, under their whole paths. Beside the original, a second file
+/// might be read too, as in `/etc/cron.d`.
+pub const REPLACED_FILES: &str = "/var/lib/standby-runner/replaced.files";
+/// Enough for a program that was installed by hand.
+pub const LARGEST_SINGLE_FILE: u64 = 256 << 20;
+const MOST_REPLACED_VERSIONS: usize = 1000;
+
+/// A file or a symbolic link, as it travels to another machine.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SingleFile {
+    /// Its place on every machine.
+    pub path: PathBuf,
+    content: Content,
+    access: Access,
+    /// Those of the directories above it, beginning with its own, for a machine that lacks them.
+    parents: Vec<Access>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Content {
+    Base64(String),
+    Link(PathBuf),
+}
+
+/// The owners go by name where they have one, since no file system carries their ids to the other machine.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Access {
+    mode: u32,
+    user: Owner,
+    group: Owner,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Owner {
+    Name(String),
+    Id(u32),
+}
+
+impl Owner {
+    fn of(kind: Kind, id: u32) -> Self {
+        kind.name_of(id).map_or(Self::Id(id), Self::Name)
+    }
+
+    fn id(&self, kind: Kind) -> anyhow::Result<u32> {
+        match self {
+            Self::Id(id) => Ok(*id),
+            Self::Name(name) => {
+                kind.id_of(name).with_context(|| format!("its owner {name} is missing: create it"))
+            }
+        }
+    }
+}
+
+impl Access {
+    fn of(file: &fs::Metadata) -> Self {
+        Self {
+            mode: file.mode() & 0o7777,
+            user: Owner::of(Kind::User, file.uid()),
+            group: Owner::of(Kind::Group, file.gid()),
+        }
+    }
+
+    fn give_to(&self, path: &Path) -> anyhow::Result<()> {
+        lchown(path, Some(self.user.id(Kind::User)?), Some(self.group.id(Kind::Group)?))?;
+        if !path.is_symlink() {
+            fs::set_permissions(path, Permissions::from_mode(self.mode))?;
+        }
+        Ok(())
+    }
+}
+
+impl SingleFile {
+    /// `None` if there is nothing at this path. It blocks.
+    ///
+    /// # Errors
+    /// If it cannot be read, is too large, or is neither a file nor a link.
+    pub fn read(path: &Path) -> anyhow::Result<Option<Self>> {
+        let file = match path.symlink_metadata() {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            file => file.map_err(anyhow::Error::from),
+        };
+
+        let read = |file: fs::Metadata| {
+            let parents = path.ancestors().skip(1).map(|parent| Ok(Access::of(&parent.metadata()?)));
+            Ok(Self {
+                path: path.to_owned(),
+                content: read_content(path, &file)?,
+                access: Access::of(&file),
+                parents: parents.collect::<io::Result<_>>()?,
+            })
+        };
+        file.and_then(read).map(Some).with_context(|| format!("cannot read {}", path.display()))
+    }
+
+    /// Whether this machine has it already, with the same content, mode and owners. It blocks.
+    ///
+    /// # Errors
+    /// If this machine's file cannot be read.
+    pub fn is_here(&self) -> anyhow::Result<bool> {
+        let own = Self::read(&self.path)?;
+        Ok(own.is_some_and(|own| own.content == self.content && own.access == self.access))
+    }
+
+    /// Puts it in its place, durably. A file that is there and differs is first kept below `replaced`, and the path of
+    /// that copy is returned. It blocks, and can be repeated.
+    ///
+    /// # Errors
+    /// If a file cannot be read or written. This machine's own is then still in its place.
+    pub fn install(&self, replaced: &Path) -> anyhow::Result<Option<PathBuf>> {
+        if self.is_here()? {
+            return Ok(None);
+        }
+
+        let kept = Self::read(&self.path)?.map(|own| own.keep_below(replaced)).transpose()?;
+        let written = self.create_parents().and_then(|()| self.write_to(&self.path));
+        written.with_context(|| format!("cannot write {}", self.path.display()))?;
+        Ok(kept)
+    }
+
+    fn keep_below(&self, replaced: &Path) -> anyhow::Result<PathBuf> {
+        let first = replaced.join(self.path.strip_prefix("/").unwrap_or(&self.path));
+        let mut places =
+            (1..=MOST_REPLACED_VERSIONS).map(|number| first.with_added_extension(number.to_string()));
+        let place = places.find(|place| place.symlink_metadata().is_err());
+        let place =
+            place.with_context(|| format!("{} has too many versions: delete some", first.display()))?;
+
+        // The directories above the original may have been what kept other users out.
+        fs::create_dir_all(crate::aside::parent(&place))
+            .and_then(|()| fs::set_permissions(replaced, Permissions::from_mode(0o700)))
+            .map_err(anyhow::Error::from)
+            .and_then(|()| self.write_to(&place))
+            .with_context(|| format!("cannot keep {} as {}", self.path.display(), place.display()))?;
+        Ok(place)
+    }
+
+    fn create_parents(&self) -> anyhow::Result<()> {
+        let parents = self.path.ancestors().skip(1).zip(&self.parents);
+        let missing: Vec<_> = parents.take_while(|(parent, _)| !parent.exists()).collect();
+
+        for (parent, access) in missing.into_iter().rev() {
+            fs::create_dir(parent)?;
+            access.give_to(parent)?;
+        }
+        Ok(())
+    }
+
+    fn write_to(&self, place: &Path) -> anyhow::Result<()> {
+        let directory = crate::aside::parent(place);
+        let unfinished = directory.join(crate::aside::UNFINISHED);
+        // It may be left from an attempt that was interrupted.
+        let _ = fs::remove_file(&unfinished);
+
+        match &self.content {
+            Content::Link(target) => symlink(target, &unfinished)?,
+            Content::Base64(text) => {
+                let mut file = File::options().write(true).create_new(true).mode(0o600).open(&unfinished)?;
+                file.write_all(&BASE64_STANDARD.decode(text)?)?;
+            }
+        }
+        self.access.give_to(&unfinished).inspect_err(|_| drop(fs::remove_file(&unfinished)))?;
+
+        sync_file_system(directory)?;
+        fs::rename(&unfinished, place)?;
+        Ok(File::open(directory)?.sync_all()?)
+    }
+}
+
+fn read_content(path: &Path, file: &fs::Metadata) -> anyhow::Result<Content> {
+    if file.is_symlink() {
+        return Ok(Content::Link(path.read_link()?));
+    }
+    if !file.is_file() {
+        bail!("it is not a regular file");
+    }
+    ensure!(
+        file.len() <= LARGEST_SINGLE_FILE,
+        "it is too large to be copied: move it into a mirrored directory"
+    );
+
+    let mut bytes = Vec::new();
+    File::open(path)?.take(LARGEST_SINGLE_FILE).read_to_end(&mut bytes)?;
+    Ok(Content::Base64(BASE64_STANDARD.encode(bytes)))
+}
+
+#[cfg(test)]
+mod tests {
+    use testkit::TempDir;
+
+    use super::*;
+
+    #[test]
+    fn each_version_that_is_replaced_is_kept() {
+        let top = TempDir::new();
+        let replaced = top.join("replaced");
+        let path = top.write("wiki.conf", b"\xff theirs");
+        fs::set_permissions(&path, Permissions::from_mode(0o640)).unwrap();
+        let theirs = SingleFile::read(&path).unwrap().unwrap();
+
+        let kept = ["ours", "ours again"].map(|text| {
+            fs::write(&path, text).unwrap();
+            theirs.install(&replaced).unwrap().unwrap()
+        });
+
+        assert_eq!(kept.map(|kept| fs::read_to_string(kept).unwrap()), ["ours", "ours again"]);
+        assert_eq!(fs::read(&path).unwrap(), b"\xff theirs");
+        assert_eq!(path.metadata().unwrap().mode() & 0o777, 0o640);
+        assert_eq!(theirs.install(&replaced).unwrap(), None);
+    }
+
+    #[test]
+    fn a_link_is_copied_as_a_link_and_missing_directories_get_their_modes() {
+        let top = TempDir::new();
+        let private = top.join("private");
+        fs::create_dir(&private).unwrap();
+        fs::set_permissions(&private, Permissions::from_mode(0o710)).unwrap();
+        symlink("nowhere", private.join("key")).unwrap();
+        let link = SingleFile::read(&private.join("key")).unwrap().unwrap();
+
+        fs::remove_dir_all(&private).unwrap();
+        assert_eq!(SingleFile::read(&link.path).unwrap(), None);
+        assert_eq!(link.install(&top.join("replaced")).unwrap(), None);
+
+        assert_eq!(link.path.read_link().unwrap(), Path::new("nowhere"));
+        assert_eq!(private.metadata().unwrap().mode() & 0o777, 0o710);
+        assert!(SingleFile::read(&private).is_err());
+    }
+}
