@@ -38,6 +38,10 @@ impl Step<'_> {
             None => match self.group.leader(self.now, sequence, outcomes) {
                 // The role has moved while the write was in flight, so the new primary's response decides.
                 Some(leader) if leader != denied.node => return Some(Decision::Wait),
+                // A read may have shown the write at that node, so even a node in doubt must not decide at once.
+                _ if self.is_other_at_work(sequence, outcomes, denied.node) => {
+                    self.is_within_grace(sequence, status, denied.node)
+                }
                 // No node can decide now, as when maintenance has begun while the write was in flight.
                 None => self.gets_another_try(sequence, status, denied),
                 // A rejection would cost a node that may have applied the write, and a read may have shown it there.

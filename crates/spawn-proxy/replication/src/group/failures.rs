@@ -172,15 +172,20 @@ impl Step<'_> {
     /// Whether a node in sync may have applied a write that the node `refuser` has just refused. A read may then have
     /// shown the write, for example at a former primary.
     pub(super) fn may_any_have_applied(&self, sequence: u64, outcomes: &[Outcome], refuser: usize) -> bool {
-        let mut in_sync =
-            outcomes.iter().filter(|outcome| !self.group.replicas[outcome.node].is_out_of_sync());
-        in_sync.any(|outcome| {
+        let may_have_it = |outcome: &Outcome| outcome.evidence().in_doubt || outcome.is_accepted();
+        self.is_other_at_work(sequence, outcomes, refuser) || self.in_sync(outcomes).any(may_have_it)
+    }
+
+    /// Whether a node in sync, other than `refuser`, may be applying the write right now.
+    pub(super) fn is_other_at_work(&self, sequence: u64, outcomes: &[Outcome], refuser: usize) -> bool {
+        self.in_sync(outcomes).any(|outcome| {
             let failure = self.group.failure(outcome.node, sequence);
-            let is_at_work = outcome.in_flight
-                && outcome.node != refuser
-                && failure.is_none_or(Failure::may_have_changed_data);
-            is_at_work || outcome.evidence().in_doubt || outcome.is_accepted()
+            outcome.in_flight && outcome.node != refuser && failure.is_none_or(Failure::may_have_changed_data)
         })
+    }
+
+    fn in_sync<'a>(&'a self, outcomes: &'a [Outcome]) -> impl Iterator<Item = &'a Outcome> {
+        outcomes.iter().filter(|outcome| !self.group.replicas[outcome.node].is_out_of_sync())
     }
 
     /// In broadcast mode: whether the node has refused its first attempt, or is not waited for.

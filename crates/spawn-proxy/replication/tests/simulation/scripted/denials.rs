@@ -31,6 +31,29 @@ fn a_new_primary_does_not_take_back_a_write_that_a_read_has_shown() {
 }
 
 #[test]
+fn a_primary_in_doubt_does_not_take_back_a_write_that_another_node_is_at_work_on() {
+    let mut cluster = Cluster::new(2, primary_mode(), Weather::Rough);
+
+    // A stops while a slow write is on its way to it, so it is in doubt. B takes over, and a read sees the write there.
+    let import = cluster.write(Write::Import);
+    cluster.stop(A);
+    cluster.wait_until(|cluster| cluster.is_in_doubt(A, import) && cluster.has_applied(B, import));
+    assert_eq!(cluster.read().unwrap().rows, [import]);
+
+    // A returns in the middle of a deploy, and leads again, because B goes into maintenance.
+    cluster.refuse_writes(A, 404);
+    cluster.start(A);
+    cluster.begin_maintenance(B);
+    deny_once(&mut cluster, A, import);
+    assert!(!cluster.is_acknowledged(import), "B must still be at work");
+
+    cluster.end_maintenance(B);
+    cluster.finish();
+    assert!(cluster.is_acknowledged(import));
+    assert!(cluster.has_applied(A, import));
+}
+
+#[test]
 fn a_node_does_not_skip_a_failed_write_that_used_up_an_id_on_the_others() {
     let mut cluster = Cluster::new(3, primary_mode(), Weather::Calm);
 
