@@ -219,6 +219,18 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.job }} might not outlast the loss of a machine: standby-runner status says why"
+      - alert: StandbyUnprotected
+        expr: standby_runner_check_failed{check=~"writes_mirrored|files_equal|ports_covered|nothing_undecided"} == 1
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.job }} fails the check {{ $labels.check }}: standby-runner status names the command that settles it"
+      - alert: StandbyServiceHangs
+        expr: standby_runner_check_failed{check="service_reads"} == 1
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "the service of {{ $labels.job }} does not read its clients"
       - alert: StandbyTooFewCopies
         expr: standby_runner_standbys_in_sync + 1 < standby_runner_min_copies and standby_runner_primary == 1
         for: 1m

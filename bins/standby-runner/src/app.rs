@@ -5,7 +5,7 @@ use daemon::{Failure, Start};
 use standby_setup::InstalledGroup;
 use tokio::runtime::Handle;
 
-use crate::commands::{backup, exec, init, pause, primary, record, status};
+use crate::commands::{backup, exec, init, pause, primary, protect, record, status};
 use crate::config::Config;
 use crate::own_program::this_machine;
 use crate::run;
@@ -44,6 +44,8 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
             "switchover" => primary::switchover(config, values).await,
             "pause" => pause::pause(config).await,
             "resume" => pause::resume(config).await,
+            "protect" => protect::protect(config, values).await,
+            "ignore" => protect::ignore(config, values, argument("name")).await,
             "verify" => primary::verify(config).await,
             "reload" => primary::reload(config, values).await,
             "remove" => record::remove(config, installed, argument("address")).await,

@@ -11,9 +11,11 @@ use gone::lock::{Id, Lock};
 use managed_service::Service;
 use runner::api::ApiConfig;
 use runner::health::HealthConfig;
+use standby::Amendments;
 use supervise::User;
 use transparent_relay::ClientAddress;
 
+use crate::coverage::{Declared, Subject};
 use crate::layout::{Directory, Layout};
 use crate::peer::Keys;
 use crate::port::{Port, is_wildcard, loopback_addresses};
@@ -56,11 +58,11 @@ pub(crate) struct RunConfig {
     pub(crate) service: Service,
     pub(crate) api: Option<ApiConfig>,
     pub(crate) health: HealthConfig,
-    pub(crate) ignored: Vec<Ignored>,
+    pub(crate) declared: Declared,
     pub(crate) tuning: Tuning,
 }
 
-/// What a reload changes, beside the health check, the API and what is [`Ignored`].
+/// What a reload changes, beside the health check, the API and what is [`Declared`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Tuning {
     pub(crate) proxy_protocol: bool,
@@ -74,23 +76,25 @@ pub(crate) struct Tuning {
     pub(crate) verify_rate: u64,
 }
 
-/// What the operator knows not to be protected.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Ignored {
-    /// With all that is below it.
-    Path(PathBuf),
-    Port(u16),
-}
+impl RunConfig {
+    /// With the ports and units that `protect` has added. A runner can change those only at its start.
+    pub(crate) fn amended(&self, amendments: &Amendments) -> Self {
+        let mut amended = self.clone();
 
-impl Ignored {
-    fn parse(text: &str) -> Result<Self, String> {
-        if text.starts_with('/') {
-            return Ok(Self::Path(text.into()));
+        let added_ports = amendments.ports_at(&self.address).filter_map(|text| Port::parse(&text).ok());
+        let is_new = |port: &Port| self.ports.iter().all(|own| own.public.port() != port.public.port());
+        amended.ports.extend(added_ports.filter(is_new));
+
+        if let Service::Units(units) = &mut amended.service {
+            let added: Vec<String> =
+                amendments.units.iter().filter(|unit| !units.contains(unit)).cloned().collect();
+            units.extend(added);
         }
-        text.trim_end_matches("/udp")
-            .parse()
-            .map(Self::Port)
-            .map_err(|_| format!("'{text}' is neither an absolute path nor the number of a port"))
+        amended
+    }
+
+    pub(crate) fn has_same_ports_and_service(&self, other: &Self) -> bool {
+        self.ports == other.ports && self.service == other.service
     }
 }
 
@@ -224,6 +228,25 @@ impl Reader<'_> {
         }
     }
 
+    fn subjects(&mut self, key: Key) -> Option<Vec<Subject>> {
+        let subjects = self.values.texts(key).iter().map(|text| text.parse::<Subject>()).collect();
+        self.accept(key, subjects)
+    }
+
+    fn declared(&mut self) -> Option<Declared> {
+        let ignored = self.subjects(key!("ignore-unprotected"));
+        let undecided = self.subjects(key!("undecided"));
+
+        let absolute = |text: String| match text.starts_with('/') {
+            true => Ok(PathBuf::from(text)),
+            false => Err(format!("'{text}' is not an absolute path")),
+        };
+        let equal_files = self.values.texts(key!("equal-files")).into_iter().map(absolute).collect();
+        let equal_files = self.accept(key!("equal-files"), equal_files);
+
+        Some(Declared { equal_files: equal_files?, ignored: ignored?, undecided: undecided? })
+    }
+
     /// A command has always seen its clients as local, and a service that reads the PROXY protocol may rely on that.
     fn client_address(&mut self, service: &Service, ports: &[Port]) -> Option<ClientAddress> {
         let keeps_loopback =
@@ -264,9 +287,7 @@ impl Reader<'_> {
         let hides_clients_unasked = client_address == Some(ClientAddress::Loopback)
             && !values.is_set(key!("client-address"))
             && ports.iter().flatten().any(Port::hides_remote_clients);
-        let ignored =
-            values.texts(key!("ignore-unprotected")).iter().map(|text| Ignored::parse(text)).collect();
-        let ignored = self.accept(key!("ignore-unprotected"), ignored);
+        let declared = self.declared();
         let fsync_waits_for_standbys = self.fsync_waits_for_standbys();
         // Consul's sessions last at least ten seconds.
         let seconds = if lock.is_some_and(|lock| lock.address().starts_with("consul")) { 10 } else { 5 };
@@ -289,7 +310,7 @@ impl Reader<'_> {
             service: service?,
             api: api?,
             health: health?,
-            ignored: ignored?,
+            declared: declared?,
             tuning: Tuning {
                 proxy_protocol: values.switch(key!("proxy-protocol")),
                 client_wait: values.opt_duration(key!("client-wait"))?,

@@ -27,8 +27,8 @@ pub(crate) const OUTVOTED: &str = "outvoted";
 pub(crate) const RESCUED: &str = "rescued";
 const TRAIL: &str = "trail";
 /// The runner's own entries in the state directory. Any other may have data of the service.
-pub(crate) const BOOKKEEPING: [&str; 5] =
-    [MARKS, TRAIL, last_record::FILE_NAME, reached::FILE_NAME, reserve::FILE_NAME];
+pub(crate) const BOOKKEEPING: [&str; 6] =
+    [MARKS, TRAIL, crate::run::TOUCHED, last_record::FILE_NAME, reached::FILE_NAME, reserve::FILE_NAME];
 /// How long a start looks for files that were changed after the last stop.
 const LONGEST_CHECK: Duration = Duration::from_secs(10);
 

@@ -3,13 +3,18 @@
 //! With `mount`, the top of the copy is the service's one directory. With `directories`, the copy has each of them
 //! under its whole path, as a tar archive would, and each is bound to its place while this machine is the primary.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Component, Path, PathBuf};
 
+use crate::copy::real_path;
+
 /// Only root can enter it, since the directories above the service's own may be what kept other users out.
 pub(crate) const PRIVATE_MOUNTS: &str = "/run/standby-runner";
+/// At the top of a copy, it holds a directory that is being added.
+pub(crate) const STAGE: &str = ".standby-runner-stage";
 /// The runner needs these itself.
 const OF_THE_MACHINE: [&str; 4] = ["/", "/etc", "/usr", "/usr/lib"];
 /// What lies below these is gone after a reboot, or is no file.
@@ -38,7 +43,7 @@ impl Directory {
         Ok(directories)
     }
 
-    fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let place: PathBuf = Path::new(text).components().collect();
         let in_copy = place
             .strip_prefix("/")
@@ -105,6 +110,22 @@ impl Layout {
         !self.directories.is_empty()
     }
 
+    /// Also with those of these directories that the copy in `data` has. It blocks.
+    pub(crate) fn amended(&self, added: &BTreeSet<PathBuf>, data: &Path) -> Self {
+        let mut amended = self.clone();
+        let added = added.iter().filter_map(|name| Directory::parse(name.to_str()?).ok());
+
+        for directory in
+            added.filter(|directory| self.has_directories() && data.join(&directory.in_copy).is_dir())
+        {
+            let place = real_path(&directory.place).unwrap_or(directory.place);
+            if !amended.contains(&place) {
+                amended.directories.push(Directory { place, ..directory });
+            }
+        }
+        amended
+    }
+
     /// The directories of this machine that the service's files cover.
     pub(crate) fn places(&self) -> Vec<PathBuf> {
         match self.has_directories() {
@@ -140,11 +161,10 @@ impl Layout {
         if let Some(missing) =
             self.directories.iter().find(|directory| !data.join(&directory.in_copy).is_dir())
         {
-            let name = missing.name();
             return Some(format!(
-                "the group does not have {0}: remove it from `directories`, or add it on the primary with \
-                 `cp -a --parents {0} {mount}`",
-                name.display()
+                "the group does not have {0}: remove it from `directories`, restart the runner, and add it with \
+                 `standby-runner protect --dir {0}`",
+                missing.name().display()
             ));
         }
 
@@ -159,7 +179,8 @@ impl Layout {
     /// Something in the copy that is neither one of the directories nor above one.
     fn first_unlisted(&self, data: &Path, parent: &Path) -> Option<PathBuf> {
         let names = data.join(parent).read_dir().ok()?.flatten().map(|entry| entry.file_name());
-        let mut paths = names.filter(|name| name != "lost+found").map(|name| parent.join(name));
+        let mut paths =
+            names.filter(|name| name != "lost+found" && name != STAGE).map(|name| parent.join(name));
 
         paths.find_map(|path| {
             match self.directories.iter().find(|directory| directory.in_copy.starts_with(&path)) {
@@ -210,6 +231,23 @@ mod tests {
     }
 
     #[test]
+    fn an_added_directory_counts_once_the_copy_has_it() {
+        let data = testkit::TempDir::new();
+        let own = layout(&["/srv/wiki"]).unwrap();
+        let added = ["/srv/later".into(), "/srv/wiki".into()].into();
+        fs::create_dir_all(data.join("srv/wiki")).unwrap();
+        fs::create_dir_all(data.join(STAGE).join("srv/later")).unwrap();
+
+        let before = own.amended(&added, &data);
+        assert_eq!((before.places().len(), before.mismatch(&data)), (1, None));
+
+        fs::rename(data.join(STAGE).join("srv/later"), data.join("srv/later")).unwrap();
+        let after = own.amended(&added, &data);
+        assert_eq!((after.places().len(), after.mismatch(&data)), (2, None));
+        assert!(own.mismatch(&data).is_some());
+    }
+
+    #[test]
     fn a_copy_must_have_exactly_the_configured_directories() {
         let data = testkit::TempDir::new();
         for directory in ["var/lib/wiki/a", "var/lib/wiki/b", "etc/wiki"] {
@@ -221,10 +259,7 @@ mod tests {
         assert_eq!(mismatch(&["/var/lib/wiki", "/etc/wiki"]), "");
         assert!(mismatch(&["/var/lib/wiki"]).starts_with("the group has /etc/wiki,"));
         assert!(mismatch(&["/var/lib/wiki/a", "/etc/wiki"]).starts_with("the group has /var/lib/wiki/b,"));
-        assert!(
-            mismatch(&["/var/lib/wiki", "/etc/wiki", "/srv"])
-                .contains("cp -a --parents /srv /run/standby-runner/wiki`")
-        );
+        assert!(mismatch(&["/var/lib/wiki", "/etc/wiki", "/srv"]).contains("protect --dir /srv`"));
         assert_eq!(Layout::of_mount("/srv".into()).mismatch(&data), None);
     }
 }

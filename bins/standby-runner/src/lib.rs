@@ -6,7 +6,7 @@
 //! | module | what it does |
 //! | --- | --- |
 //! | [`settings`], `config` | the table of settings; the typed, validated configuration |
-//! | `layout`, `port` | the service's directories and ports |
+//! | `layout`, `port`, `coverage` | the service's directories and ports; what else its owner has settled |
 //! | [`app`] | chooses the subcommand |
 //! | `run` | the daemon |
 //! | [`installer`], `own_program` | passes `setup`, `join` and their like to the crate `standby-setup`; what that needs of this one |
@@ -22,6 +22,7 @@ pub mod app;
 mod commands;
 mod config;
 mod copy;
+mod coverage;
 mod dismissed;
 mod group_file;
 pub mod installer;

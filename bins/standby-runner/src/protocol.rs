@@ -8,14 +8,15 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
 use bytes::Bytes;
 use mirror::{Checksum, Doubt, History, Milestone, Point, Region, RelativePath, Scope};
 use serde::{Deserialize, Serialize};
 pub use standby::status::{Comparison, Progress};
-use standby::{Hello, Id, Position, Report, Room};
+use standby::{Amendments, Hello, Id, Position, Report, Room};
 
-pub use crate::service_details::{ServiceDetails, ServiceState};
+pub use crate::service_details::{Concern, Finding, ServiceDetails, ServiceState};
 pub use crate::setup::Setup;
 
 /// The path of every call, with the version of this protocol.
@@ -49,6 +50,40 @@ pub enum Call {
     Verify,
     /// Sends the service a signal.
     Signal(i32),
+    /// Answered with a [`Fingerprint`] for each of these files.
+    Fingerprints(Vec<PathBuf>),
+    /// Answered with the time at which each of the service's timers has last run.
+    TimerRuns,
+    /// Asks whether this machine could protect these, given that they take so much room. Answered with an
+    /// [`Examination`].
+    Examine { wanted: Amendments, bytes: u64 },
+    /// Has the primary copy a directory of the record's amendments into the mirror. Answered when the standbys have it.
+    Adopt(PathBuf),
+    /// Has a standby copy a file of the record's amendments from the primary. Answered with the place at which it has
+    /// kept its own.
+    FetchFile(PathBuf),
+    /// Such a file follows as JSON, without frames.
+    ReadFile(PathBuf),
+}
+
+/// What a machine has at a path.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Fingerprint {
+    Absent,
+    /// A checksum of a file's content, or of where a link leads.
+    Present(u64),
+    Unreadable(String),
+}
+
+/// What a machine says to a wish of `protect`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Examination {
+    /// From the primary: the wish as it is to be recorded, with real paths and the addresses of the ports.
+    pub resolved: Amendments,
+    /// From the primary: the size of the directories.
+    pub bytes: u64,
+    /// Those of the directories and files to which the service has written on this machine.
+    pub written: Vec<PathBuf>,
 }
 
 /// A value, or why the call was refused.
@@ -162,6 +197,9 @@ pub struct Details {
     #[serde(default)]
     pub store: Option<String>,
     pub problems: Vec<String>,
+    /// The addresses of the other machines that it does not reach.
+    #[serde(default)]
+    pub unreached: Vec<String>,
     pub standbys: Vec<StandbyDetails>,
 }
 
@@ -177,6 +215,19 @@ impl Details {
 
     pub(crate) fn warnings(&self) -> &[String] {
         self.service.as_ref().map_or(&[], |service| &service.warnings)
+    }
+
+    pub(crate) fn findings(&self) -> &[Finding] {
+        self.service.as_ref().map_or(&[], |service| &service.findings)
+    }
+
+    pub(crate) fn awaits_restart(&self) -> bool {
+        self.service.as_ref().is_some_and(|service| service.awaits_restart)
+    }
+
+    /// The version that began to say what its service is also is the first with `protect` and its calls.
+    pub(crate) fn knows_amendments(&self) -> bool {
+        self.service.as_ref().is_some_and(|service| !service.definition.is_empty())
     }
 
     /// The version that began to send [`ServiceDetails`] is the first that keeps a pause.

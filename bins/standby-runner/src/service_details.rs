@@ -1,6 +1,7 @@
 //! What a runner says about the service on its machine.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
@@ -20,12 +21,46 @@ pub struct ServiceDetails {
     pub taken_addresses: Vec<String>,
     /// What the service does that a failover would not protect, and why it might run twice.
     pub warnings: Vec<String>,
+    /// What makes a check of `status` fail. Each is among the `warnings` too, for the commands of version 0.4.
+    pub findings: Vec<Finding>,
+    /// The files outside the mirror that must be equal on all machines, as far as this one knows.
+    pub compared_files: BTreeSet<PathBuf>,
+    /// The values of the settings that say what the service is. Version 0.4 does not send them.
+    pub definition: BTreeMap<String, String>,
+    /// The runner is going to restart by itself, for the ports and units that `protect` has changed.
+    pub awaits_restart: bool,
     /// The user id that a command runs as.
     pub uid: Option<u32>,
     /// The ids of the users that its units run as.
     pub users: BTreeMap<String, u32>,
     /// For units: the ids that own the service's files, each with its name on this machine if it has one.
     pub owners: BTreeMap<String, Option<String>>,
+}
+
+/// Something that a runner has seen on its machine.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Finding {
+    /// Selects the check.
+    pub concern: Concern,
+    /// What it is, and the command that settles it.
+    pub text: String,
+}
+
+/// What a finding is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Concern {
+    /// Clients can pass the runner by.
+    Port,
+    /// `setup` has left it to the owner.
+    Undecided,
+    /// The service leaves its clients' input unread.
+    Hang,
+    /// The runner could not start with what `protect` has added.
+    Amendment,
+    /// Data can be left behind. A concern of a later version counts as this one.
+    #[serde(other)]
+    Write,
 }
 
 /// What the service does on one machine.

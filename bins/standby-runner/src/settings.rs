@@ -13,8 +13,8 @@ pub static PROGRAM: Program = Program {
     settings: SETTINGS,
     shared: &[runner::api::SETTINGS],
     subcommands: &[
-        SETUP, JOIN, TOKEN, LEAVE, RECOVER, INVITE, DISMISS, INIT, RUN, STATUS, SWITCHOVER, PAUSE, RESUME,
-        EXEC, RELOAD, BACKUP, VERIFY, REMOVE, MIN_COPIES, PROMOTE,
+        SETUP, JOIN, TOKEN, LEAVE, RECOVER, INVITE, DISMISS, INIT, RUN, STATUS, PROTECT, IGNORE, SWITCHOVER,
+        PAUSE, RESUME, EXEC, RELOAD, BACKUP, VERIFY, REMOVE, MIN_COPIES, PROMOTE,
     ],
     subcommand_required: true,
     find_config: Some(crate::group_file::find),
@@ -350,6 +350,63 @@ const STATUS: Subcommand = Subcommand {
         "status",
         "Show all machines, and exit with 0 only if the service works and any one can be lost",
     )
+};
+
+/// Its flag may also be that of a setting of `run`, whose key and variable must not count here.
+const fn protected(
+    key: &'static str,
+    flag: &'static str,
+    variable: &'static str,
+    help: &'static str,
+) -> Setting {
+    Setting::new(key, Kind::Texts, help).flag(flag).env(variable).group(OPTIONS).flag_only()
+}
+
+const UNDO: Setting = option("undo", Kind::Switch, "Take back what an earlier call has added");
+
+const PROTECT: Subcommand = Subcommand {
+    settings: &[
+        protected(
+            "protected-directories",
+            "dir",
+            "STANDBY_RUNNER_PROTECT_DIR",
+            "Mirror this directory, as the primary has it",
+        )
+        .value_name("DIR"),
+        protected(
+            "protected-files",
+            "file",
+            "STANDBY_RUNNER_PROTECT_FILE",
+            "Copy this file from the primary to all machines, and keep comparing it",
+        )
+        .value_name("FILE"),
+        protected(
+            "protected-ports",
+            "port",
+            "STANDBY_RUNNER_PROTECT_PORT",
+            "Accept clients at this port on every machine",
+        )
+        .value_name("PUBLIC[=SERVICE]"),
+        protected(
+            "protected-units",
+            "unit",
+            "STANDBY_RUNNER_PROTECT_UNIT",
+            "Run this unit only with the service",
+        )
+        .value_name("UNIT"),
+        UNDO,
+        YES,
+    ],
+    ..subcommand("protect", "Make a directory, a file, a port or a unit follow the service, on all machines")
+};
+
+const IGNORE: Subcommand = Subcommand {
+    settings: &[UNDO],
+    arguments: &[Argument::required(
+        "name",
+        "A path, with all below it; a port such as 8080 or 53/udp; or a unit",
+    )],
+    ..subcommand("ignore", "Accept, for all machines, that something does not follow the service")
 };
 
 const SWITCHOVER: Subcommand = Subcommand {

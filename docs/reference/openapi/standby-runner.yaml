@@ -257,6 +257,35 @@ components:
               description: What the service does that a failover would not protect, and why it might run twice.
               items:
                 type: string
+            findings:
+              type: array
+              description: Those of the warnings that make a check of the status command fail.
+              items:
+                type: object
+                properties:
+                  concern:
+                    type: string
+                    enum:
+                      - write
+                      - port
+                      - undecided
+                      - hang
+                      - amendment
+                  text:
+                    type: string
+            compared_files:
+              type: array
+              description: The files outside the mirror that must be equal on all machines.
+              items:
+                type: string
+            definition:
+              type: object
+              description: The settings in which all machines must agree, as text.
+              additionalProperties:
+                type: string
+            awaits_restart:
+              type: boolean
+              description: The runner is going to restart, for a port or a unit that was added to the group.
             uid:
               type: integer
               format: int64
@@ -279,6 +308,11 @@ components:
           type: string
         problems:
           type: array
+          items:
+            type: string
+        unreached:
+          type: array
+          description: The addresses of the other machines that it does not reach.
           items:
             type: string
         standbys:

@@ -38,11 +38,19 @@ pub(crate) fn ip_of(address: &str) -> Option<IpAddr> {
     with_port.or(address.trim_matches(['[', ']']).parse()).ok()
 }
 
+pub(super) async fn call_machine<T: DeserializeOwned>(
+    keys: &Keys,
+    address: &str,
+    call: &Call,
+) -> io::Result<T> {
+    let peer = Peer::connect(keys, address, Purpose::Calls).await?;
+    Ok(peer.call(call).await?.0)
+}
+
 pub(crate) async fn ask_machine(keys: &Keys, address: &str) -> Answer<Details> {
-    let answer = within(ANSWER_TIMEOUT, async {
-        Peer::connect(keys, address, Purpose::Calls).await?.call(&Call::Status).await
-    });
-    answer.await.map(|(details, _)| details).map_err(|error| error.to_string())
+    within(ANSWER_TIMEOUT, call_machine(keys, address, &Call::Status))
+        .await
+        .map_err(|error| error.to_string())
 }
 
 pub(super) struct Group {
@@ -74,42 +82,42 @@ impl Group {
     }
 }
 
-pub(super) struct Survey {
-    pub(super) record: Record,
+pub(crate) struct Survey {
+    pub(crate) record: Record,
     /// By address.
-    pub(super) machines: Vec<(String, Answer<Details>)>,
+    pub(crate) machines: Vec<(String, Answer<Details>)>,
 }
 
 impl Survey {
-    pub(super) async fn take(keys: &Keys, record: Record) -> Self {
+    pub(crate) async fn take(keys: &Keys, record: Record) -> Self {
         let ask = async |address: &String| (address.clone(), ask_machine(keys, address).await);
         let addresses: BTreeSet<_> = record.copies.values().collect();
         Self { machines: join_all(addresses.into_iter().map(ask)).await, record }
     }
 
-    pub(super) fn answering(&self) -> impl Iterator<Item = &Details> + Clone {
+    pub(crate) fn answering(&self) -> impl Iterator<Item = &Details> + Clone {
         self.machines.iter().filter_map(|(_, answer)| answer.as_ref().ok())
     }
 
-    pub(super) fn primary(&self) -> Option<&Details> {
+    pub(crate) fn primary(&self) -> Option<&Details> {
         self.answering().find(|machine| machine.report.leads && machine.report.epoch >= self.record.epoch)
     }
 
     /// Whether this is a trial, in which a "machine" is only a runner.
-    pub(super) fn is_on_one_host(&self) -> bool {
+    pub(crate) fn is_on_one_host(&self) -> bool {
         self.machines.windows(2).all(|pair| share_host(&pair[0].0, &pair[1].0))
     }
 
     /// A machine as the primary sees it.
-    pub(super) fn standby(&self, machine: &Details) -> Option<&StandbyDetails> {
+    pub(crate) fn standby(&self, machine: &Details) -> Option<&StandbyDetails> {
         self.primary()?.standbys.iter().find(|standby| standby.copy == machine.report.copy)
     }
 
-    pub(super) fn is_primary(&self, machine: &Details) -> bool {
+    pub(crate) fn is_primary(&self, machine: &Details) -> bool {
         self.primary().is_some_and(|primary| primary.report.copy == machine.report.copy)
     }
 
-    pub(super) fn is_in_sync(&self, machine: &Details) -> bool {
+    pub(crate) fn is_in_sync(&self, machine: &Details) -> bool {
         self.is_primary(machine) || self.standby(machine).is_some_and(|standby| standby.in_sync)
     }
 }

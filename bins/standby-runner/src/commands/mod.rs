@@ -1,16 +1,20 @@
 //! The subcommands other than `run`.
 
-mod advice;
 pub(crate) mod backup;
+mod checks;
+mod compared_files;
 pub(crate) mod exec;
 mod group;
 pub(crate) mod init;
 pub(crate) mod pause;
 pub(crate) mod primary;
 mod progress;
+pub(crate) mod protect;
 pub(crate) mod record;
+#[cfg(test)]
+pub(crate) mod samples;
 pub(crate) mod status;
 mod store_members;
 mod takeover;
 
-pub(crate) use group::{ask_machine, ip_of};
+pub(crate) use group::{Survey, ask_machine, ip_of};

@@ -7,7 +7,7 @@ use daemon::Failure;
 use daemon::settings::{Values, key};
 use rustix::process::Signal;
 
-use super::advice::difference;
+use super::checks::copies::difference;
 use super::group::{Group, say};
 use super::{progress, takeover};
 use crate::config::Config;

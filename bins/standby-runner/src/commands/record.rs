@@ -7,13 +7,14 @@ use anyhow::{Context, bail, ensure};
 use daemon::Failure;
 use daemon::settings::{Values, key};
 use daemon::state_dir::StateDirError;
-use standby::{Halt, Integrity, Marks, Record, Setback};
+use standby::{Amendments, Halt, Integrity, Marks, Record, Setback};
 use standby_setup::InstalledGroup;
 
-use super::advice::candidate;
+use super::checks::leadership::candidate;
 use super::group::{Group, Survey, ip_of, say};
 use crate::config::Config;
 use crate::copy::LocalCopy;
+use crate::last_record;
 use crate::protocol::unix_time;
 use crate::store::{COMMAND_TIMEOUT, NoGroup, Store};
 
@@ -129,7 +130,10 @@ pub(crate) async fn promote(config: &Config, values: &Values) -> anyhow::Result<
     let warning = "all other copies will be overwritten with this one, and the service loses what only they have: make sure \
                    that their runners are stopped, save their `data` directories if you can, and add --accept-loss";
     ensure!(values.switch(key!("accept-loss")), Failure::usage(warning));
-    let old = stored.unwrap_or(Record::new(group, marks.copy, 2));
+    let old = match stored {
+        Some(record) => record,
+        None => Record { amendments: remembered_amendments(config)?, ..Record::new(group, marks.copy, 2) },
+    };
     // Other copies may have seen later records than this one has. The clock is ahead of them all.
     let now = (unix_time() + 1) * 1000;
     let (epoch, counter) = (now.max(old.epoch.max(marks.epoch) + 1), now.max(old.counter.max(marks.counter)));
@@ -142,6 +146,10 @@ pub(crate) async fn promote(config: &Config, values: &Values) -> anyhow::Result<
         "The copy in {dir} leads next, with min-copies {}. Start the runners that are not running.",
         old.min_copies
     ))
+}
+
+fn remembered_amendments(config: &Config) -> anyhow::Result<Amendments> {
+    Ok(last_record::read(config.state_dir()?)?.map(|record| record.amendments).unwrap_or_default())
 }
 
 /// A directory that was restored gets its new id only when it is opened.

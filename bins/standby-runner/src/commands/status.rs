@@ -1,4 +1,4 @@
-//! `status`: a row for each machine, and one sentence on what to do.
+//! `status`: a row for each machine, the checks that fail, and one sentence on what to do.
 
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -6,11 +6,12 @@ use std::time::Duration;
 use anyhow::anyhow;
 use daemon::settings::{Values, key};
 use gone::lock::Member;
-use standby::status::{Activity, Row, Status, StoreMember};
+use standby::status::{Activity, Check, Outcome, Row, Status, StoreMember};
 use standby::{Integrity, Record};
 use standby_setup::InstalledGroup;
 
-use super::advice::advice;
+use super::checks;
+use super::compared_files::ComparedFiles;
 use super::group::{Group, Survey, say};
 use super::store_members::StoreMembers;
 use super::takeover;
@@ -22,10 +23,20 @@ use crate::store::{NoGroup, Unreachable};
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
-/// Whether `status` would exit with 0.
-pub(crate) async fn can_lose_machine(config: &Config, keys: &Keys, record: Record) -> bool {
-    let (survey, members) = tokio::join!(Survey::take(keys, record), StoreMembers::ask(config));
-    advice(&survey, &members).is_ok()
+/// What `status` would find.
+pub(crate) async fn run_checks(config: &Config, keys: &Keys, record: Record) -> Vec<Check> {
+    let (survey, members, files) = gather(config, keys, record).await;
+    checks::run(&survey, &members, &files)
+}
+
+async fn gather(config: &Config, keys: &Keys, record: Record) -> (Survey, StoreMembers, ComparedFiles) {
+    let of_machines = async {
+        let survey = Survey::take(keys, record).await;
+        let files = ComparedFiles::ask(keys, &survey).await;
+        (survey, files)
+    };
+    let ((survey, files), members) = tokio::join!(of_machines, StoreMembers::ask(config));
+    (survey, members, files)
 }
 
 pub(crate) async fn run(
@@ -85,8 +96,8 @@ async fn look(
     let store = config.lock.address();
     let to_json = |status: &Status| serde_json::to_string(status).expect("a status has no map");
 
-    let (survey, members) = match Group::find(config).await {
-        Ok(group) => tokio::join!(group.survey(), StoreMembers::ask(config)),
+    let (survey, members, files) = match Group::find(config).await {
+        Ok(group) => gather(config, &group.keys, group.record.clone()).await,
         Err(error) => {
             let exists = error.is::<NoGroup>().then_some(false);
             let error = with_way_out(error, installed);
@@ -96,7 +107,8 @@ async fn look(
     };
 
     let Record { epoch, min_copies, paused, .. } = survey.record;
-    let advice = advice(&survey, &members);
+    let checks = checks::run(&survey, &members, &files);
+    let advice = checks::advice(&checks);
     let status = Status {
         id: id.to_owned(),
         store: store.clone(),
@@ -109,6 +121,7 @@ async fn look(
         store_members: members.list().map(|members| members.iter().cloned().map(store_member).collect()),
         can_lose_machine: advice.is_ok(),
         advice: advice.unwrap_or_else(|sentence| sentence),
+        checks,
     };
 
     let text = if as_json {
@@ -116,14 +129,29 @@ async fn look(
     } else {
         let has_own_store = installed.is_some_and(InstalledGroup::has_own_store);
         format!(
-            "{id} in {store}: epoch {epoch}, min-copies {min_copies}\n\n{}\n{}{}\n{}",
-            table(&status.machines),
+            "{id} in {store}: epoch {epoch}, min-copies {min_copies}\n\n{}\n{}{}{}\n{}",
+            table(&status.machines, &survey),
+            further_failures(&status),
             members.summary(),
             way_back_into_store(&status).filter(|_| has_own_store).unwrap_or_default(),
             status.advice
         )
     };
     (Some(text), if status.can_lose_machine { Ok(()) } else { Err(daemon::Failure::silent(1).into()) })
+}
+
+/// The first failure is the advice, which comes last.
+fn further_failures(status: &Status) -> String {
+    let failed = status.checks.iter().filter(|check| check.result == Outcome::Failed);
+    let findings = failed
+        .flat_map(|check| check.findings.iter().map(|finding| format!("  {}: {finding}\n", check.code)));
+
+    let lines: String = findings.skip(1).collect();
+    if lines.is_empty() {
+        lines
+    } else {
+        format!("Beside what the last line says, these checks fail:\n{lines}\n")
+    }
 }
 
 fn way_back_into_store(status: &Status) -> Option<String> {
@@ -168,7 +196,11 @@ fn row(survey: &Survey, address: &str, answer: &Answer<Details>) -> Row {
     }
 }
 
-fn table(rows: &[Row]) -> String {
+/// A warning that is also a finding stands with its check.
+fn table(rows: &[Row], survey: &Survey) -> String {
+    let is_finding = |warning: &String| {
+        survey.answering().flat_map(Details::findings).any(|finding| finding.text == *warning)
+    };
     let width = rows.iter().map(|row| row.address.len()).fold(7, usize::max);
     let line = |[machine, role, in_sync, lag, copy]: [&str; 5]| {
         format!("{machine:width$}  {role:11}  {in_sync:7}  {lag:5}  {copy}\n")
@@ -184,7 +216,8 @@ fn table(rows: &[Row]) -> String {
             &state_of_copy(row),
         ]);
         text.extend(row.problems.iter().map(|problem| format!("  {problem}\n")));
-        text.extend(row.warnings.iter().map(|warning| format!("  warning: {warning}\n")));
+        let warnings = row.warnings.iter().filter(|warning| !is_finding(warning));
+        text.extend(warnings.map(|warning| format!("  warning: {warning}\n")));
         text.extend(row.obstacle.iter().map(|why| format!("  the service could not start, because {why}\n")));
     }
     text

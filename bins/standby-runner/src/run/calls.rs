@@ -10,10 +10,10 @@ use tokio::task::JoinSet;
 
 use super::checks::probe;
 use super::clients::gate;
-use super::observe;
-use super::primary::{feed, jobs};
+use super::primary::{adoption, feed, jobs};
 use super::state::node::Node;
 use super::state::term::Term;
+use super::{examination, observe, single_files, timers};
 use crate::peer::{Incoming, Stream};
 use crate::protocol::{Answer, Call, Details, READY_TO_TAKE_OVER, Setup};
 
@@ -66,7 +66,24 @@ async fn answer(node: Arc<Node>, mut stream: Stream) -> io::Result<()> {
             None => feed::standby(&node, hello, stream).await,
         },
         (Call::Relay(client), _) => gate::relayed(&node, &client, stream).await,
+        (Call::Fingerprints(paths), _) => {
+            // The thread keeps the lock, so a disk that hangs holds only one.
+            let mut fingerprints = node.fingerprints.clone().lock_owned().await;
+            sender.answer(Ok(threads::blocking(move || fingerprints.of(&paths)).await)).await
+        }
+        (Call::TimerRuns, _) => {
+            sender.answer(Ok(threads::blocking(move || timers::last_runs(&node)).await)).await
+        }
+        (Call::Examine { wanted, bytes }, _) => {
+            let examined = threads::blocking(move || examination::examine(&node, &wanted, bytes)).await;
+            sender.answer(in_words(examined)).await
+        }
+        (Call::FetchFile(path), _) => sender.answer(in_words(single_files::fetch(&node, path).await)).await,
         (_, None) => sender.refuse("it is not the primary now: see `standby-runner status`").await,
+        (Call::Adopt(path), Some(term)) => {
+            sender.answer(in_words(adoption::adopt(&node, &term, &path).await)).await
+        }
+        (Call::ReadFile(path), _) => single_files::send(&node, path, sender).await,
         (Call::Backup, Some(term)) => feed::backup(&node, &term, stream).await,
         (Call::Exec { epoch }, Some(term)) => jobs::attend(&node, &term, epoch, stream).await,
         (Call::Switchover { to }, _) => {
@@ -80,6 +97,10 @@ async fn answer(node: Arc<Node>, mut stream: Stream) -> io::Result<()> {
             sender.answer(sent.ok_or(NO_SERVICE.to_owned())).await
         }
     }
+}
+
+fn in_words<T>(result: anyhow::Result<T>) -> Answer<T> {
+    result.map_err(|error| format!("{error:#}"))
 }
 
 /// Why a machine may not follow this one, and so cannot become a member that could lead.

@@ -14,7 +14,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::timeout;
 
 use super::checks::{damage, preflight, verify};
-use super::primary::{deadline, service};
+use super::primary::{adoption, deadline, service};
 use super::standby::follow;
 use super::state::node::{Node, Topic};
 use super::state::term::{Fence, Term, VerifyRequest};
@@ -120,6 +120,7 @@ async fn lead(node: &Arc<Node>, fence: &Fence) {
         () = service::keep_running(node, &term, fence) => {}
         () = verify::keep_comparing(node, &term, requests) => {}
         () = report_quorum(node) => {}
+        never = adoption::clear_leftovers(node, &term) => match never {},
         never = damage::hand_over(node, &term) => match never {},
     }
     write_last_floor(node).await;
@@ -179,9 +180,13 @@ async fn begin(node: &Arc<Node>, epoch: u64, verify: mpsc::Sender<VerifyRequest>
         verify,
         verified_bytes: Mutex::default(),
         mount: OnceLock::new(),
+        mounted: OnceLock::new(),
         standbys: Mutex::default(),
         service: Mutex::default(),
         is_paused: Mutex::default(),
+        turn: tokio::sync::Mutex::default(),
+        is_turn_wanted: watch::Sender::new(false),
+        adopting: tokio::sync::Mutex::default(),
         syncs_released: Notify::new(),
         jobs: Default::default(),
     })

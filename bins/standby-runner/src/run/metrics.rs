@@ -8,9 +8,10 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
+use standby::status::{Check, Outcome};
 
 use super::state::node::Node;
-use crate::commands::status::can_lose_machine;
+use crate::commands::status::run_checks;
 use crate::protocol::{Details, ServiceState, StandbyDetails};
 
 const JUDGE_EVERY: Duration = Duration::from_secs(5);
@@ -23,12 +24,12 @@ pub(super) async fn keep_judging(node: Arc<Node>) {
             loop {
                 tokio::time::sleep(JUDGE_EVERY).await;
                 let Some(record) = node.record() else { continue };
-                let verdict = can_lose_machine(&node.config, &node.keys, record).await;
-                *node.can_lose_machine.lock() = verdict;
+                let checks = run_checks(&node.config, &node.keys, record).await;
+                *node.checks.lock() = checks;
             }
         };
         node.unless(|plan| plan.lead.is_none(), judge).await;
-        *node.can_lose_machine.lock() = false;
+        node.checks.lock().clear();
     }
 }
 
@@ -76,7 +77,9 @@ impl Collector for Gauges {
         let (node, Details { report, service_runs, reaches_store, standbys, .. }) =
             (&self.0, self.0.details());
         let works = node.term().is_some_and(|term| term.service_state() == ServiceState::Working);
-        let can_lose_machine = works && *node.can_lose_machine.lock();
+        let checks = node.checks.lock().clone();
+        let has_failed = |check: &Check| check.result == Outcome::Failed;
+        let can_lose_machine = works && !checks.is_empty() && !checks.iter().any(has_failed);
         let count = |which: fn(&&StandbyDetails) -> bool| standbys.iter().filter(which).count() as u64;
         let lag = standbys.iter().filter_map(|standby| standby.lag).max().unwrap_or(0);
         for (name, help, value) in [
@@ -112,6 +115,13 @@ impl Collector for Gauges {
                 None,
                 MetricType::Gauge,
             )?)?;
+        }
+
+        let help = "On the primary: whether this check of status has failed.";
+        let mut family = encoder.encode_descriptor("check_failed", help, None, MetricType::Gauge)?;
+        for check in &checks {
+            let labels = [("check", check.code.as_str())];
+            ConstGauge::new(i64::from(has_failed(check))).encode(family.encode_family(&labels)?)?;
         }
         Ok(())
     }

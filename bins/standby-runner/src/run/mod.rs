@@ -1,15 +1,20 @@
 //! `run`: the tasks around one [`Node`], from the start to a clean stop.
 
+mod amendments;
 mod calls;
 mod checks;
 mod clients;
+mod examination;
 mod host;
 mod lease;
 mod metrics;
 mod observe;
+mod preparation;
 mod primary;
+mod single_files;
 mod standby;
 mod state;
+mod timers;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,17 +25,17 @@ use daemon::Start;
 use daemon::drain::Drain;
 use daemon::forward::Forwarded;
 use daemon::lifecycle::Lifecycle;
-use daemon::settings::{Address, Values};
+use daemon::settings::Values;
 use runner::api::BoundApi;
-use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
 use crate::config::Config;
 use crate::copy::LocalCopy;
 use crate::store::Store;
-use checks::{kept, owners, preflight, probe, upkeep};
+use checks::{kept, owners, preflight, probe, unprotected, upkeep};
 use clients::gate;
-use host::installation;
+pub(crate) use host::touched::FILE_NAME as TOUCHED;
+use preparation::{Prepared, prepare_with_amendments};
 use primary::service;
 use state::node::Node;
 
@@ -41,19 +46,14 @@ const LAST_RESPONSES: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(start: &Start<Config>) -> anyhow::Result<()> {
     let config = &start.config;
-    let mut run = config.run.clone().context("the settings of run are missing")?;
+    let own = config.run.clone().context("the settings of run are missing")?;
     let mut lifecycle = Lifecycle::new(start)?;
-    let (keys, store) = (config.keys()?, Store::new(config, run.timing.expiry / 5)?);
-    // Before the ports, which the installed service may still have.
-    let Some(taken_over) = lifecycle.start(installation::take_over(config, &run)).await else {
+    let (keys, store) = (config.keys()?, Store::new(config, own.timing.expiry / 5)?);
+    let Some(prepared) = lifecycle.start(prepare_with_amendments(config, own)).await else {
         return Ok(());
     };
-    let (installation, layout) = taken_over?;
-    run.layout = layout;
+    let (Prepared { run, installation, peers, ports }, beginning) = prepared?;
 
-    let peers = listen("peers", &run.listen)?;
-    let ports =
-        run.ports.iter().map(|port| listen("clients", &port.public)).collect::<Result<Vec<_>, _>>()?;
     let api = run.api.as_ref().map(BoundApi::new).transpose()?;
     let forwarded = Forwarded::install()?;
     supervise::reap_orphans()?;
@@ -61,7 +61,7 @@ pub(crate) async fn run(start: &Start<Config>) -> anyhow::Result<()> {
 
     // Last of all that can fail, because only a clean stop gives the copy its position back.
     let copy = LocalCopy::open(config.state_dir()?)?;
-    let node = Node::new(config.clone(), run, installation, keys, copy, lifecycle.drain.clone());
+    let node = Node::new(config.clone(), run, beginning, installation, keys, copy, lifecycle.drain.clone());
     if let Some(warning) = node.warning_about_clients() {
         tracing::warn!("{warning}");
     }
@@ -81,6 +81,9 @@ pub(crate) async fn run(start: &Start<Config>) -> anyhow::Result<()> {
     tasks.spawn(calls::listen(node.clone(), peers));
     tasks.spawn(preflight::keep_inspecting(node.clone()));
     tasks.spawn(owners::keep_looking(node.clone()));
+    tasks.spawn(unprotected::keep_reviewing(node.clone()));
+    tasks.spawn(timers::keep_following(node.clone()));
+    tasks.spawn(amendments::restart_in_turn(node.clone()));
     tasks.spawn(metrics::keep_judging(node.clone()));
     tasks.spawn(service::forward_signals(node.clone(), forwarded));
     for (port, listener) in ports.into_iter().enumerate() {
@@ -94,17 +97,11 @@ pub(crate) async fn run(start: &Start<Config>) -> anyhow::Result<()> {
         }
         node.health.send_replace(run.health);
         node.tuning.send_replace(run.tuning);
-        node.ignored.send_replace(run.ignored);
+        node.declared.send_replace(run.declared);
         Ok(())
     };
     lifecycle.run(reload).await;
     stopped.await?
-}
-
-fn listen(role: &str, address: &Address) -> anyhow::Result<TcpListener> {
-    let listener = daemon::http::bind(address)?;
-    daemon::log::log_listening(role, listener.addr());
-    Ok(TcpListener::from_std(listener.into_std())?)
 }
 
 /// The next runner would not know of a promise. This takes an expiry at most.

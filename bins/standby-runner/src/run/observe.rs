@@ -9,7 +9,7 @@ use daemon::Failure;
 use daemon::readiness::ConditionHandle;
 use standby::{Halt, Id, Machine, Record, Report, SILENCE};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::checks::probe;
 use super::state::node::{Node, Topic};
@@ -24,6 +24,8 @@ const TICK: Duration = Duration::from_millis(100);
 /// A new primary announces itself by its reports, so the record need not be read often.
 const READ_EVERY: Duration = Duration::from_secs(1);
 const REPORT_EVERY: Duration = Duration::from_millis(400);
+/// One exchange may fail on a busy machine.
+const UNREACHED_AFTER: Duration = Duration::from_secs(5);
 
 pub(super) async fn tick(node: Arc<Node>, ready: ConditionHandle) {
     loop {
@@ -164,6 +166,7 @@ pub(super) async fn exchange_reports(node: Arc<Node>) {
     loop {
         if let Some(Record { group, copies, .. }) = node.record().filter(|record| record.copies != known) {
             tasks.shutdown().await;
+            node.unreached.lock().clear();
             for (copy, address) in copies.iter().filter(|(_, address)| **address != node.run.address) {
                 tasks.spawn(exchange_with(node.clone(), group, *copy, address.clone()));
             }
@@ -175,6 +178,7 @@ pub(super) async fn exchange_reports(node: Arc<Node>) {
 
 async fn exchange_with(node: Arc<Node>, group: Id, copy: Id, address: String) {
     let mut connection = None;
+    let mut last_success = Instant::now();
     loop {
         let before = node.plan();
         let exchange = async {
@@ -187,6 +191,13 @@ async fn exchange_with(node: Arc<Node>, group: Id, copy: Id, address: String) {
             io::Result::Ok(peer)
         };
         connection = exchange.await.inspect_err(|_| node.update(|machine| machine.unreachable(copy))).ok();
+
+        if connection.is_some() {
+            last_success = Instant::now();
+            node.unreached.lock().remove(&address);
+        } else if last_success.elapsed() > UNREACHED_AFTER {
+            node.unreached.lock().insert(address.clone());
+        }
         node.unless(|plan| (plan.lead, plan.contend) != (before.lead, before.contend), sleep(REPORT_EVERY))
             .await;
     }

@@ -27,6 +27,8 @@ pub(crate) struct Group {
     pub(crate) lock: String,
     pub(crate) flags: Vec<&'static str>,
     pub(crate) has_ports: bool,
+    /// See [`Group::with_own_files`].
+    has_own_files: bool,
     /// A shell line, which finds the mount in `$0` and its port in `$1`.
     pub(crate) service: String,
     /// A shell line that runs before the runner, in a mount namespace of its own.
@@ -57,6 +59,7 @@ impl Group {
             lock: format!("file:{}", dir.join("lock").display()),
             flags: Vec::new(),
             has_ports: true,
+            has_own_files: false,
             service: "exec python3 -S notes.py $0 $1".into(),
             prelude: None,
             preload: None,
@@ -64,9 +67,32 @@ impl Group {
         }
     }
 
+    /// Each machine has its own `/srv` and `/var/lib`, and the group mirrors `/srv/notes`. What a service does in the
+    /// temporary directory would not count, since that may be lost.
+    pub(crate) fn with_own_files() -> Self {
+        let mut group = Self::new();
+        for machine in 0..3 {
+            std::fs::create_dir_all(group.own_file(machine, "/srv/notes")).unwrap();
+            std::fs::create_dir_all(group.own_file(machine, "/var/lib")).unwrap();
+        }
+
+        group.has_own_files = true;
+        group.prelude = Some(
+            "own=own-${STANDBY_RUNNER_STATE_DIR:-state0}; mount -t tmpfs none /run; mount --bind $own/srv /srv; \
+             mount --bind $own/var/lib /var/lib; exec",
+        );
+        group
+    }
+
+    /// Where the test finds what this machine has at this path.
+    pub(crate) fn own_file(&self, machine: usize, path: &str) -> PathBuf {
+        self.dir.join(format!("own-state{machine}{path}"))
+    }
+
     /// Creates the group on machine 0, which so becomes the primary, and starts all three.
     pub(crate) async fn up(mut self) -> Self {
-        self.done("init --state-dir state0 --from seed").await;
+        let source = if self.has_own_files { "--dir /srv/notes" } else { "--from seed" };
+        self.done(&format!("init --state-dir state0 {source}")).await;
         (0..3).rev().for_each(|machine| _ = self.start(machine));
         assert_eq!(self.whole().await, 0);
         self
@@ -101,9 +127,8 @@ impl Group {
             own += &format!(" --port 127.0.0.1:{public}=127.0.0.1:{service}");
         }
         let program = self.program(&own).name(format!("machine {n}")).args(&self.flags);
-        let program = program
-            .env("STANDBY_RUNNER_MOUNT", self.mount(n))
-            .env("STANDBY_RUNNER_STATE_DIR", format!("state{n}"));
+        let layout = if self.has_own_files { "STANDBY_RUNNER_DIR" } else { "STANDBY_RUNNER_MOUNT" };
+        let program = program.env(layout, self.mount(n)).env("STANDBY_RUNNER_STATE_DIR", format!("state{n}"));
         let process = program
             .args(["--", "sh", "-c", &self.service])
             .arg(self.mount(model))
@@ -142,7 +167,7 @@ impl Group {
     }
 
     pub(crate) fn mount(&self, machine: usize) -> PathBuf {
-        self.dir.join(format!("mount{machine}"))
+        if self.has_own_files { "/srv/notes".into() } else { self.dir.join(format!("mount{machine}")) }
     }
 
     pub(crate) fn data(&self, machine: usize) -> PathBuf {
@@ -184,6 +209,16 @@ impl Group {
         .await
     }
 
+    /// Waits until this check of `status` fails, and returns its findings.
+    pub(crate) async fn failing(&self, code: &str) -> String {
+        let (exit, said) = self.status(&format!(r#"{{"code":"{code}","result":"failed""#)).await;
+        assert_eq!(exit, 1);
+
+        let status: Value = serde_json::from_str(&said).unwrap();
+        let mut checks = status["checks"].as_array().unwrap().iter();
+        checks.find(|check| check["code"] == code).unwrap()["findings"].to_string()
+    }
+
     /// Waits until any machine can be lost, and returns the primary.
     pub(crate) async fn whole(&self) -> usize {
         let (code, said) = self.status("Any one machine can be lost").await;
@@ -208,7 +243,9 @@ impl Group {
 impl Drop for Group {
     fn drop(&mut self) {
         self.machines.iter_mut().for_each(|machine| machine.process = None);
-        (0..3).for_each(|machine| drop(mirror::remove_stale_mount(&self.mount(machine))));
+        if !self.has_own_files {
+            (0..3).for_each(|machine| drop(mirror::remove_stale_mount(&self.mount(machine))));
+        }
     }
 }
 

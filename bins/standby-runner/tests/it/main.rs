@@ -14,6 +14,7 @@ mod gate;
 mod guide;
 mod harness;
 mod pause;
+mod protect;
 mod services;
 mod setbacks;
 mod sick_machines;

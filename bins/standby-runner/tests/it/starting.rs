@@ -31,6 +31,23 @@ async fn a_slow_start_is_no_failure_and_clients_wait_for_the_first_good_check() 
 }
 
 #[tokio::test]
+async fn a_check_that_comes_through_the_runner_does_not_wait_for_itself() {
+    testkit::needs::root();
+    let mut group = Group::new();
+    let check = format!(
+        "import socket
+client = socket.create_connection(('127.0.0.1', {}))
+client.sendall(b'ping\\n')
+assert client.recv(4) == b'ping'",
+        group.machines[0].public
+    );
+    group.dir.write("check.py", check);
+    group.flags = vec!["--check-cmd", "python3 -S check.py", "--check-interval", "10s"];
+
+    assert_eq!(group.up().await.ask(1, "hello").await, "hello");
+}
+
+#[tokio::test]
 async fn a_service_that_never_passes_its_check_fails_after_the_startup_period() {
     testkit::needs::root();
     let mut group = Group::new();

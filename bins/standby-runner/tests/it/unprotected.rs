@@ -2,8 +2,9 @@
 
 use std::fs;
 use std::os::unix::fs::symlink;
+use std::process::Command;
 
-use testkit::{eventually, free_port};
+use testkit::{eventually, free_port, http};
 
 use crate::harness::{Group, SOON, ending};
 
@@ -23,61 +24,100 @@ async fn a_worker_needs_no_port() {
 }
 
 #[tokio::test]
-async fn what_is_not_protected_is_named_until_it_is_ignored() {
+async fn what_is_not_protected_fails_status_until_it_is_ignored() {
     testkit::needs::root();
-    let mut group = Group::new();
-    symlink("/srv/uploads", group.dir.join("seed/uploads")).unwrap();
-    fs::create_dir(group.dir.join("second")).unwrap();
+    let mut group = Group::with_own_files();
+    symlink("/srv/uploads", group.own_file(0, "/srv/notes/uploads")).unwrap();
+    for directory in ["/srv/uploads", "/srv/cache"] {
+        fs::create_dir(group.own_file(0, directory)).unwrap();
+    }
     let port = free_port();
     group.dir.write(
         "more.py",
         format!(
             "import socket, time
-kept = [open('second/table', 'a'), open('second/debug.log', 'a'), open('notes.py')]
+kept = [open('/srv/cache/000001.log', 'a'), open('/run/pid', 'a'), open('notes.py')]
 kept += [socket.create_server(('0.0.0.0', {port})), socket.socket(type=socket.SOCK_DGRAM)]
 kept[-1].bind(('0.0.0.0', {port}))
 time.sleep(600)"
         ),
     );
     group.service = format!("python3 -S more.py & {}", group.service);
-    let mut group = group.up().await;
+    group.done("init --state-dir state0 --dir /srv/notes").await;
+    (0..3).for_each(|machine| _ = group.start(machine));
 
-    let second = group.dir.canonicalize().unwrap().join("second").display().to_string();
-    let warnings = [
-        format!("writes in {second},"),
-        "leads to /srv/uploads".into(),
+    let findings = [
+        "writes in /srv/cache,".to_owned(),
+        "leads to /srv/uploads".to_owned(),
         format!("on port {port}"),
         format!("UDP port {port}"),
     ];
-    for warning in &warnings {
-        assert_eq!(group.status(warning).await.0, 0);
-        group.runner(0).logs(warning).await;
+    for finding in &findings {
+        assert_eq!(group.status(finding).await.0, 1);
+        group.runner(0).logs(finding).await;
     }
-    assert_eq!(group.done("status").await.matches("warning:").count(), warnings.len());
+    assert_eq!(group.says("status", 1, "").await.matches("standby-runner ignore").count(), findings.len());
 
-    let ignored = format!("ignore-unprotected = ['/srv', '{second}', '{port}']");
-    group.dir.write("settings.toml", format!("secret-file = 'secret'\n{ignored}\n"));
+    group
+        .dir
+        .write("settings.toml", format!("secret-file = 'secret'\nignore-unprotected = ['/srv', '{port}']\n"));
     group.runner(0).hup();
     group.status("there is nothing to do").await;
 }
 
 #[tokio::test]
-async fn a_file_that_is_open_only_for_a_moment_is_named_too() {
+async fn a_file_that_is_open_only_for_a_moment_is_named_too_and_still_after_a_failover() {
     testkit::needs::root();
-    let mut group = Group::new();
-    for directory in ["settings", "strangers"] {
-        fs::create_dir(group.dir.join(directory)).unwrap();
+    let mut group = Group::with_own_files().up().await;
+    for directory in ["/srv/mail", "/srv/strangers"] {
+        fs::create_dir(group.own_file(0, directory)).unwrap();
     }
-    group.service = format!("while sleep 1; do echo >settings/rules; done & {}", group.service);
-    let group = group.up().await;
+    let stranger = format!("/proc/{}/root/srv/strangers/file", group.runner(0).pid());
+    fs::write(stranger, "").unwrap();
 
-    group.dir.write("strangers/file", "");
-    let (code, said) = group.status("/settings, which no standby gets").await;
-    assert!(code == 0 && !said.contains("strangers"), "{said}");
+    assert_eq!(group.ask(1, "put /srv/mail/ann hello").await, "ok");
+    let findings = group.failing("writes_mirrored").await;
+    assert!(findings.contains("protect --dir /srv/mail`") && !findings.contains("strangers"), "{findings}");
+    let api = group.runner(0).listening("api").await;
+    let series = r#"standby_runner_check_failed{check="writes_mirrored"} 1"#;
+    eventually(series, SOON, async || http::get(api, "/metrics").await.text().contains(series).then_some(()))
+        .await;
+
+    group.runner(0).kill9();
+    assert_eq!(group.ask(1, "get /srv/mail/ann").await, "none");
+    group.start(0);
+    assert!(group.failing("writes_mirrored").await.contains(&group.machines[0].address));
+
+    // The new primary's version would hide the mail.
+    (1..3).for_each(|machine| fs::create_dir(group.own_file(machine, "/srv/mail")).unwrap());
+    let way_out = format!("switchover --to {}", group.machines[0].address);
+    group.says("protect --dir /srv/mail --yes", 1, &way_out).await;
+
+    group.done("ignore /srv/mail").await;
+    group.whole().await;
 }
 
 #[tokio::test]
-async fn only_paths_and_ports_can_be_ignored() {
+async fn a_service_that_hangs_fails_status_until_it_reads_again() {
+    testkit::needs::root();
+    let mut group = Group::new();
+    group.service = format!("echo $$ >pid; {}", group.service);
+    let group = group.up().await;
+    let signal = |name: &str| {
+        let pid = fs::read_to_string(group.dir.join("pid")).unwrap();
+        assert!(Command::new("kill").args([name, pid.trim()]).status().unwrap().success());
+    };
+
+    signal("-STOP");
+    let _client = group.connect(1).await;
+    assert!(group.failing("service_reads").await.contains("switchover"));
+
+    signal("-CONT");
+    group.whole().await;
+}
+
+#[tokio::test]
+async fn only_paths_ports_and_units_can_be_ignored() {
     let mut group = Group::new();
     group.flags = vec!["--ignore-unprotected", "uploads"];
     assert!(ending(group.start(0)).await.1.contains("neither an absolute path nor"));

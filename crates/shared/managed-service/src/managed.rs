@@ -59,6 +59,14 @@ impl Managed {
         }
     }
 
+    /// The timers among its units.
+    pub fn timers(&self) -> Vec<String> {
+        match &self.parts {
+            Parts::Units(_, units) => units.timers(),
+            _ => Vec::new(),
+        }
+    }
+
     /// `None` for a command, whose runner knows as much about it as there is to know.
     pub fn inspector(&self) -> Option<Inspector> {
         match self.parts {

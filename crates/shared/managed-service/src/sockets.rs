@@ -1,11 +1,13 @@
 //! The kernel's tables of sockets.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::net::IpAddr;
 use std::path::Path;
 
 /// The states in which a socket takes what anyone sends.
 const TCP_LISTENING: &str = "0A";
+const TCP_ESTABLISHED: &str = "01";
 const UDP_UNCONNECTED: &str = "07";
 const UNIX_LISTENING: &str = "00010000";
 
@@ -28,6 +30,29 @@ pub fn listeners() -> Vec<Socket> {
 /// The listeners in the network namespace of a process.
 pub fn listeners_beside(pid: i32) -> Vec<Socket> {
     read([&format!("/proc/{pid}/net/tcp"), &format!("/proc/{pid}/net/tcp6")], TCP_LISTENING)
+}
+
+/// The TCP connections of this network namespace, each by its own end.
+pub fn connections() -> Vec<Socket> {
+    read(["/proc/net/tcp", "/proc/net/tcp6"], TCP_ESTABLISHED)
+}
+
+/// What waits for the program at a TCP port, by the two ends of each socket: the bytes that it has not read, or for a
+/// listener the connections that it has not accepted. `beside` is a process in its network namespace, if that is not ours.
+pub fn unread_input(port: u16, beside: Option<i32>) -> BTreeMap<String, u64> {
+    let process = beside.map_or("self".to_owned(), |pid| pid.to_string());
+    let tables = ["tcp", "tcp6"]
+        .map(|name| fs::read_to_string(format!("/proc/{process}/net/{name}")).unwrap_or_default());
+    tables.iter().flat_map(|table| table.lines()).filter_map(|row| parse_unread(row, port)).collect()
+}
+
+fn parse_unread(row: &str, port: u16) -> Option<(String, u64)> {
+    let fields: Vec<&str> = row.split_whitespace().take(5).collect();
+    let [_, local, remote, _, queues] = fields[..] else { return None };
+
+    let own_port = u16::from_str_radix(local.split_once(':')?.1, 16).ok()?;
+    let unread = u64::from_str_radix(queues.split_once(':')?.1, 16).ok()?;
+    (own_port == port && unread > 0).then(|| (format!("{local} {remote}"), unread))
 }
 
 /// UDP sockets whose port was chosen on purpose. Those of a client, as for DNS, get one from the kernel's range.
@@ -81,4 +106,28 @@ fn parse(row: &str, wanted_state: &str) -> Option<Socket> {
         port: u16::from_str_radix(port, 16).ok()?,
         inode: inode.parse().ok()?,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read, Write};
+    use std::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    #[test]
+    fn clients_that_wait_for_a_program_are_seen() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let waiting = || unread_input(address.port(), None).into_values().collect::<Vec<_>>();
+        let mut client = TcpStream::connect(address).unwrap();
+        let (mut accepted, _) = listener.accept().unwrap();
+
+        client.write_all(b"ask").unwrap();
+        accepted.peek(&mut [0]).unwrap();
+        assert_eq!(waiting(), [3]);
+
+        accepted.read_exact(&mut [0; 3]).unwrap();
+        assert!(waiting().is_empty());
+    }
 }

@@ -45,7 +45,7 @@ impl Arrival<'_> {
             );
         }
         ensure!(
-            status.can_lose_machine,
+            status.is_whole(),
             "this machine has joined, but the group is not whole yet: {}",
             status.advice
         );
@@ -99,7 +99,7 @@ impl Arrival<'_> {
             }
 
             let is_settled = self.update_record(&status).is_ok_and(|has_changed| !has_changed);
-            let is_complete = status.can_lose_machine || lacks_third_machine(&status);
+            let is_complete = status.is_whole() || lacks_third_machine(&status);
             let is_hindered = own.is_some_and(|own| own.in_sync && own.obstacle.is_some());
             let patience = if is_hindered { LONGEST_OBSTACLE } else { LONGEST_STANDSTILL };
 

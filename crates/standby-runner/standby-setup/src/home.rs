@@ -10,6 +10,7 @@ use anyhow::{Context, anyhow, bail, ensure};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::amended;
 use crate::disk::Disk;
 use crate::host::Host;
 use crate::settings::Settings;
@@ -110,7 +111,8 @@ impl Home {
         );
 
         let advice = || format!("cannot use {}: correct it by that of another machine", path.display());
-        Settings::parse(&text).map(Some).with_context(advice)
+        let own = Settings::parse(&text).with_context(advice)?;
+        amended::as_applied(&self.host, own).map(Some)
     }
 
     pub(crate) fn write_settings(&self, settings: &Settings) -> anyhow::Result<()> {

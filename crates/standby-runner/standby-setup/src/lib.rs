@@ -14,7 +14,7 @@
 //! | `state_dir`, `aside` | the only places that delete data, or move it out of the way |
 //! | `survey`, `requirements`, `accounts`, `place` | what the service uses; whether a machine has that |
 //! | `single_file` | copies a file that cannot be mirrored |
-//! | `home`, `settings`, `units` | a group's files on one machine |
+//! | `home`, `settings`, `amended`, `units` | a group's files on one machine |
 //! | `store`, `certificates` | its etcd |
 //! | `runner`, `installed` | what it asks of the runner's commands; what they ask of it |
 //! | `host`, `disk`, `fitting` | the interfaces to a machine |
@@ -23,6 +23,7 @@
 #![forbid(unsafe_code)]
 
 mod accounts;
+mod amended;
 mod arrival;
 mod aside;
 mod certificates;
@@ -71,4 +72,4 @@ pub use requirements::size_of;
 pub use settings::Choices;
 pub use setup::{SetupOptions, setup};
 pub use single_file::{LARGEST_SINGLE_FILE, REPLACED_FILES, SingleFile};
-pub use terminal::{byte_bar, byte_counter, spinner};
+pub use terminal::{byte_bar, byte_counter, confirm, spinner};

@@ -20,7 +20,11 @@ pub(crate) fn list(heading: &str, items: impl IntoIterator<Item = impl Display>)
     (!lines.is_empty()).then(|| format!("{heading}\n{lines}"))
 }
 
-pub(crate) fn confirm() -> anyhow::Result<()> {
+/// Asks whether to go on.
+///
+/// # Errors
+/// Unless the operator agrees.
+pub fn confirm() -> anyhow::Result<()> {
     ensure!(io::stdin().is_terminal(), "nothing was changed: add --yes to go on without a terminal");
 
     write!(io::stdout(), "Go on? [y/N] ")?;

@@ -6,6 +6,7 @@
 
 #![forbid(unsafe_code)]
 
+mod amendments;
 mod copy;
 mod history;
 mod machine;
@@ -18,6 +19,7 @@ mod slow;
 pub mod status;
 mod term;
 
+pub use amendments::{Amendments, OWN_HOST, public_number};
 pub use copy::{Halt, Integrity, Local, Marks};
 pub use history::{Span, last_common_position};
 pub use machine::{Gate, Machine, Plan, RAN_WELL, Report, Resignation};

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::amendments::Amendments;
 use crate::ring::Position;
 
 /// The random id of a group or of a copy. It has 53 bits, so that every JSON tool keeps it exact.
@@ -63,6 +64,9 @@ pub struct Record {
     /// The last one. Versions up to 0.4 ignore this field, and drop it when they write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub setback: Option<Setback>,
+    /// Versions up to 0.4 ignore this field too, and drop it when they write.
+    #[serde(default, skip_serializing_if = "Amendments::is_empty")]
+    pub amendments: Amendments,
 }
 
 impl Record {
@@ -80,6 +84,7 @@ impl Record {
             successor: None,
             paused: false,
             setback: None,
+            amendments: Amendments::default(),
         }
     }
 

@@ -34,7 +34,38 @@ pub struct Status {
     pub can_lose_machine: bool,
     /// What to do, in one sentence.
     pub advice: String,
+    /// All checks, in the order of their urgency. Empty if the group's record cannot be read.
+    pub checks: Vec<Check>,
 }
+
+/// The result of one check.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Check {
+    /// Its name, which stays the same in later versions.
+    pub code: String,
+    /// Any that has failed makes `status` exit with 1.
+    pub result: Outcome,
+    /// One sentence for each thing that it has found, with what to do.
+    pub findings: Vec<String>,
+}
+
+/// How a check has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Outcome {
+    /// It has found nothing.
+    Passed,
+    /// It has found something that the group can do without for now.
+    Warning,
+    /// The service does not work, or a failover would lose something.
+    Failed,
+    /// It needs a primary, and there is none.
+    Unknown,
+}
+
+/// The codes of the checks that fail until the owner has used `protect` or `ignore`.
+pub const CHECKS_OF_COVERAGE: [&str; 4] =
+    ["writes_mirrored", "files_equal", "ports_covered", "nothing_undecided"];
 
 /// One machine.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -55,7 +86,7 @@ pub struct Row {
     pub copy: Option<Local>,
     /// What does not work there.
     pub problems: Vec<String>,
-    /// What is not protected there.
+    /// What is not protected there, and why the service might run twice.
     pub warnings: Vec<String>,
     /// Why the service could not start there.
     pub obstacle: Option<String>,
@@ -123,7 +154,16 @@ impl Status {
             store_members: None,
             can_lose_machine: false,
             advice,
+            checks: Vec::new(),
         }
+    }
+
+    /// Whether any one machine can be lost, as far as the group has been told what its service consists of.
+    pub fn is_whole(&self) -> bool {
+        let mut failed = self.checks.iter().filter(|check| check.result == Outcome::Failed).peekable();
+        let awaits_owner =
+            failed.peek().is_some() && failed.all(|check| CHECKS_OF_COVERAGE.contains(&check.code.as_str()));
+        self.can_lose_machine || awaits_owner
     }
 
     /// The machine with this address.

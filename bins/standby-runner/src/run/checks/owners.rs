@@ -32,7 +32,7 @@ pub(crate) async fn keep_looking(node: Arc<Node>) {
 }
 
 fn owners(node: &Node) -> BTreeMap<u32, Option<String>> {
-    let layout = &node.run.layout;
+    let layout = node.layout();
     let data = node.copy.path().join(DATA);
 
     let mut ids = BTreeSet::new();

@@ -50,14 +50,14 @@ pub(crate) async fn keep_inspecting(node: Arc<Node>) {
 /// Keeps `status` informed about the bare directory while this machine is a standby.
 pub(crate) async fn watch_bare_directory(node: &Node) -> Infallible {
     loop {
-        let layout = node.run.layout.clone();
+        let layout = node.layout();
         let (has_files, obstacle) =
             threads::blocking(move || (bare::has_files(&layout.mount), bare::obstacle(&layout))).await;
         *node.bare_obstacle.lock() = obstacle;
 
         if has_files.unwrap_or(false) {
             let why = "has files that are in no copy, and that will stop the next start: move them away";
-            node.problem(Topic::Mount, format!("{} {why}", node.run.layout.mount.display()));
+            node.problem(Topic::Mount, format!("{} {why}", node.layout().mount.display()));
         } else {
             node.solved(Topic::Mount);
         }
@@ -67,7 +67,7 @@ pub(crate) async fn watch_bare_directory(node: &Node) -> Infallible {
 
 fn inspect(node: &Node) -> Findings {
     let user = node.config.user.as_ref();
-    let layout = &node.run.layout;
+    let layout = &*node.installation.update_layout(&node.amendments());
     let data = node.copy.path().join(DATA);
     let programs = Programs { layout, data: &data, user };
 

@@ -1,4 +1,4 @@
-//! Looks for [gaps](Gap) while the service runs.
+//! Looks for [gaps](Gap) in what the service has open, and keeps this machine's findings up to date.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -7,133 +7,109 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use managed_service::OpenFiles;
-use managed_service::places::is_volatile;
 use managed_service::sockets::{self, Socket};
+use managed_service::{OpenFiles, places};
 use tokio::time::{Instant, sleep};
 
-use crate::layout::Layout;
+use super::used_files::note_written;
+use crate::coverage::without_dots;
 use crate::mount_name::is_ours;
-use crate::run::host::closed_files::ClosedFiles;
-use crate::run::host::gaps::{Gap, warnings};
-use crate::run::host::processes::{Location, Processes, View};
+use crate::run::host::gaps::{self, Gap};
+use crate::run::host::processes::{Location, MOST_DESCRIPTORS, Processes, View};
+use crate::run::host::touched::Touched;
 use crate::run::state::node::Node;
 use crate::run::state::term::Service;
 
 const FIRST_LOOK: Duration = Duration::from_secs(1);
-const LOOK_EVERY: Duration = Duration::from_secs(60);
-/// The writer of a file has to be alive still when its event is read.
-const READ_EVENTS_EVERY: Duration = Duration::from_millis(100);
-const MOST_GAPS: usize = 20_000;
-const MOST_DESCRIPTORS: usize = 20_000;
+const LOOK_EVERY: Duration = Duration::from_secs(15);
+const LOOK_AT_MAPPINGS_EVERY: Duration = Duration::from_secs(60);
+const REVIEW_EVERY: Duration = Duration::from_secs(1);
 const MOST_LINKS: usize = 10_000;
+const MOST_MAPPINGS: usize = 20;
 const LONGEST_SEARCH_FOR_LINKS: Duration = Duration::from_secs(10);
+/// SQLite, LMDB and Prometheus rebuild these at each start.
+const REBUILT_ENDINGS: [&str; 4] = ["-shm", "lock.mdb", "-lock", "queries.active"];
 
+/// For one run of the service.
 pub(crate) async fn watch(node: &Arc<Node>, service: &Service) -> Infallible {
     tokio::select! {
         never = keep_looking(node, service) => never,
-        never = watch_closed_files(node, service) => never,
+        never = search_links(node, service) => never,
+        never = log_mappings(node) => never,
     }
+}
+
+/// For the life of the runner: forgets what is settled, saves the rest, and logs each new finding.
+pub(crate) async fn keep_reviewing(node: Arc<Node>) {
+    let mut saved = node.touched.lock().clone();
+    let mut logged = Vec::new();
+    loop {
+        let reviewer = node.clone();
+        saved = threads::blocking(move || review(&reviewer, saved)).await;
+
+        let findings = node.findings(&node.coverage());
+        for finding in findings.iter().filter(|finding| !logged.contains(*finding)) {
+            tracing::warn!("{}", finding.text);
+        }
+        logged = findings;
+        sleep(REVIEW_EVERY).await;
+    }
+}
+
+/// Returns what is on disk now.
+fn review(node: &Node, saved: Touched) -> Touched {
+    let coverage = node.coverage();
+    let undecided = coverage.undecided().map(|subject| gaps::of_undecided(subject, Path::is_file)).collect();
+    *node.undecided.lock() = undecided;
+
+    let before = node.touched.lock().clone();
+    let obsolete = before.obsolete(&coverage);
+    node.touched.lock().forget(&obsolete);
+
+    // A write that fails is repeated, and the probes report the disk.
+    let touched = node.touched.lock().clone();
+    if touched == saved || touched.save(node.copy.path()).is_ok() { touched } else { saved }
 }
 
 async fn keep_looking(node: &Arc<Node>, service: &Service) -> Infallible {
     let began = Instant::now();
-    // In a container a link means something else than here. Its volumes are checked instead.
-    let mut has_searched_links = matches!(node.run.service, managed_service::Service::Compose(_));
     loop {
         sleep(began.elapsed().clamp(FIRST_LOOK, LOOK_EVERY)).await;
-        // The search reads every directory, so it runs once, and does not compete with a recovery.
-        let searches_links = !has_searched_links && service.readiness.has_listened();
-        has_searched_links |= searches_links;
 
         let looker = node.clone();
         let processes = service.processes.clone();
-        let gaps = threads::blocking(move || {
-            let links = if searches_links { links(&looker) } else { Vec::new() };
-            [of_processes(&looker, &processes), mappings(&looker.run.layout), links].concat()
-        });
-        note(node, service, gaps.await);
+        let gaps = threads::blocking(move || look(&looker, &processes)).await;
+        *service.present_gaps.lock() = gaps;
     }
 }
 
-async fn watch_closed_files(node: &Arc<Node>, service: &Service) -> Infallible {
-    let Some(closed_files) = threads::blocking(ClosedFiles::watch).await else {
-        return std::future::pending().await;
-    };
-    let closed_files = Arc::new(closed_files);
-    loop {
-        sleep(READ_EVENTS_EVERY).await;
-        let looker = node.clone();
-        let closed_files = closed_files.clone();
-        let processes = service.processes.clone();
+fn look(node: &Node, processes: &Processes) -> BTreeSet<Gap> {
+    let open = OpenFiles::of(&processes.list(), MOST_DESCRIPTORS);
+    let mut gaps = of_ports(node, &open);
 
-        let gaps = threads::blocking(move || {
-            let gap =
-                |(pid, file): &(i32, PathBuf)| of_closed_file(*pid, file, &processes, &looker.run.layout);
-            closed_files.next().iter().filter_map(gap).collect()
-        });
-        note(node, service, gaps.await);
-    }
-}
-
-/// Logs the warnings that are new.
-pub(crate) fn note(node: &Node, service: &Service, mut found: Vec<Gap>) {
-    let mut known = service.gaps.lock();
-    found.retain(|gap| !known.contains(gap));
-    found.truncate(MOST_GAPS.saturating_sub(known.len()));
-    if found.is_empty() {
-        return;
-    }
-
-    let ignored = node.ignored.borrow();
-    let before = warnings(&known, &ignored);
-    known.extend(found);
-    for warning in warnings(&known, &ignored).iter().filter(|warning| !before.contains(warning)) {
-        tracing::warn!("{warning}; --ignore-unprotected silences this");
-    }
-}
-
-fn links(node: &Node) -> Vec<Gap> {
-    let layout = &node.run.layout;
-    let mut gaps = Vec::new();
-    let _ = node.copy.tree.visit_links(LONGEST_SEARCH_FOR_LINKS, |link, target| {
-        if gaps.len() < MOST_LINKS {
-            gaps.extend(Gap::of_link(&layout.for_service(link), target, layout));
+    for (pid, files) in &open.written {
+        let Some(view) = View::of(*pid) else { continue };
+        let mut on_host = Vec::new();
+        for file in files.iter().filter(|file| may_be_data(file)) {
+            match view.locate(file) {
+                Location::Host(file) => on_host.push(file),
+                Location::Container => {
+                    gaps.extend(file.parent().map(|directory| Gap::InContainer(directory.to_owned())))
+                }
+                Location::Mirrored | Location::Private => {}
+            }
         }
-    });
+        note_written(node, &on_host);
+    }
     gaps
 }
 
 /// Tested on the path that the service uses, since a container's `/var/log` may be any volume.
 fn may_be_data(file: &Path) -> bool {
-    file.is_absolute() && !file.to_string_lossy().ends_with(" (deleted)") && !is_volatile(file)
+    !file.to_string_lossy().ends_with(" (deleted)") && !places::is_volatile(file)
 }
 
-fn of_closed_file(pid: i32, file: &Path, processes: &Processes, layout: &Layout) -> Option<Gap> {
-    if !may_be_data(file) || !processes.contains(pid) {
-        return None;
-    }
-    // A container's own files do not count here, because many images write their settings anew at each start.
-    match View::of(pid)?.locate(file) {
-        Location::Host(file) => Gap::of_written_file(&file, layout),
-        _ => None,
-    }
-}
-
-fn of_written_files(pid: i32, files: &BTreeSet<PathBuf>, layout: &Layout) -> Vec<Gap> {
-    let Some(view) = View::of(pid) else { return Vec::new() };
-    let gap = |file: &PathBuf| match view.locate(file) {
-        Location::Host(file) => Gap::of_written_file(&file, layout),
-        Location::Container => file.parent().map(|directory| Gap::InContainer(directory.to_owned())),
-        Location::Mirrored | Location::Private => None,
-    };
-    files.iter().filter(|file| may_be_data(file)).filter_map(gap).collect()
-}
-
-fn of_processes(node: &Node, processes: &Processes) -> Vec<Gap> {
-    let open = OpenFiles::of(&processes.list(), MOST_DESCRIPTORS);
-    let files = open.written.iter().flat_map(|(pid, files)| of_written_files(*pid, files, &node.run.layout));
-
+fn of_ports(node: &Node, open: &OpenFiles) -> BTreeSet<Gap> {
     let is_of_service = |socket: &Socket| open.socket_inodes.contains(&socket.inode);
     let is_on_network =
         |socket: &Socket| !socket.ip.is_loopback() && !node.installation.entrances.is_private(socket.port);
@@ -154,23 +130,84 @@ fn of_processes(node: &Node, processes: &Processes) -> Vec<Gap> {
     });
     let udp = sockets::udp_servers().into_iter().filter(is_on_network).filter(is_of_service);
 
-    files.chain(tcp).chain(udp.map(|socket| Gap::Udp(socket.port))).collect()
+    tcp.chain(udp.map(|socket| Gap::Udp(socket.port))).collect()
+}
+
+/// The search reads every directory, so it runs once, and does not compete with a recovery.
+async fn search_links(node: &Arc<Node>, service: &Service) -> Infallible {
+    // In a container a link means something else than here. Its volumes are checked instead.
+    if !matches!(node.run.service, managed_service::Service::Compose(_)) {
+        service.readiness.until_working().await;
+        sleep(FIRST_LOOK).await;
+
+        let searcher = node.clone();
+        let gaps = threads::blocking(move || of_links(&searcher)).await;
+        service.lasting_gaps.lock().extend(gaps);
+    }
+    std::future::pending().await
+}
+
+/// A link to a file only makes that one of the files that are compared.
+fn of_links(node: &Node) -> Vec<Gap> {
+    let coverage = node.coverage();
+    let leads_out = |target: &PathBuf| coverage.leaves_out(target) && !places::is_installed(target);
+
+    let mut links = Vec::new();
+    let _ = node.copy.tree.visit_links(LONGEST_SEARCH_FOR_LINKS, |link, target| {
+        let link = coverage.layout.for_service(link);
+        let target = without_dots(&link.with_file_name(target));
+        if links.len() < MOST_LINKS && leads_out(&target) {
+            links.push((link, target));
+        }
+    });
+
+    let mut gaps = Vec::new();
+    for (link, target) in links {
+        let Some(target) = target.canonicalize().ok().filter(leads_out) else { continue };
+        if target.is_file() {
+            node.touched.lock().note_read(&target);
+        } else if target.is_dir() && !places::is_shared(&target) {
+            gaps.push(Gap::Link { target, link });
+        }
+    }
+    gaps
+}
+
+/// Most databases map some file, and sync it when that matters. So this is a line in the log, and no finding.
+async fn log_mappings(node: &Arc<Node>) -> Infallible {
+    let began = Instant::now();
+    let mut logged = BTreeSet::new();
+    while logged.len() < MOST_MAPPINGS {
+        sleep(began.elapsed().clamp(FIRST_LOOK, LOOK_AT_MAPPINGS_EVERY)).await;
+
+        let mount = node.layout().mount.clone();
+        for file in threads::blocking(move || mapped_files(&mount)).await.into_iter().take(MOST_MAPPINGS) {
+            if !node.coverage().ignores_path(Path::new(&file)) && logged.insert(file.clone()) {
+                tracing::info!(
+                    "{file} is written through mmap: standbys get such changes only when the service syncs them"
+                );
+            }
+        }
+    }
+    std::future::pending().await
 }
 
 /// Of all processes, since a command of `exec` can map a file too. They are known by their device, which is the same
 /// in a container.
-fn mappings(layout: &Layout) -> Vec<Gap> {
-    let Some(device) = device_in_maps(&layout.mount) else { return Vec::new() };
-    let is_written_here =
-        |row: &&str| row.contains(" rw-s ") && row.contains(&device) && !row.ends_with(" (deleted)");
+fn mapped_files(mount: &Path) -> BTreeSet<String> {
+    let Some(device) = device_in_maps(mount) else { return BTreeSet::new() };
+    let is_written_here = |row: &&str| row.contains(" rw-s ") && row.contains(&device);
+    let is_kept = |row: &&str| {
+        !row.ends_with(" (deleted)") && !REBUILT_ENDINGS.iter().any(|ending| row.ends_with(ending))
+    };
 
-    let mut gaps = BTreeSet::new();
+    let mut files = BTreeSet::new();
     for process in fs::read_dir("/proc").into_iter().flatten().flatten() {
         let maps = fs::read_to_string(process.path().join("maps")).unwrap_or_default();
-        let files = maps.lines().filter(is_written_here).filter_map(|row| row.get(row.find('/')?..));
-        gaps.extend(files.filter_map(|file| Gap::of_mapping(Path::new(file))));
+        let rows = maps.lines().filter(is_written_here).filter(is_kept);
+        files.extend(rows.filter_map(|row| row.get(row.find('/')?..)).map(str::to_owned));
     }
-    gaps.into_iter().collect()
+    files
 }
 
 /// The device of a mount as `/proc/PID/maps` writes it, with the spaces around it.

@@ -17,6 +17,7 @@ use super::relay::{self, Input, Output};
 use crate::peer::{Peer, Purpose, Stream};
 use crate::port::Port;
 use crate::protocol::{Call, Client};
+use crate::run::host::processes::is_own_connection;
 use crate::run::state::node::{Node, Topic};
 use crate::run::state::term::{Service, Term};
 use crate::run::state::traffic::Connection;
@@ -187,10 +188,12 @@ async fn admit(node: &Node, client: &Client) -> Option<Admitted> {
     };
     let header = if node.tuning().proxy_protocol { proxy_header(client) } else { String::new() };
     let began = Instant::now();
+    let is_check = is_health_check(node, client).await;
     loop {
         node.until(|plan| plan.serve).await;
         if let Some((term, service)) = node.term().zip(node.service())
-            && service.readiness.admits_clients(node.health.borrow().check.as_ref(), &node.run.ports)
+            && (is_check
+                || service.readiness.admits_clients(node.health.borrow().check.as_ref(), &node.run.ports))
             && let Some(entrance) = service.entrance(port)
         {
             let connection = service.traffic.open();
@@ -203,6 +206,15 @@ async fn admit(node: &Node, client: &Client) -> Option<Admitted> {
         }
         sleep((began.elapsed() / 32).clamp(RETRY / 20, RETRY)).await;
     }
+}
+
+/// A check such as `redis-cli ping` comes through the runner like any client, and must not wait for its own success.
+async fn is_health_check(node: &Node, &Client { from, to, .. }: &Client) -> bool {
+    let is_local = from.ip() == to.ip() || from.ip().to_canonical().is_loopback();
+    let awaits_check = node.service().is_some_and(|service| !service.readiness.has_passed());
+    let has_check = node.health.borrow().check.is_some();
+
+    is_local && awaits_check && has_check && threads::blocking(move || is_own_connection(from)).await
 }
 
 /// Runners that share a host give their services different addresses. Then the order of the ports counts.

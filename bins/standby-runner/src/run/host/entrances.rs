@@ -1,5 +1,6 @@
 //! How the runner reaches the service at each of its ports.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
 use std::path::Path;
@@ -38,6 +39,11 @@ impl Entrance {
     pub(crate) fn is_listening(&self) -> bool {
         let listeners = self.container.map_or_else(sockets::listeners, sockets::listeners_beside);
         listeners.iter().any(|socket| socket.port == self.number)
+    }
+
+    /// See [`sockets::unread_input`]. It may block.
+    pub(crate) fn unread_input(&self) -> BTreeMap<String, u64> {
+        sockets::unread_input(self.number, self.container)
     }
 
     /// Connects for this client, and sends the header.

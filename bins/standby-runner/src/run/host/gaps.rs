@@ -1,38 +1,33 @@
-//! What a failover does not protect, and which of it is worth a warning.
+//! What a failover does not protect, and the command that settles it. No I/O.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::mem::discriminant;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
-use managed_service::places::is_volatile;
 use managed_service::{PublishedPort, Started};
 
-use crate::config::Ignored;
-use crate::layout::Layout;
+use crate::coverage::{Coverage, Subject, word};
+use crate::protocol::{Concern, Finding};
 
 const MOST_NAMED_OF_A_KIND: usize = 5;
-
-/// A link into these leads to something that is installed on every machine.
-const PROGRAM_DIRECTORIES: [&str; 6] =
-    ["/usr", "/bin", "/sbin", "/lib", "/etc/alternatives", "/etc/localtime"];
-/// SQLite, LMDB and Prometheus rebuild these at each start.
-const REBUILT_ENDINGS: [&str; 4] = ["-shm", "lock.mdb", "-lock", "queries.active"];
 
 /// A way in which the service's data or responses pass the runner by.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Gap {
-    /// The service writes to a file in this directory.
-    Directory(PathBuf),
-    /// A container may write to this directory of the host.
+    /// The service has written to this file. `place` is the directory to mirror, or else the file itself.
+    Written {
+        place: PathBuf,
+        file: PathBuf,
+    },
+    /// A container may write to this directory or file of the host.
     Volume(PathBuf),
     /// A container has a file open for writing in this directory of its own.
     InContainer(PathBuf),
+    /// A link among the mirrored files leads to this directory.
     Link {
-        link: PathBuf,
         target: PathBuf,
+        link: PathBuf,
     },
-    Mapping(PathBuf),
     /// The service's side of a `--port` can be reached directly.
     OpenPort(u16),
     OtherPort(u16),
@@ -40,191 +35,183 @@ pub(crate) enum Gap {
 }
 
 impl Gap {
-    pub(crate) fn of_written_file(file: &Path, layout: &Layout) -> Option<Self> {
-        let directory = file.parent().filter(|_| may_be_data_outside(file, layout))?;
-        Some(Self::Directory(directory.to_owned()))
-    }
-
-    /// `link` is an absolute path among the service's files.
-    pub(crate) fn of_link(link: &Path, target: &Path, layout: &Layout) -> Option<Self> {
-        let target = without_dots(&link.parent()?.join(target));
-        let is_installed = PROGRAM_DIRECTORIES.iter().any(|top| target.starts_with(top));
-        (may_be_data_outside(&target, layout) && !is_installed)
-            .then(|| Self::Link { link: link.to_owned(), target })
-    }
-
-    /// `file` is one of the mirrored files.
-    pub(crate) fn of_mapping(file: &Path) -> Option<Self> {
-        let is_rebuilt = REBUILT_ENDINGS.iter().any(|ending| file.to_string_lossy().ends_with(ending));
-        (!is_rebuilt).then(|| Self::Mapping(file.to_owned()))
-    }
-
-    pub(crate) fn of_containers(started: &Started, layout: &Layout) -> Vec<Self> {
-        let volumes = started.volumes.iter().filter(|volume| may_be_data_outside(volume, layout));
+    pub(crate) fn of_containers(started: &Started) -> impl Iterator<Item = Self> {
         let ports = started.published.iter().map(|port| match *port {
             PublishedPort::Tcp(number) => Self::OtherPort(number),
             PublishedPort::Udp(number) => Self::Udp(number),
         });
-        volumes.cloned().map(Self::Volume).chain(ports).collect()
+        started.volumes.iter().cloned().map(Self::Volume).chain(ports)
     }
 
-    fn volume(&self) -> Option<&PathBuf> {
-        if let Self::Volume(path) = self { Some(path) } else { None }
-    }
-
-    pub(crate) fn is_among(&self, ignored: &[Ignored]) -> bool {
-        ignored.iter().any(|ignored| match (self, ignored) {
-            (
-                Self::Directory(path) | Self::Volume(path) | Self::InContainer(path) | Self::Mapping(path),
-                Ignored::Path(top),
-            ) => path.starts_with(top),
-            (Self::Link { link, target }, Ignored::Path(top)) => {
-                link.starts_with(top) || target.starts_with(top)
-            }
-            (Self::OpenPort(port) | Self::OtherPort(port) | Self::Udp(port), Ignored::Port(known)) => {
-                port == known
-            }
-            _ => false,
-        })
-    }
-}
-
-impl fmt::Display for Gap {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    /// What `ignore` takes for it.
+    fn subject(&self) -> Subject {
         match self {
-            Self::Directory(path) => write!(
-                f,
-                "the service writes in {}, which no standby gets: mirror that directory too, or move its files",
-                path.display()
-            ),
-            Self::Volume(path) => write!(
-                f,
-                "a container may write to the volume {}, which no standby gets: mirror it too, or mount it read-only",
-                path.display()
-            ),
-            Self::InContainer(path) => write!(
-                f,
-                "a container writes in its own {}, which is lost at each start: make that a volume, and mirror it",
-                path.display()
-            ),
-            Self::Link { link, target } => write!(
-                f,
-                "the link {} leads to {}, which no standby gets: mirror that too, or move it",
-                link.display(),
-                target.display()
-            ),
-            Self::Mapping(file) => write!(
-                f,
-                "{} is written through mmap: standbys get such changes only when the service syncs them",
-                file.display()
-            ),
-            Self::OpenPort(port) => write!(
-                f,
-                "the service's port {port} is open to the network, and what clients write there can be lost: let it \
-                 listen on 127.0.0.1 only"
-            ),
-            Self::OtherPort(port) => write!(
-                f,
-                "the service also listens on port {port}, and what clients write there can be lost: give it a --port"
-            ),
-            Self::Udp(port) => write!(
-                f,
-                "the service listens on UDP port {port}, which does not pass the runner and is only on the primary"
-            ),
+            Self::Written { place: path, .. }
+            | Self::Volume(path)
+            | Self::InContainer(path)
+            | Self::Link { target: path, .. } => Subject::Path(path.clone()),
+            Self::OpenPort(number) | Self::OtherPort(number) => Subject::Port(*number),
+            Self::Udp(number) => Subject::UdpPort(*number),
         }
+    }
+
+    fn is_open(&self, coverage: &Coverage<'_>) -> bool {
+        match self {
+            Self::Volume(path) => coverage.leaves_out(path),
+            Self::Link { target, link } => coverage.leaves_out(target) && !coverage.ignores_path(link),
+            _ => !coverage.ignores(&self.subject()),
+        }
+    }
+
+    fn concern(&self) -> Concern {
+        if matches!(self.subject(), Subject::Path(_)) { Concern::Write } else { Concern::Port }
+    }
+
+    fn text(&self, coverage: &Coverage<'_>) -> String {
+        let mirror = |directory: &Path| match coverage.layout.has_directories() {
+            true => format!("run `standby-runner protect --dir {}`", word(directory.display())),
+            false => "move its files into the mount".to_owned(),
+        };
+        let (what, remedy) = match self {
+            Self::Written { place, file } if place == file => (
+                format!("the service writes to {}, which no standby gets", file.display()),
+                "move that file into a mirrored directory".to_owned(),
+            ),
+            Self::Written { place, file } => (
+                format!(
+                    "the service writes in {}, which no standby gets (such as to {})",
+                    place.display(),
+                    file.display()
+                ),
+                mirror(place),
+            ),
+            Self::Volume(path) => (
+                format!("a container may write to the volume {}, which no standby gets", path.display()),
+                mirror(path),
+            ),
+            Self::InContainer(path) => (
+                format!("a container writes in its own {}, which is lost at each start", path.display()),
+                "make that a volume".to_owned(),
+            ),
+            Self::Link { target, link } => (
+                format!("the link {} leads to {}, which no standby gets", link.display(), target.display()),
+                mirror(target),
+            ),
+            Self::OpenPort(port) => (
+                format!(
+                    "the service's port {port} is open to the network, and what clients write there can be lost"
+                ),
+                "let it listen on 127.0.0.1 only".to_owned(),
+            ),
+            Self::OtherPort(port) => (
+                format!("the service also listens on port {port}, and what clients write there can be lost"),
+                match coverage.service {
+                    managed_service::Service::Command(_) => {
+                        format!(
+                            "move it to 127.0.0.1:OTHER and run `standby-runner protect --port :{port}=127.0.0.1:OTHER`"
+                        )
+                    }
+                    _ => format!("run `standby-runner protect --port {port}`"),
+                },
+            ),
+            Self::Udp(port) => (
+                format!(
+                    "the service listens on UDP port {port}, which does not pass the runner and is only on the primary"
+                ),
+                "close that port".to_owned(),
+            ),
+        };
+        format!("{what}: {remedy}, or accept that with `standby-runner ignore {}`", word(self.subject()))
     }
 }
 
-/// A sentence for each gap that is not ignored. Many of one kind do not crowd out the others.
-pub(crate) fn warnings(gaps: &BTreeSet<Gap>, ignored: &[Ignored]) -> Vec<String> {
-    let volumes: Vec<&PathBuf> = gaps.iter().filter_map(Gap::volume).collect();
-    let is_in_volume = |gap: &Gap| matches!(gap, Gap::Directory(path) if volumes.iter().any(|volume| path.starts_with(volume)));
-    let shown: Vec<&Gap> = gaps.iter().filter(|gap| !gap.is_among(ignored) && !is_in_volume(gap)).collect();
+/// A finding for each gap that is not settled. Many of one kind do not crowd out the others.
+pub(crate) fn findings(gaps: &BTreeSet<Gap>, coverage: &Coverage<'_>) -> Vec<Finding> {
+    let is_in_volume = |gap: &Gap| {
+        let Gap::Written { file, .. } = gap else { return false };
+        gaps.iter().any(|other| matches!(other, Gap::Volume(volume) if file.starts_with(volume)))
+    };
+    let mut open: Vec<&Gap> = gaps.iter().filter(|gap| gap.is_open(coverage) && !is_in_volume(gap)).collect();
+    open.dedup_by(|one, next| discriminant(*one) == discriminant(*next) && one.subject() == next.subject());
 
-    let mut warnings = Vec::new();
-    for kind in shown.chunk_by(|one, next| discriminant(*one) == discriminant(*next)) {
-        warnings.extend(kind.iter().take(MOST_NAMED_OF_A_KIND).map(ToString::to_string));
-        if kind.len() > MOST_NAMED_OF_A_KIND {
-            warnings.push(format!("there are {} more of that kind", kind.len() - MOST_NAMED_OF_A_KIND));
-        }
+    let mut findings = Vec::new();
+    for kind in open.chunk_by(|one, next| discriminant(*one) == discriminant(*next)) {
+        let named = kind.iter().take(MOST_NAMED_OF_A_KIND).map(|gap| gap.text(coverage));
+        let rest = kind.len().checked_sub(MOST_NAMED_OF_A_KIND).filter(|rest| *rest > 0);
+        let texts = named.chain(rest.map(|rest| format!("there are {rest} more of that kind")));
+        findings.extend(texts.map(|text| Finding { concern: kind[0].concern(), text }));
     }
-    warnings
+    findings
 }
 
-fn may_be_data_outside(path: &Path, layout: &Layout) -> bool {
-    !layout.contains(path) && !is_volatile(path)
-}
-
-fn without_dots(path: &Path) -> PathBuf {
-    let mut plain = PathBuf::new();
-    for component in path.components() {
-        match component {
-            Component::ParentDir => drop(plain.pop()),
-            other => plain.push(other),
-        }
-    }
-    plain
+/// `is_file` tells a single file from a directory.
+pub(crate) fn of_undecided(subject: &Subject, is_file: impl Fn(&Path) -> bool) -> Finding {
+    let flag = match subject {
+        Subject::Path(path) if is_file(path) => "--file",
+        Subject::Path(_) => "--dir",
+        Subject::Port(_) | Subject::UdpPort(_) => "--port",
+        Subject::Unit(_) => "--unit",
+    };
+    let name = word(subject);
+    let text = format!(
+        "{subject} may be a part of the service, and does not follow it: run `standby-runner protect {flag} {name}`, or \
+         accept that with `standby-runner ignore {name}`"
+    );
+    Finding { concern: Concern::Undecided, text }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::coverage::tests::coverage;
 
-    fn layout() -> Layout {
-        Layout::of_mount("/var/lib/wiki".into())
+    fn texts(gaps: impl IntoIterator<Item = Gap>, ignored: &[&str]) -> Vec<String> {
+        let findings = findings(&gaps.into_iter().collect(), &coverage(ignored));
+        findings.into_iter().map(|finding| finding.text).collect()
+    }
+
+    fn written(place: &str) -> Gap {
+        Gap::Written { place: place.into(), file: Path::new(place).join("file") }
     }
 
     #[test]
-    fn logs_caches_and_temporary_files_are_no_gap() {
-        let gap = |file: &str| Gap::of_written_file(Path::new(file), &layout());
-        for file in
-            ["/var/lib/wiki/db", "/var/log/wiki/error", "/var/cache/w/1", "/run/w/x", "/tmp/x1", "/srv/w.log"]
-        {
-            assert_eq!(gap(file), None, "{file}");
-        }
-        assert_eq!(gap("/var/lib/wiki2/db"), Some(Gap::Directory("/var/lib/wiki2".into())));
+    fn each_finding_names_commands_that_a_shell_takes() {
+        let [text] = &texts([written("/srv/my files")], &[])[..] else { panic!() };
+        assert!(text.contains("`standby-runner protect --dir '/srv/my files'`"), "{text}");
+        assert!(text.ends_with("`standby-runner ignore '/srv/my files'`"), "{text}");
+
+        assert!(texts([Gap::Udp(53)], &[])[0].ends_with("ignore 53/udp`"));
+        assert_eq!(texts([Gap::Udp(53), Gap::OtherPort(53)], &["53/udp"]).len(), 1);
     }
 
     #[test]
-    fn only_a_link_to_data_outside_is_a_gap() {
-        let gap =
-            |target: &str| Gap::of_link(Path::new("/var/lib/wiki/a/link"), Path::new(target), &layout());
-        for target in ["../b", "/var/lib/wiki/b", "/usr/bin/python3", "../../../log/wiki"] {
-            assert_eq!(gap(target), None, "{target}");
-        }
+    fn a_link_is_settled_at_either_end() {
+        let link = |name: &str| Gap::Link {
+            target: "/var/lib/uploads".into(),
+            link: Path::new("/var/lib/wiki").join(name),
+        };
 
-        let uploads = gap("../../uploads").unwrap();
-        assert!(uploads.to_string().contains("leads to /var/lib/uploads,"));
-        assert!(uploads.is_among(&[Ignored::Path("/var/lib/uploads".into())]));
-        assert!(!uploads.is_among(&[Ignored::Path("/var/lib/up".into()), Ignored::Port(80)]));
+        assert_eq!(texts([link("a"), link("b")], &["/var/lib/up"]).len(), 1);
+        assert!(texts([link("a")], &["/var/lib/uploads"]).is_empty());
+        assert!(texts([link("a")], &["/var/lib/wiki/a"]).is_empty());
     }
 
     #[test]
     fn many_gaps_of_one_kind_hide_no_other() {
-        let gaps = (1..=30).map(Gap::OtherPort).chain([Gap::Udp(53)]).collect();
-        let warnings = warnings(&gaps, &[Ignored::Port(1)]);
-        assert!(
-            warnings[0].contains("port 2,") && warnings[5].contains("24 more") && warnings[6].contains("UDP")
-        );
+        let texts = texts((1..=30).map(Gap::OtherPort).chain([Gap::Udp(53)]), &["1"]);
+        assert!(texts[0].contains("port 2,") && texts[5].contains("24 more") && texts[6].contains("UDP"));
     }
 
     #[test]
     fn a_volume_stands_for_all_that_is_written_in_it() {
         let gaps = [
             Gap::Volume("/srv/a".into()),
-            Gap::Directory("/srv/a/b".into()),
-            Gap::Directory("/srv/c".into()),
+            Gap::Volume("/var/lib/wiki".into()),
+            written("/srv/a"),
+            written("/srv/c"),
         ];
-        let warnings = warnings(&gaps.into(), &[]);
         assert!(
-            matches!(&warnings[..], [other, volume] if other.contains("/srv/c,") && volume.contains("/srv/a,"))
+            matches!(&texts(gaps, &[])[..], [other, volume] if other.contains("/srv/c,") && volume.contains("/srv/a,"))
         );
-    }
-
-    #[test]
-    fn a_mapping_that_is_rebuilt_at_each_start_is_no_gap() {
-        let gap = |file: &str| Gap::of_mapping(&layout().mount.join(file));
-        assert_eq!((gap("queries.active"), gap("wiki.db-shm")), (None, None));
-        assert!(gap("data.mdb").is_some());
     }
 }

@@ -45,7 +45,7 @@ pub(crate) fn prepare(layout: &Layout, state_dir: &Path) -> anyhow::Result<Layou
 }
 
 /// Unlike a mount point it may have files of its own, such as those of its package. They stay, and are covered.
-fn resolve_directory(directory: &Directory, state_dir: &Path) -> anyhow::Result<Directory> {
+pub(crate) fn resolve_directory(directory: &Directory, state_dir: &Path) -> anyhow::Result<Directory> {
     let refused = |why: &str| Failure::configuration(format!("--dir {} {why}", directory.name().display()));
     let place = real_path(&directory.place)?;
 
@@ -109,7 +109,7 @@ pub(crate) fn clear_leftovers(layout: &Layout, state_dir: &Path) -> anyhow::Resu
     layout.directories.iter().try_for_each(|directory| remove_stale_mount(&directory.place))
 }
 
-fn remove_stale_mount(path: &Path) -> anyhow::Result<()> {
+pub(crate) fn remove_stale_mount(path: &Path) -> anyhow::Result<()> {
     let shown = path.display();
     let removed = mirror::remove_stale_mount(path);
     if removed.with_context(|| format!("{shown} is a stale mount: run `umount -l {shown}`"))? {

@@ -1,11 +1,16 @@
 //! The processes of the running service, and what their paths mean on this machine. All of it may block.
 
 use std::fs;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use managed_service::OpenFiles;
+use managed_service::sockets::{self, Socket};
 use mirror::{MountInfo, mounts_of};
 
 use crate::mount_name::is_ours;
+
+pub(crate) const MOST_DESCRIPTORS: usize = 20_000;
 
 #[derive(Clone)]
 pub(crate) enum Processes {
@@ -35,6 +40,21 @@ impl Processes {
     }
 }
 
+/// Whether the runner or one of its descendants, such as a health check, has this end of a TCP connection.
+pub(crate) fn is_own_connection(end: SocketAddr) -> bool {
+    let is_that_end = |socket: &Socket| socket.port == end.port() && socket.ip == end.ip().to_canonical();
+    let inodes: Vec<u64> =
+        sockets::connections().into_iter().filter(is_that_end).map(|socket| socket.inode).collect();
+    if inodes.is_empty() {
+        return false;
+    }
+
+    let own = std::process::id().cast_signed();
+    let pids = [supervise::descendants_of(own), vec![own]].concat();
+    let open = OpenFiles::of(&pids, MOST_DESCRIPTORS);
+    inodes.iter().any(|inode| open.socket_inodes.contains(inode))
+}
+
 /// Where a file of a process is.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Location {
@@ -60,6 +80,11 @@ impl View {
             return Some(Self::Same);
         }
         Some(Self::Other { theirs: mounts_of(&pid.to_string()).ok()?, ours: mounts_of("self").ok()? })
+    }
+
+    /// Whether the process has a root file system of its own.
+    pub(crate) fn is_container(&self) -> bool {
+        self.locate(Path::new("/")) == Location::Container
     }
 
     pub(crate) fn locate(&self, path: &Path) -> Location {

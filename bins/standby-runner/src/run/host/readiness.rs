@@ -47,8 +47,8 @@ impl Readiness {
         }
     }
 
-    /// New clients wait until the check has passed once. The exception is a check that is itself such a client,
-    /// since it would wait for its own success.
+    /// New clients wait until the check has passed once. The exception is a check that names a public port: it may
+    /// come through another machine, where nobody can tell it from a client, and would wait for its own success.
     pub(crate) fn admits_clients(&self, check: Option<&HealthCheck>, ports: &[Port]) -> bool {
         self.has_passed() || check.is_some_and(|check| names_public_port(check, ports))
     }

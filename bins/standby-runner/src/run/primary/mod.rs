@@ -1,5 +1,6 @@
 //! The tasks of the primary: it runs the service, and sends its changes to the standbys.
 
+pub(super) mod adoption;
 pub(super) mod deadline;
 pub(super) mod feed;
 pub(super) mod jobs;

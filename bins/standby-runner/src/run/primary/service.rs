@@ -17,10 +17,11 @@ use super::{listening, start, syncs};
 use crate::copy::DATA;
 use crate::mount_name::mount_name;
 use crate::mount_watchdog::MountWatchdog;
-use crate::run::checks::unprotected;
+use crate::run::checks::{hang, unprotected};
 use crate::run::host::{bare, mount_point};
 use crate::run::state::node::{Node, Topic};
 use crate::run::state::term::{Fence, Service, Term};
+use crate::run::timers;
 
 /// Units and containers get at least this long to start, and more if `--check-start` is longer.
 const START_TIMEOUT: Duration = Duration::from_secs(600);
@@ -49,6 +50,7 @@ pub(crate) async fn keep_running(node: &Arc<Node>, term: &Arc<Term>, fence: &Fen
         Err(error) => return node.fail(error),
     };
 
+    term.mounted.get_or_init(|| Arc::downgrade(&mount));
     tokio::join!(run_until_resignation(node, term, &mount, fence), term.jobs.end_with_term(node));
 
     // What the service wrote as it stopped spares its successor a recovery, and this copy a refill.
@@ -102,7 +104,7 @@ async fn mount(node: &Arc<Node>, term: &Arc<Term>) -> anyhow::Result<(Option<Mou
     let term = term.clone();
 
     threads::blocking(move || {
-        let layout = &node.run.layout;
+        let layout = &*node.installation.update_layout(&node.amendments());
         let user = node.config.user.as_ref().filter(|_| !layout.has_directories());
         let mount = mount_point::mount(term.source.clone(), &layout.mount, &name, user, on_sync)?;
         mount_point::show_directories(&mount, layout, &node.copy.path().join(DATA))?;
@@ -121,17 +123,19 @@ async fn mount(node: &Arc<Node>, term: &Arc<Term>) -> anyhow::Result<(Option<Mou
 
 /// Why the service would not get exactly the group's files. It blocks.
 fn obstacle_in_files(node: &Node, mount: &Mount) -> Option<String> {
-    let layout = &node.run.layout;
+    let layout = &*node.installation.update_layout(&node.amendments());
     let data = node.copy.path().join(DATA);
 
-    // An operator may have added a directory during a pause.
+    // A directory may have been added since the last run.
     let not_shown =
         || mount_point::show_directories(mount, layout, &data).err().map(|error| format!("{error:#}"));
     layout.mismatch(&data).or_else(not_shown).or_else(|| bare::obstacle(layout))
 }
 
 async fn run_once(node: &Arc<Node>, term: &Term, mount: &Arc<Mount>, fence: &Fence) -> Result<(), Failure> {
-    let Some(free) = node.unless(stops_service, listening::ports_are_free(node)).await else {
+    let Some(_turn) = node.unless(stops_service, term.turn.lock()).await else { return Ok(()) };
+    let preparation = async { tokio::join!(listening::ports_are_free(node), timers::catch_up(node)) };
+    let Some((free, ())) = node.unless(stops_service, preparation).await else {
         return Ok(());
     };
     free.map_err(Failure::Other)?;
@@ -146,6 +150,7 @@ async fn run_once(node: &Arc<Node>, term: &Term, mount: &Arc<Mount>, fence: &Fen
     let mut deadlines = fence.deadline.subscribe();
     let (service, reports) = start::start(node, term, fence).await.map_err(Failure::Other)?;
     let service = Arc::new(service);
+    let _over_with_this_run = service.over.clone().drop_guard();
     tracing::info!(pid = service.child.pid(), "the service has started");
     let rearm = async {
         while deadlines.changed().await.is_ok() {
@@ -172,12 +177,15 @@ async fn until_failure(
     service: &Service,
     reports: Option<pipe::Receiver>,
 ) -> Result<(), Failure> {
+    let mut is_turn_wanted = term.is_turn_wanted.subscribe();
     tokio::select! {
+        _ = is_turn_wanted.wait_for(|is_wanted| *is_wanted) => Ok(()),
         ended = until_exit(node, service, reports) => ended,
         error = until_unhealthy(node, term, service) => Err(Failure::Other(error)),
         error = until_unmounted(node, term) => Err(Failure::Other(error)),
         never = watch_start(node, service) => match never {},
         never = listening::watch(node, service) => match never {},
+        never = hang::watch(service) => match never {},
         never = unprotected::watch(node, service) => match never {},
     }
 }
@@ -243,7 +251,7 @@ async fn until_unmounted(node: &Node, term: &Term) -> anyhow::Error {
     node.update(|machine| machine.resign(Resignation::DiskFailed));
 
     let places: Vec<String> =
-        node.run.layout.places().iter().map(|place| place.display().to_string()).collect();
+        node.layout().places().iter().map(|place| place.display().to_string()).collect();
     let mount = places.join(" or ");
     if term.mount.get().is_some_and(|watch| watch.is_bypassed()) {
         anyhow!(
@@ -254,16 +262,17 @@ async fn until_unmounted(node: &Node, term: &Term) -> anyhow::Error {
     }
 }
 
-fn is_planned_stop(plan: &Plan) -> bool {
+fn is_planned_stop(plan: &Plan, term: &Term) -> bool {
     match plan.resign {
         Some(why) => matches!(why, Resignation::Leaving | Resignation::Switchover),
-        None => plan.pause,
+        None => plan.pause || *term.is_turn_wanted.borrow(),
     }
 }
 
 async fn stop(node: &Node, term: &Term, Service { child, traffic, over, .. }: &Service) {
     let plan = node.plan();
-    if plan.mount && is_planned_stop(&plan) {
+    let is_planned = is_planned_stop(&plan, term);
+    if plan.mount && is_planned {
         tokio::join!(traffic.settle_within(node.tuning().request_wait), term.jobs.drain(node));
     }
 
@@ -284,10 +293,7 @@ async fn stop(node: &Node, term: &Term, Service { child, traffic, over, .. }: &S
         .await;
         over.cancel();
         let exit = child.wait().await;
-        if is_planned_stop(&plan)
-            && exit.why == Why::Stopped
-            && exit.status == Status::Signal(Signal::KILL.as_raw())
-        {
+        if is_planned && exit.why == Why::Stopped && exit.status == Status::Signal(Signal::KILL.as_raw()) {
             tracing::warn!("the service was killed, because it had not stopped in time: raise --stop-grace");
         }
     };

@@ -12,7 +12,8 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::LOCK_VARIABLE;
-use crate::run::checks::unprotected;
+use crate::run::checks::used_files;
+use crate::run::host::file_events::FileEvents;
 use crate::run::host::gaps::Gap;
 use crate::run::host::processes::Processes;
 use crate::run::host::readiness::Readiness;
@@ -28,7 +29,7 @@ pub(super) fn environment(node: &Node, term: &Term) -> Vec<(String, String)> {
 
 /// Also returns the pipe with the reports of a driver.
 pub(super) async fn start(
-    node: &Node,
+    node: &Arc<Node>,
     term: &Term,
     fence: &Fence,
 ) -> anyhow::Result<(Service, Option<pipe::Receiver>)> {
@@ -36,6 +37,7 @@ pub(super) async fn start(
     let attached = cgroup.as_ref().map(|cgroup| node.installation.entrances.attach(cgroup)).transpose();
     let attachments = attached.context("the service was not started, because it could not keep its port")?;
 
+    let file_events = threads::blocking(FileEvents::watch).await;
     let spec = spec(node, term, fence)?;
     let deadline: Duration = *fence.deadline.borrow();
     let child = spec.spawn(Boottime::BOOT + deadline).await;
@@ -50,9 +52,14 @@ pub(super) async fn start(
         traffic: Traffic::default(),
         refuses: false.into(),
         readiness: Readiness::default(),
-        gaps: Default::default(),
+        lasting_gaps: Default::default(),
+        present_gaps: Default::default(),
+        hang: Default::default(),
         over: CancellationToken::new(),
     };
+    if let Some(events) = file_events {
+        used_files::follow(node.clone(), events, service.processes.clone(), service.over.clone());
+    }
     Ok((service, reports))
 }
 
@@ -68,7 +75,7 @@ fn spec(node: &Node, term: &Term, fence: &Fence) -> anyhow::Result<Spec> {
     }
 
     // A working directory that was entered before the mount would still be the bare one below it.
-    if let Some(directory) = std::env::current_dir().ok().filter(|own| node.run.layout.contains(own)) {
+    if let Some(directory) = std::env::current_dir().ok().filter(|own| node.layout().contains(own)) {
         spec = spec.directory(directory);
     }
     if launch.is_driver {
@@ -106,7 +113,7 @@ pub(super) async fn follow(
 }
 
 async fn open_entrances(node: &Arc<Node>, service: &Service, started: Started) -> anyhow::Result<()> {
-    unprotected::note(node, service, Gap::of_containers(&started, &node.run.layout));
+    service.lasting_gaps.lock().extend(Gap::of_containers(&started));
 
     let opener = node.clone();
     let entrances = threads::blocking(move || opener.installation.entrances.open(&started)).await?;

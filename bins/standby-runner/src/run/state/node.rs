@@ -1,6 +1,6 @@
 //! What the tasks of a runner share: the state machine, and the plan that it makes for them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
@@ -9,20 +9,22 @@ use gone::clock;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use runner::health::HealthConfig;
-use runner::service::Condition;
-use rustix::process::geteuid;
-use standby::{Gate, Id, LinkId, Machine, Plan, Record};
+use standby::status::Check;
+use standby::{Amendments, Gate, Id, LinkId, Machine, Plan, Record};
 use tokio::sync::{Notify, watch};
 
 use super::term::{Service, Term};
 use super::traffic::Traffic;
-use crate::config::{Config, Ignored, RunConfig, Tuning};
+use crate::config::{Config, RunConfig, Tuning};
 use crate::copy::LocalCopy;
+use crate::coverage::{Coverage, Declared};
+use crate::layout::Layout;
 use crate::peer::{Keys, within};
-use crate::port::Port;
-use crate::protocol::{Details, ServiceDetails, Setup};
-use crate::run::host::gaps;
+use crate::protocol::{Finding, Setup};
+use crate::run::amendments::Beginning;
+use crate::run::host::fingerprints::Fingerprints;
 use crate::run::host::installation::Installation;
+use crate::run::host::touched::Touched;
 
 /// What a problem is about. Each has at most one at a time.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -65,11 +67,13 @@ pub(crate) struct Findings {
 
 pub(crate) struct Node {
     pub(crate) config: Config,
+    /// With the ports and units that `protect` had added when the runner started.
     pub(crate) run: RunConfig,
+    pub(crate) beginning: Beginning,
     pub(crate) installation: Installation,
     pub(crate) health: watch::Sender<HealthConfig>,
     pub(crate) tuning: watch::Sender<Tuning>,
-    pub(crate) ignored: watch::Sender<Vec<Ignored>>,
+    pub(crate) declared: watch::Sender<Declared>,
     /// The limit that the runner was started with, for the service.
     pub(crate) open_files: Option<u64>,
     pub(crate) keys: Keys,
@@ -90,14 +94,23 @@ pub(crate) struct Node {
     pub(crate) inspecting: Arc<tokio::sync::Mutex<()>>,
     /// The clients that are passed to another machine.
     pub(crate) relayed: Traffic,
-    problems: Mutex<BTreeMap<Topic, String>>,
+    pub(super) problems: Mutex<BTreeMap<Topic, String>>,
     pub(crate) findings: Mutex<Findings>,
     /// This machine's names for the ids that own the files of units.
     pub(crate) owners: Mutex<BTreeMap<u32, Option<String>>>,
     /// On a standby: who would go on using the bare directory.
     pub(crate) bare_obstacle: Mutex<Option<String>>,
-    /// On the primary: `status` would have exited with 0 a moment ago.
-    pub(crate) can_lose_machine: Mutex<bool>,
+    pub(crate) touched: Mutex<Touched>,
+    /// One for each path or unit that `setup` has left to the owner, and that is still open.
+    pub(crate) undecided: Mutex<Vec<Finding>>,
+    /// Locked while a thread reads the files.
+    pub(crate) fingerprints: Arc<tokio::sync::Mutex<Fingerprints>>,
+    /// The addresses of the machines with which the last exchanges of reports have failed.
+    pub(crate) unreached: Mutex<BTreeSet<String>>,
+    /// The address of the last other machine that this one has seen as the primary.
+    pub(crate) predecessor: Mutex<Option<String>>,
+    /// On the primary: the checks of `status`, as they were a moment ago.
+    pub(crate) checks: Mutex<Vec<Check>>,
     pub(crate) counters: Counters,
     pub(crate) drain: Drain,
     pub(crate) fatal: Mutex<Option<anyhow::Error>>,
@@ -107,6 +120,7 @@ impl Node {
     pub(crate) fn new(
         config: Config,
         run: RunConfig,
+        beginning: Beginning,
         installation: Installation,
         keys: Keys,
         copy: LocalCopy,
@@ -118,14 +132,20 @@ impl Node {
             machine.may_have_promised();
         }
 
+        let touched = Touched::load(copy.path()).unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot read which files the service has used outside the mirror: `status` names only those that it uses from now on");
+            Touched::default()
+        });
+
         Arc::new(Self {
             machine: Mutex::new(machine),
             health: watch::Sender::new(run.health.clone()),
             tuning: watch::Sender::new(run.tuning),
-            ignored: watch::Sender::new(run.ignored.clone()),
+            declared: watch::Sender::new(run.declared.clone()),
             open_files: runner::command::raise_open_files(),
             config,
             run,
+            beginning,
             installation,
             keys,
             copy,
@@ -143,7 +163,12 @@ impl Node {
             findings: Mutex::default(),
             owners: Mutex::default(),
             bare_obstacle: Mutex::default(),
-            can_lose_machine: Mutex::default(),
+            touched: Mutex::new(touched),
+            undecided: Mutex::default(),
+            fingerprints: Arc::default(),
+            unreached: Mutex::default(),
+            predecessor: Mutex::default(),
+            checks: Mutex::default(),
             counters: Counters::default(),
             fatal: Mutex::default(),
         })
@@ -240,7 +265,7 @@ impl Node {
     }
 
     pub(crate) fn setup(&self) -> Setup {
-        Setup::new(&self.run.address, &self.run.layout, &self.run.service)
+        Setup::new(&self.run.address, &self.layout(), &self.run.service)
     }
 
     pub(crate) fn tuning(&self) -> Tuning {
@@ -274,7 +299,7 @@ impl Node {
         self.problems.lock().remove(&topic).is_some()
     }
 
-    fn has_problem(&self, topic: Topic) -> bool {
+    pub(super) fn has_problem(&self, topic: Topic) -> bool {
         self.problems.lock().contains_key(&topic)
     }
 
@@ -296,62 +321,24 @@ impl Node {
         self.service().is_some_and(|service| service.readiness.has_passed())
     }
 
-    pub(crate) fn warning_about_clients(&self) -> Option<String> {
-        let warning = "the service sees every client as local, and some services let those in without a login: set \
-                       --client-address real, or --client-address loopback if that does no harm";
-        (self.run.hides_clients_unasked && !self.tuning().proxy_protocol).then(|| warning.to_owned())
+    /// The last that this runner has read, or else those that its state directory remembers.
+    pub(crate) fn amendments(&self) -> Amendments {
+        let read = self.ask(|machine| machine.record().map(|record| record.amendments.clone()));
+        read.unwrap_or_else(|| self.beginning.amendments.clone())
     }
 
-    fn warnings(&self) -> Vec<String> {
-        let Condition { mut warnings, findings } = self.installation.condition.borrow().clone();
-        if let Some(service) = self.service() {
-            warnings.extend(
-                findings
-                    .obstacle
-                    .map(|obstacle| format!("the service could not start again here, because {obstacle}")),
-            );
-            warnings.extend(self.warning_about_clients());
-            warnings.extend(gaps::warnings(&service.gaps.lock(), &self.ignored.borrow()));
-        }
-        warnings
+    pub(crate) fn layout(&self) -> Arc<Layout> {
+        self.installation.layout()
     }
 
-    fn service_details(&self) -> ServiceDetails {
-        let failure = self.problems.lock().get(&Topic::Service).cloned();
-        let Findings { obstacle, taken_addresses } = self.findings.lock().clone();
-        let installed = self.installation.condition.borrow().findings.clone();
-        let uid = self.config.user.as_ref().map_or(geteuid().as_raw(), |user| user.uid);
-
-        ServiceDetails {
-            state: self.term().map(|term| term.service_state()).unwrap_or_default(),
-            failure,
-            obstacle: obstacle.or(installed.obstacle).or_else(|| self.bare_obstacle.lock().clone()),
-            addresses: self.run.ports.iter().map(Port::service_name).collect(),
-            taken_addresses,
-            warnings: self.warnings(),
-            uid: (!self.installation.managed.launch.is_driver).then_some(uid),
-            users: installed.users,
-            owners: self.owners.lock().iter().map(|(id, name)| (id.to_string(), name.clone())).collect(),
-        }
-    }
-
-    pub(crate) fn details(&self) -> Details {
-        let (report, in_sync) = self.ask(|machine| (machine.report(), machine.in_sync().collect::<Vec<_>>()));
-        let problems = self.problems.lock().values().cloned().collect();
-        let standbys = self.term().map(|term| term.details(&in_sync)).unwrap_or_default();
-        Details {
-            address: self.run.address.clone(),
-            report,
-            service_runs: self.service_runs(),
-            service: Some(self.service_details()),
-            service_refuses: self.service().is_some_and(|service| *service.refuses.lock())
-                && self.has_problem(Topic::Service),
-            standbys_are_full: self.term().is_some_and(|term| term.journal.are_standbys_full()),
-            verified_bytes: self.term().map_or(0, |term| *term.verified_bytes.lock()),
-            reaches_store: !self.has_problem(Topic::Store),
-            store: Some(self.config.lock.address()),
-            problems,
-            standbys,
+    pub(crate) fn coverage(&self) -> Coverage<'_> {
+        let declared = self.declared.borrow().clone();
+        Coverage {
+            layout: self.layout(),
+            ports: &self.run.ports,
+            service: &self.run.service,
+            declared: declared.amended(&self.amendments()),
+            state_dir: self.copy.path(),
         }
     }
 }

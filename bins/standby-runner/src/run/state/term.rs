@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::OwnedFd;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use mirror::{Journal, MountWatch, Source};
+use mirror::{Journal, Mount, MountWatch, Source};
 use parking_lot::Mutex;
 use standby::{Hello, Id, LinkId};
 use supervise::Child;
@@ -15,7 +15,7 @@ use transparent_relay::Attachment;
 
 use super::link::Link;
 use super::traffic::Traffic;
-use crate::protocol::{Answer, Details, ServiceState, StandbyDetails};
+use crate::protocol::{Answer, Details, Finding, ServiceState, StandbyDetails};
 use crate::run::host::entrances::Entrance;
 use crate::run::host::gaps::Gap;
 use crate::run::host::processes::Processes;
@@ -29,11 +29,19 @@ pub(crate) struct Term {
     pub(crate) source: Arc<Source>,
     pub(crate) journal: Arc<Journal>,
     pub(crate) mount: OnceLock<Arc<MountWatch>>,
+    /// The mount itself, which must end with the term.
+    pub(crate) mounted: OnceLock<Weak<Mount>>,
     pub(crate) standbys: Mutex<BTreeMap<LinkId, (Hello, Arc<Link>)>>,
     /// Present while it takes new clients.
     pub(crate) service: Mutex<Option<Arc<Service>>>,
     /// The service has exited for a pause.
     pub(crate) is_paused: Mutex<bool>,
+    /// Locked while the service runs, and by whoever keeps it stopped for a moment.
+    pub(crate) turn: tokio::sync::Mutex<()>,
+    /// Someone waits for the `turn`, so the service is to stop.
+    pub(crate) is_turn_wanted: watch::Sender<bool>,
+    /// Locked while a directory is being added.
+    pub(crate) adopting: tokio::sync::Mutex<()>,
     /// Fails the syncs that wait for the standbys.
     pub(crate) syncs_released: Notify,
     pub(crate) jobs: Jobs,
@@ -70,8 +78,12 @@ pub(crate) struct Service {
     /// The last attempt to connect to it has failed.
     pub(crate) refuses: Mutex<bool>,
     pub(crate) readiness: Readiness,
-    /// What it has been seen to do that a failover would not protect.
-    pub(crate) gaps: Mutex<BTreeSet<Gap>>,
+    /// What a failover would not protect, for as long as this run lasts: its volumes, published ports and links.
+    pub(crate) lasting_gaps: Mutex<BTreeSet<Gap>>,
+    /// The same for the ports and the containers' files that it had open at the last look.
+    pub(crate) present_gaps: Mutex<BTreeSet<Gap>>,
+    /// Present while it leaves its clients' input unread.
+    pub(crate) hang: Mutex<Option<Finding>>,
     /// Ends its connections.
     pub(crate) over: CancellationToken,
 }
@@ -82,6 +94,12 @@ impl Service {
         let mut entrances = self.entrances.subscribe();
         let entrances = entrances.wait_for(Option::is_some).await.expect("the sender is ours");
         entrances.clone().unwrap_or_default()
+    }
+
+    pub(crate) fn gaps(&self) -> BTreeSet<Gap> {
+        let mut gaps = self.lasting_gaps.lock().clone();
+        gaps.extend(self.present_gaps.lock().iter().cloned());
+        gaps
     }
 
     /// `index` is a place among the ports.

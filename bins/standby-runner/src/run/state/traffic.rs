@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -15,7 +16,13 @@ const LOOK_EVERY: Duration = Duration::from_millis(2);
 
 /// A set of connections.
 #[derive(Clone, Default)]
-pub(crate) struct Traffic(Arc<Mutex<BTreeMap<u64, Activity>>>);
+pub(crate) struct Traffic(Arc<Connections>);
+
+#[derive(Default)]
+struct Connections {
+    open: Mutex<BTreeMap<u64, Activity>>,
+    responses: AtomicU64,
+}
 
 #[derive(Clone, Copy, PartialEq)]
 enum Turn {
@@ -49,16 +56,21 @@ impl Activity {
 
 impl Traffic {
     pub(crate) fn open(&self) -> Connection {
-        let (mut all, now) = (self.0.lock(), Instant::now());
+        let (mut all, now) = (self.0.open.lock(), Instant::now());
         let id = all.last_key_value().map_or(0, |(last, _)| last + 1);
         all.insert(id, Activity { opened: now, asked: now, last: now, turn: Turn::New });
         Connection { traffic: self.clone(), id }
     }
 
+    /// Grows whenever the service sends something.
+    pub(crate) fn responses(&self) -> u64 {
+        self.0.responses.load(Ordering::Relaxed)
+    }
+
     /// Waits for the requests that are under way now.
     pub(crate) async fn settle(&self) {
         let now = Instant::now();
-        while self.0.lock().values().any(|activity| activity.has_request_from_before(now)) {
+        while self.0.open.lock().values().any(|activity| activity.has_request_from_before(now)) {
             sleep(LOOK_EVERY).await;
         }
     }
@@ -69,14 +81,14 @@ impl Traffic {
         let began = Instant::now();
         let is_awaited =
             |activity: &Activity| activity.has_request_from_before(began) && activity.last.elapsed() < limit;
-        while began.elapsed() < limit && self.0.lock().values().any(is_awaited) {
+        while began.elapsed() < limit && self.0.open.lock().values().any(is_awaited) {
             sleep(LOOK_EVERY).await;
         }
     }
 
     /// Waits until no connection is left.
     pub(crate) async fn ended(&self) {
-        while !self.0.lock().is_empty() {
+        while !self.0.open.lock().is_empty() {
             sleep(LOOK_EVERY).await;
         }
     }
@@ -94,6 +106,7 @@ impl Connection {
     }
 
     pub(crate) fn answering(&self) {
+        self.traffic.0.responses.fetch_add(1, Ordering::Relaxed);
         self.note(Turn::Pending, false);
     }
 
@@ -106,7 +119,7 @@ impl Connection {
     }
 
     fn note(&self, turn: Turn, by_client: bool) {
-        self.traffic.0.lock().entry(self.id).and_modify(|activity| {
+        self.traffic.0.open.lock().entry(self.id).and_modify(|activity| {
             activity.last = Instant::now();
             if by_client && activity.turn != Turn::Pending {
                 activity.asked = activity.last;
@@ -118,7 +131,7 @@ impl Connection {
     }
 
     pub(crate) async fn idle_for(&self, time: Duration) {
-        let end = || self.traffic.0.lock()[&self.id].last + time;
+        let end = || self.traffic.0.open.lock()[&self.id].last + time;
         while Instant::now() < end() {
             sleep_until(end()).await;
         }
@@ -127,6 +140,6 @@ impl Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        self.traffic.0.lock().remove(&self.id);
+        self.traffic.0.open.lock().remove(&self.id);
     }
 }

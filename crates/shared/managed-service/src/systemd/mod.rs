@@ -120,6 +120,10 @@ impl Units {
         Ok(description)
     }
 
+    pub(crate) fn timers(&self) -> Vec<String> {
+        self.all.iter().filter(|unit| unit.ends_with(".timer")).cloned().collect()
+    }
+
     pub(crate) fn have_drop_ins(&self) -> bool {
         self.all.iter().any(|unit| files::drop_in_path(Path::new(PERMANENT), unit).exists())
     }

@@ -157,7 +157,7 @@ async fn all_kinds_of_units_keep_their_ports() {
     machine.until("! pgrep -r R,S,D standby-runner && ! pgrep python3 && ! ip rule | grep 7160").await;
     launch(machine, &format!("{run} {service} --dir /srv/more"));
     let copy = "cp -a --parents /srv/more /run/standby-runner/web";
-    machine.until(&format!("grep -F '{copy}' /run/output")).await;
+    machine.until("grep -F 'the group does not have /srv/more' /run/output").await;
 
     machine.sh(&format!("standby-runner pause {group}"));
     machine.sh(copy);

@@ -124,7 +124,21 @@ tests:
       - {series: 'standby_runner_primary{job="mail", instance="d"}', values: 1+0x40}
       - {series: 'standby_runner_paused{job="mail", instance="d"}', values: 0+0x40}
       - {series: 'standby_runner_can_lose_machine{job="mail", instance="d"}', values: 0+0x40}
+      - {series: 'standby_runner_check_failed{job="wiki", check="writes_mirrored"}', values: 0+0x40}
+      - {series: 'standby_runner_check_failed{job="git", check="not_paused"}', values: 1+0x40}
+      - {series: 'standby_runner_check_failed{job="mail", check="writes_mirrored"}', values: 1+0x40}
+      - {series: 'standby_runner_check_failed{job="mail", check="service_reads"}', values: 1+0x40}
     alert_rule_test:
+      - alertname: StandbyUnprotected
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: mail, check: writes_mirrored}
+            exp_annotations: {summary: "mail fails the check writes_mirrored: standby-runner status names the command that settles it"}
+      - alertname: StandbyServiceHangs
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: page, job: mail, check: service_reads}
+            exp_annotations: {summary: "the service of mail does not read its clients"}
       - alertname: StandbyNoService
         eval_time: 35m
         exp_alerts: []

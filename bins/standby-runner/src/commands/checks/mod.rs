@@ -1,0 +1,104 @@
+//! The checks of `status`. Together they answer "can I lose a machine now?", and if not, say what to do. No I/O.
+//!
+//! A check is one function and one row of [`CHECKS`]. Its code also labels the metric `check_failed`.
+
+mod agreement;
+pub(super) mod copies;
+pub(super) mod leadership;
+mod service;
+mod store;
+#[cfg(test)]
+mod tests;
+
+use standby::status::{CHECKS_OF_COVERAGE, Check, Outcome};
+
+use super::compared_files::ComparedFiles;
+use super::group::Survey;
+use super::store_members::StoreMembers;
+use crate::protocol::Details;
+
+/// The check that all others depend on.
+const HAS_PRIMARY: &str = "has_primary";
+const ALL_IS_WELL: &str = "Any one machine can be lost now: there is nothing to do.";
+
+/// All that is known of a group that has a primary.
+pub(super) struct Facts<'a> {
+    survey: &'a Survey,
+    primary: &'a Details,
+    store: &'a StoreMembers,
+    files: &'a ComparedFiles,
+}
+
+/// A code, what a finding means, and the function that returns a sentence for each finding.
+type Row = (&'static str, Outcome, fn(&Facts<'_>) -> Vec<String>);
+
+/// The most urgent comes first, since its first sentence is the advice.
+const CHECKS: [Row; 21] = [
+    ("copies_equal", Outcome::Failed, copies::are_equal),
+    ("primary_disk_responds", Outcome::Failed, copies::primary_disk_responds),
+    ("enough_copies", Outcome::Failed, copies::are_enough),
+    ("not_paused", Outcome::Failed, service::is_not_paused),
+    ("has_room", Outcome::Failed, copies::have_room),
+    ("service_works", Outcome::Failed, service::works),
+    ("service_reads", Outcome::Failed, service::reads_its_clients),
+    ("standbys_can_start", Outcome::Failed, service::could_start_elsewhere),
+    ("spare_copy", Outcome::Failed, copies::have_a_spare),
+    ("store_redundant", Outcome::Failed, store::is_redundant),
+    ("store_reached", Outcome::Failed, store::is_reached),
+    ("machines_connected", Outcome::Failed, agreement::are_connected),
+    ("machines_agree", Outcome::Failed, agreement::on_the_service),
+    (CHECKS_OF_COVERAGE[0], Outcome::Failed, service::writes_are_mirrored),
+    (CHECKS_OF_COVERAGE[1], Outcome::Failed, agreement::on_files),
+    (CHECKS_OF_COVERAGE[2], Outcome::Failed, service::ports_are_covered),
+    (CHECKS_OF_COVERAGE[3], Outcome::Failed, service::nothing_is_undecided),
+    ("store_healthy", Outcome::Warning, store::has_healthy_members),
+    ("machines_ready", Outcome::Warning, copies::are_all_ready),
+    ("no_problems", Outcome::Warning, no_problems),
+    ("no_warnings", Outcome::Warning, no_warnings),
+];
+
+pub(super) fn run(survey: &Survey, store: &StoreMembers, files: &ComparedFiles) -> Vec<Check> {
+    let check = |code: &str, result, findings| Check { code: code.to_owned(), result, findings };
+
+    let Some(primary) = survey.primary() else {
+        let failed = check(HAS_PRIMARY, Outcome::Failed, vec![leadership::without_primary(survey)]);
+        let others = CHECKS.iter().map(|(code, ..)| check(code, Outcome::Unknown, Vec::new()));
+        return std::iter::once(failed).chain(others).collect();
+    };
+
+    let facts = Facts { survey, primary, store, files };
+    let others = CHECKS.iter().map(|(code, with_findings, function)| {
+        let findings = function(&facts);
+        check(code, if findings.is_empty() { Outcome::Passed } else { *with_findings }, findings)
+    });
+    std::iter::once(check(HAS_PRIMARY, Outcome::Passed, Vec::new())).chain(others).collect()
+}
+
+/// `Ok` if the service works, and would work as it does now after the loss of any one machine.
+pub(super) fn advice(checks: &[Check]) -> Result<String, String> {
+    let first = |result| {
+        checks.iter().filter(|check| check.result == result).flat_map(|check| &check.findings).next()
+    };
+
+    match (first(Outcome::Failed), first(Outcome::Warning)) {
+        (Some(sentence), _) => Err(sentence.clone()),
+        (None, Some(sentence)) => Ok(sentence.clone()),
+        (None, None) => Ok(ALL_IS_WELL.to_owned()),
+    }
+}
+
+/// The sentence of a warning.
+fn still(step: &str) -> String {
+    format!("Any one machine can be lost now; still, {step}.")
+}
+
+fn no_problems(facts: &Facts<'_>) -> Vec<String> {
+    let troubled = facts.survey.answering().filter(|machine| !machine.problems.is_empty());
+    troubled.map(|machine| still(&format!("fix the problem that {} reports", machine.address))).collect()
+}
+
+fn no_warnings(facts: &Facts<'_>) -> Vec<String> {
+    let warning =
+        facts.survey.answering().filter(|machine| machine.warnings().len() > machine.findings().len());
+    warning.map(|machine| still(&format!("read the warnings of {}", machine.address))).collect()
+}

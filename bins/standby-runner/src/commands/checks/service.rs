@@ -1,0 +1,86 @@
+//! The checks of the service: whether it works, and whether all that it touches would follow it.
+
+use super::Facts;
+use crate::commands::takeover;
+use crate::protocol::{Concern, Details, ServiceState};
+
+pub(super) fn is_not_paused(&Facts { survey, primary, .. }: &Facts<'_>) -> Vec<String> {
+    if !survey.record.paused {
+        return Vec::new();
+    }
+    vec![format!(
+        "The service is paused, and clients wait: when the work on {} is done, run `standby-runner resume`.",
+        primary.address
+    )]
+}
+
+pub(super) fn works(facts: &Facts<'_>) -> Vec<String> {
+    service_trouble(facts.primary).filter(|_| !facts.survey.record.paused).into_iter().collect()
+}
+
+pub(super) fn reads_its_clients(facts: &Facts<'_>) -> Vec<String> {
+    reported(facts, Concern::Hang)
+}
+
+/// Any standby may win the lease, so each must be able to start the service.
+pub(super) fn could_start_elsewhere(&Facts { survey, .. }: &Facts<'_>) -> Vec<String> {
+    let trouble = |standby: &Details| {
+        let obstacle = takeover::obstacle(survey, standby)?;
+        Some(format!("The service runs, but could not start on {}, because {obstacle}.", standby.address))
+    };
+    survey.answering().filter(|machine| survey.is_in_sync(machine)).filter_map(trouble).collect()
+}
+
+/// A standby reports what the service has left there while that was the primary.
+pub(super) fn writes_are_mirrored(facts: &Facts<'_>) -> Vec<String> {
+    reported(facts, Concern::Write)
+}
+
+pub(super) fn ports_are_covered(facts: &Facts<'_>) -> Vec<String> {
+    reported(facts, Concern::Port)
+}
+
+pub(super) fn nothing_is_undecided(facts: &Facts<'_>) -> Vec<String> {
+    reported(facts, Concern::Undecided)
+}
+
+/// What the runners have found, each thing once, and that of the primary first.
+pub(super) fn reported(&Facts { survey, primary, .. }: &Facts<'_>, concern: Concern) -> Vec<String> {
+    let mut texts = Vec::new();
+    let mut sentences = Vec::new();
+    for machine in std::iter::once(primary).chain(survey.answering()) {
+        for finding in machine.findings().iter().filter(|finding| finding.concern == concern) {
+            if !texts.contains(&&finding.text) {
+                texts.push(&finding.text);
+                sentences.push(format!("On {}, {}.", machine.address, finding.text));
+            }
+        }
+    }
+    sentences
+}
+
+/// Why the service does not work on the primary now.
+fn service_trouble(primary: &Details) -> Option<String> {
+    let address = &primary.address;
+    let failure = primary.service.as_ref().and_then(|service| service.failure.as_ref());
+
+    Some(match (primary.service_state(), failure) {
+        (ServiceState::Starting, _) => format!(
+            "Clients wait, because the service on {address} is still starting, or has not passed its health check \
+             yet: if that lasts, read the log there."
+        ),
+        (ServiceState::Working, _) if !primary.service_refuses => return None,
+        (ServiceState::Working | ServiceState::NotListening, _) => format!(
+            "Clients wait, because the service does not listen: unless it is still starting, check --port on {address}."
+        ),
+        (ServiceState::Unhealthy, _) => {
+            format!("The service on {address} has failed its last health check: the log there says how.")
+        }
+        (ServiceState::Stopped, Some(why)) => format!(
+            "The service is not running, because on {address} {why}; to repair its files, run `standby-runner pause`."
+        ),
+        (ServiceState::Stopped | ServiceState::Paused, _) => {
+            format!("The service is not running: if that lasts, read the log of {address}.")
+        }
+    })
+}

@@ -1,0 +1,141 @@
+use super::*;
+use crate::commands::samples::{service, survey_after};
+use crate::protocol::{Concern, Finding, Fingerprint, ServiceState};
+
+fn checks_after(change: impl FnOnce(&mut [Details; 3]), files: &ComparedFiles) -> Vec<Check> {
+    run(&survey_after(change), &StoreMembers::Unknown, files)
+}
+
+fn advice_after(change: fn(&mut [Details; 3])) -> Result<String, String> {
+    advice(&checks_after(change, &ComparedFiles::default()))
+}
+
+/// The codes of the checks that do not pass.
+fn failing_after(change: impl FnOnce(&mut [Details; 3])) -> Vec<String> {
+    let checks = checks_after(change, &ComparedFiles::default());
+    checks.into_iter().filter(|check| check.result != Outcome::Passed).map(|check| check.code).collect()
+}
+
+#[test]
+fn copies_in_sync_are_not_enough() {
+    assert!(advice_after(|_| {}).unwrap().contains("nothing to do"));
+    assert!(advice_after(|all| all[0].service_refuses = true).unwrap_err().contains("check --port on m0"));
+    assert!(advice_after(|all| all[1].report.local.has_room = false).unwrap_err().contains("disk of m1"));
+    assert!(advice_after(|all| all[0].standbys_are_full = true).unwrap_err().contains("cannot write"));
+    assert!(advice_after(|all| all[1].reaches_store = false).is_err());
+}
+
+#[test]
+fn a_disk_that_does_not_respond_is_named() {
+    assert!(advice_after(|all| all[0].report.disk_stalls = true).unwrap_err().contains("disk of m0:1"));
+    assert!(advice_after(|all| all[2].report.disk_stalls = true).unwrap_err().contains("disk of m2:1"));
+}
+
+#[test]
+fn the_service_must_work_now() {
+    let starting = advice_after(|all| service(&mut all[0]).state = ServiceState::Starting);
+    assert!(starting.unwrap_err().contains("m0:1 is still starting"));
+    assert!(advice_after(|all| service(&mut all[0]).state = ServiceState::NotListening).is_err());
+    assert!(advice_after(|all| service(&mut all[0]).state = ServiceState::Unhealthy).is_err());
+}
+
+#[test]
+fn each_standby_must_be_able_to_start_the_service() {
+    let taken = advice_after(|all| service(&mut all[2]).taken_addresses = vec!["127.0.0.1:80".into()]);
+    assert!(taken.unwrap_err().contains("on m2:1, because another program listens on 127.0.0.1:80"));
+
+    let other_user = advice_after(|all| {
+        service(&mut all[0]).uid = Some(33);
+        service(&mut all[1]).uid = Some(34);
+    });
+    assert!(other_user.unwrap_err().contains("on m1:1, because it would run as user 34"));
+}
+
+#[test]
+fn a_standby_on_the_primarys_host_may_share_its_port() {
+    let shared = advice_after(|all| {
+        all[1].address = "m0:2".into();
+        service(&mut all[0]).addresses = vec!["127.0.0.1:80".into()];
+        service(&mut all[1]).taken_addresses = vec!["127.0.0.1:80".into()];
+    });
+    assert!(shared.is_ok());
+}
+
+#[test]
+fn a_finding_of_any_machine_fails_its_own_check() {
+    for (concern, code) in [
+        (Concern::Write, "writes_mirrored"),
+        (Concern::Port, "ports_covered"),
+        (Concern::Undecided, "nothing_undecided"),
+        (Concern::Hang, "service_reads"),
+        (Concern::Amendment, "machines_agree"),
+    ] {
+        let finding = Finding { concern, text: "something is open".to_owned() };
+        assert_eq!(failing_after(|all| service(&mut all[2]).findings.push(finding)), [code]);
+    }
+}
+
+#[test]
+fn standbys_must_reach_each_other() {
+    assert_eq!(failing_after(|all| all[1].unreached = vec!["m2:1".into()]), ["machines_connected"]);
+    assert!(failing_after(|all| all[1].unreached = vec!["removed:1".into()]).is_empty());
+}
+
+#[test]
+fn machines_must_agree_on_what_both_report() {
+    let with_ports = |ports: [Option<&'static str>; 3]| {
+        failing_after(|all| {
+            for (machine, ports) in all.iter_mut().zip(ports) {
+                service(machine)
+                    .definition
+                    .extend(ports.map(|ports| ("`ports`".to_owned(), ports.to_owned())));
+            }
+        })
+    };
+
+    assert_eq!(with_ports([Some("[80]"), Some("[80]"), Some("[80, 443]")]), ["machines_agree"]);
+    assert!(with_ports([Some("[80]"), Some("[80]"), None]).is_empty());
+}
+
+/// The primary and the first standby have each file, and the second has `theirs`.
+fn findings_about(paths: &[&str], theirs: &Fingerprint) -> Vec<String> {
+    let answers = [Fingerprint::Present(1), Fingerprint::Present(1), theirs.clone()];
+    let machines =
+        answers.iter().enumerate().map(|(n, one)| (format!("m{n}:1"), Ok(vec![one.clone(); paths.len()])));
+    let files = ComparedFiles { paths: paths.iter().map(Into::into).collect(), machines: machines.collect() };
+
+    checks_after(|_| {}, &files).into_iter().flat_map(|check| check.findings).collect()
+}
+
+#[test]
+fn only_files_that_differ_are_named() {
+    assert!(findings_about(&["/etc/wiki.conf"], &Fingerprint::Present(1)).is_empty());
+
+    let [one] = &findings_about(&["/etc/wiki.conf"], &Fingerprint::Present(2))[..] else { panic!() };
+    assert!(one.contains("differs on m2:1") && one.contains("protect --file /etc/wiki.conf`"), "{one}");
+
+    let many = ["/opt/app/a", "/opt/app/b", "/opt/app/lib/c", "/opt/app/lib/d"];
+    let [all] = &findings_about(&many, &Fingerprint::Absent)[..] else { panic!() };
+    assert!(all.contains("4 files") && all.contains("protect --dir /opt/app`"), "{all}");
+
+    let [unknown] = &findings_about(&["/etc/key"], &Fingerprint::Unreadable("denied".into()))[..] else {
+        panic!()
+    };
+    assert!(unknown.contains("cannot be read on m2:1"), "{unknown}");
+}
+
+#[test]
+fn without_a_primary_nothing_else_counts_as_passed() {
+    let checks = checks_after(|all| all[0].report.leads = false, &ComparedFiles::default());
+
+    assert_eq!((checks[0].code.as_str(), checks[0].result), ("has_primary", Outcome::Failed));
+    assert!(checks[1..].iter().all(|check| check.result == Outcome::Unknown));
+}
+
+#[test]
+fn the_reference_has_every_code() {
+    let page = include_str!("../../../../../docs/reference/standby-runner.md");
+    for code in CHECKS.iter().map(|(code, ..)| *code).chain([HAS_PRIMARY]) {
+        assert!(page.contains(&format!("| `{code}` |")), "{code}");
+    }
+}

@@ -1,0 +1,29 @@
+//! A healthy group, for the tests of decisions.
+
+use serde_json::json;
+use standby::{Id, Record};
+
+use super::group::Survey;
+use crate::protocol::{Details, ServiceDetails};
+
+/// Three machines, after a change to them. The first is the primary.
+pub(crate) fn survey_after(change: impl FnOnce(&mut [Details; 3])) -> Survey {
+    let mut machines = [0, 1, 2].map(|n| {
+        let standbys = [1, 2].map(|n| json!({ "copy": n, "address": "", "in_sync": true }));
+        serde_json::from_value::<Details>(json!({
+            "address": format!("m{n}:1"), "copy": n, "epoch": 1, "counter": 1, "leads": n == 0,
+            "contends": true, "stranded": false, "local": { "integrity": "intact", "has_room": true },
+            "service_runs": n == 0, "service_refuses": false,
+            "reaches_store": true, "problems": [], "standbys": standbys,
+        }))
+        .unwrap()
+    });
+    change(&mut machines);
+    let machines = machines.map(|machine| (machine.address.clone(), Ok(machine))).into();
+    Survey { record: Record { counter: 1, ..Record::new(Id(9), Id(0), 2) }, machines }
+}
+
+pub(crate) fn service(machine: &mut Details) -> &mut ServiceDetails {
+    let state = machine.service_state();
+    machine.service.get_or_insert(ServiceDetails { state, ..ServiceDetails::default() })
+}

@@ -1,0 +1,211 @@
+//! What a group has settled of the things that its service may touch: each is mirrored, equal on all machines, or
+//! accepted by the owner. No I/O.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::path::{Component, Path, PathBuf};
+use std::str::FromStr;
+use std::sync::Arc;
+
+use managed_service::{Service, places};
+use standby::Amendments;
+
+use crate::layout::Layout;
+use crate::port::Port;
+
+const KINDS_OF_UNITS: [&str; 5] = [".service", ".socket", ".timer", ".path", ".target"];
+
+/// Something that the owner can name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Subject {
+    /// With all that is below it.
+    Path(PathBuf),
+    /// For TCP and UDP.
+    Port(u16),
+    UdpPort(u16),
+    Unit(String),
+}
+
+impl FromStr for Subject {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        if text.starts_with('/') {
+            return Ok(Self::Path(without_dots(Path::new(text))));
+        }
+        if KINDS_OF_UNITS.iter().any(|kind| text.ends_with(kind)) {
+            return Ok(Self::Unit(text.to_owned()));
+        }
+
+        let port = match text.strip_suffix("/udp") {
+            Some(number) => number.parse().map(Self::UdpPort),
+            None => text.parse().map(Self::Port),
+        };
+        port.map_err(|_| {
+            format!("'{text}' is neither an absolute path nor a port or a unit: write one, as in /srv/cache, 8080, 53/udp or backup.timer")
+        })
+    }
+}
+
+impl fmt::Display for Subject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Path(path) => path.display().fmt(f),
+            Self::Port(number) => number.fmt(f),
+            Self::UdpPort(number) => write!(f, "{number}/udp"),
+            Self::Unit(name) => f.write_str(name),
+        }
+    }
+}
+
+/// What a machine's settings say, beside its directories, ports and units.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Declared {
+    pub(crate) equal_files: BTreeSet<PathBuf>,
+    pub(crate) ignored: Vec<Subject>,
+    pub(crate) undecided: Vec<Subject>,
+}
+
+impl Declared {
+    pub(crate) fn amended(mut self, amendments: &Amendments) -> Self {
+        self.equal_files.extend(amendments.files.iter().cloned());
+        self.ignored.extend(amendments.ignored.iter().filter_map(|text| text.parse().ok()));
+        self
+    }
+}
+
+/// All that one machine knows to be settled.
+pub(crate) struct Coverage<'a> {
+    pub(crate) layout: Arc<Layout>,
+    pub(crate) ports: &'a [Port],
+    pub(crate) service: &'a Service,
+    pub(crate) declared: Declared,
+    pub(crate) state_dir: &'a Path,
+}
+
+impl Coverage<'_> {
+    pub(crate) fn ignores(&self, subject: &Subject) -> bool {
+        self.declared.ignored.iter().any(|ignored| match (subject, ignored) {
+            (Subject::Path(path), Subject::Path(top)) => path.starts_with(top),
+            (Subject::UdpPort(number), Subject::Port(both)) => number == both,
+            _ => subject == ignored,
+        })
+    }
+
+    pub(crate) fn ignores_path(&self, path: &Path) -> bool {
+        self.ignores(&Subject::Path(path.to_owned()))
+    }
+
+    /// Whether a failover would leave this path of the host behind, and nobody has said that it may.
+    pub(crate) fn leaves_out(&self, path: &Path) -> bool {
+        let needs_no_decision = places::is_volatile(path) || places::belongs_to_machine(path);
+        !needs_no_decision && !self.settles_path(path)
+    }
+
+    pub(crate) fn settles_path(&self, path: &Path) -> bool {
+        self.layout.contains(path) || self.declared.equal_files.contains(path) || self.ignores_path(path)
+    }
+
+    /// What `setup` has left to the owner, and is still open.
+    pub(crate) fn undecided(&self) -> impl Iterator<Item = &Subject> {
+        let is_protected = |subject: &Subject| match subject {
+            Subject::Path(path) => self.settles_path(path),
+            Subject::Port(number) => self.ports.iter().any(|port| port.public.port() == *number),
+            Subject::UdpPort(_) => false,
+            Subject::Unit(name) => matches!(self.service, Service::Units(units) if units.contains(name)),
+        };
+        self.declared.undecided.iter().filter(move |subject| !is_protected(subject) && !self.ignores(subject))
+    }
+
+    /// The directory to mirror for this file: the highest that can be added to those of the group. `None` if the file
+    /// has to stay single.
+    pub(crate) fn directory_for(&self, file: &Path) -> Option<PathBuf> {
+        let taken = self.layout.places();
+        let can_be_added = |directory: &&Path| {
+            !places::is_shared(directory)
+                && !self.state_dir.starts_with(directory)
+                && taken.iter().all(|place| !place.starts_with(directory))
+        };
+        file.ancestors().skip(1).take_while(can_be_added).last().map(Path::to_owned)
+    }
+}
+
+/// A path or a name as one word of a command line.
+pub(crate) fn word(text: impl fmt::Display) -> String {
+    let text = text.to_string();
+    shlex::try_quote(&text).map_or_else(|_| text.clone(), String::from)
+}
+
+pub(crate) fn without_dots(path: &Path) -> PathBuf {
+    let mut plain = PathBuf::new();
+    for component in path.components() {
+        match component {
+            Component::ParentDir => drop(plain.pop()),
+            other => plain.push(other),
+        }
+    }
+    plain
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use std::sync::LazyLock;
+
+    use super::*;
+    use crate::layout::Directory;
+
+    static SERVICE: LazyLock<Service> = LazyLock::new(|| Service::Units(vec!["wiki.service".into()]));
+
+    /// It mirrors `/var/lib/wiki` and `/srv/site/data`, and keeps `/etc/wiki.conf` equal.
+    pub(crate) fn coverage(ignored: &[&str]) -> Coverage<'static> {
+        let directories = Directory::parse_all(&["/var/lib/wiki".into(), "/srv/site/data".into()]).unwrap();
+        let declared = Declared {
+            equal_files: ["/etc/wiki.conf".into()].into(),
+            ignored: ignored.iter().map(|text| text.parse().unwrap()).collect(),
+            undecided: Vec::new(),
+        };
+        Coverage {
+            layout: Arc::new(Layout::of_directories("wiki", directories)),
+            ports: &[],
+            service: &SERVICE,
+            declared,
+            state_dir: Path::new("/data/copy"),
+        }
+    }
+
+    #[test]
+    fn no_name_exempts_a_path() {
+        let leaves_out = |path: &str| coverage(&["/srv/thumbnails/"]).leaves_out(Path::new(path));
+
+        for settled in ["/var/lib/wiki/db", "/etc/wiki.conf", "/srv/thumbnails/1", "/var/log/w", "/etc/hosts"]
+        {
+            assert!(!leaves_out(settled), "{settled}");
+        }
+        for open in ["/var/cache/bind/zone", "/srv/db/000001.log", "/var/lib/wiki2/db", "/srv/thumbnails2"] {
+            assert!(leaves_out(open), "{open}");
+        }
+    }
+
+    #[test]
+    fn the_directory_for_a_file_is_one_that_can_be_added() {
+        let directory = |file: &str| coverage(&[]).directory_for(Path::new(file));
+
+        assert_eq!(directory("/var/mail/ann"), Some("/var/mail".into()));
+        assert_eq!(directory("/srv/site/uploads/2026/a"), Some("/srv/site/uploads".into()));
+        assert_eq!(directory("/data/files/a"), Some("/data/files".into()));
+        assert_eq!([directory("/srv/site/config"), directory("/etc/aliases.db")], [None, None]);
+    }
+
+    #[test]
+    fn a_question_stays_open_until_it_is_protected_or_ignored() {
+        let mut coverage = coverage(&["a.timer", "53"]);
+        let questions = ["/var/lib/wiki/a", "/home/ann", "wiki.service", "a.timer", "b.timer", "53/udp"];
+        coverage.declared.undecided = questions.map(|text| text.parse().unwrap()).into();
+
+        assert_eq!(
+            coverage.undecided().map(Subject::to_string).collect::<Vec<_>>(),
+            ["/home/ann", "b.timer"]
+        );
+        assert!(!self::coverage(&["53/udp"]).ignores(&Subject::Port(53)));
+    }
+}

@@ -1,0 +1,126 @@
+//! Applies the ports and units that `protect` has added. The runner prepares those at its start, so the runners of a
+//! group start again, one at a time and the primary last.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use daemon::Failure;
+use standby::{Amendments, Record};
+use tokio::time::sleep;
+
+use super::state::node::Node;
+use crate::commands::Survey;
+use crate::config::RunConfig;
+use crate::last_record;
+use crate::protocol::{Details, ServiceState};
+
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// `EX_TEMPFAIL`, which the runner's unit takes for a reason to start it again.
+const START_AGAIN: u8 = 75;
+
+/// What a runner has started with.
+pub(crate) struct Beginning {
+    /// This machine's own settings.
+    pub(crate) own: RunConfig,
+    /// Those that its state directory remembered.
+    pub(crate) amendments: Amendments,
+    /// Why it runs without their ports and units.
+    pub(crate) failure: Option<String>,
+}
+
+impl Node {
+    pub(crate) fn awaits_restart(&self) -> bool {
+        is_started_by_systemd() && self.would_start_differently()
+    }
+
+    /// Whether a start would try other ports or units than the last one did.
+    fn would_start_differently(&self) -> bool {
+        let Beginning { own, amendments: tried, failure } = &self.beginning;
+        let wanted = own.amended(&self.amendments());
+        let has_failed = failure.is_some() && wanted.has_same_ports_and_service(&own.amended(tried));
+
+        !wanted.has_same_ports_and_service(&self.run) && !has_failed
+    }
+
+    /// Why this runner has other ports or units than the group wants, and what to do.
+    pub(crate) fn unapplied_amendments(&self) -> Option<String> {
+        if self.beginning.own.amended(&self.amendments()).has_same_ports_and_service(&self.run) {
+            return None;
+        }
+
+        Some(match &self.beginning.failure {
+            Some(why) if !self.would_start_differently() => format!(
+                "the runner lacks the ports and units of `protect` ({why}): correct that and restart the runner, or take \
+                 them back with `standby-runner protect --undo`"
+            ),
+            _ if is_started_by_systemd() => {
+                "the runner restarts for the ports and units of `protect` when all machines are in sync: wait for that".to_owned()
+            }
+            _ => "the runner lacks the ports and units of `protect`: restart the runners one at a time".to_owned(),
+        })
+    }
+}
+
+/// A runner that nothing would start again must not exit.
+fn is_started_by_systemd() -> bool {
+    std::env::var("SYSTEMD_EXEC_PID").is_ok_and(|pid| pid == std::process::id().to_string())
+}
+
+pub(super) async fn restart_in_turn(node: Arc<Node>) {
+    loop {
+        sleep(LOOK_EVERY).await;
+        let Some(record) = node.record().filter(|_| node.awaits_restart()) else { continue };
+        if !is_turn_of(&node.run.address, &Survey::take(&node.keys, record.clone()).await) {
+            continue;
+        }
+
+        // The next start reads them from there.
+        let remembered = Record { floor: None, ..record };
+        if node.on_disk(move |copy| last_record::write(copy.path(), &remembered)).await.is_ok() {
+            return node.fail(
+                Failure::code(START_AGAIN, "restarting, to apply the ports and units of `protect`").into(),
+            );
+        }
+    }
+}
+
+/// Every machine decides this for itself, and all come to the same result once they have read the record.
+fn is_turn_of(address: &str, survey: &Survey) -> bool {
+    let is_steady = |machine: &Details| {
+        survey.is_in_sync(machine)
+            && machine.report.counter >= survey.record.counter
+            && machine.service_state() != ServiceState::Starting
+    };
+    let are_all_steady = survey.machines.iter().all(|(_, answer)| answer.as_ref().is_ok_and(is_steady));
+
+    let waiting = survey.answering().filter(|machine| machine.awaits_restart());
+    let next = waiting.min_by_key(|machine| (survey.is_primary(machine), &machine.address));
+    are_all_steady && next.is_some_and(|machine| machine.address == address)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::commands::samples::{service, survey_after};
+
+    fn next_to_restart(change: fn(&mut [Details; 3])) -> Vec<&'static str> {
+        let survey = survey_after(|all| {
+            all.iter_mut().for_each(|machine| service(machine).awaits_restart = true);
+            change(all);
+        });
+        ["m0:1", "m1:1", "m2:1"].into_iter().filter(|address| is_turn_of(address, &survey)).collect()
+    }
+
+    #[test]
+    fn one_runner_restarts_at_a_time_and_the_primary_last() {
+        assert_eq!(next_to_restart(|_| {}), ["m1:1"]);
+        assert_eq!(next_to_restart(|all| service(&mut all[1]).awaits_restart = false), ["m2:1"]);
+        assert_eq!(
+            next_to_restart(|all| all[1..].iter_mut().for_each(|one| service(one).awaits_restart = false)),
+            ["m0:1"]
+        );
+
+        assert!(next_to_restart(|all| all[0].standbys[1].in_sync = false).is_empty());
+        assert!(next_to_restart(|all| all[2].report.counter = 0).is_empty());
+    }
+}

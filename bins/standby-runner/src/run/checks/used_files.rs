@@ -1,0 +1,172 @@
+//! Follows the service's processes from file to file, on a thread of its own.
+//!
+//! An event names only a process, which may end within a millisecond. So that is looked up at once.
+
+use std::collections::{HashMap, VecDeque};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use managed_service::{Service, places};
+use tokio_util::sync::CancellationToken;
+
+use crate::run::host::file_events::{FileEvent, FileEvents};
+use crate::run::host::processes::{Location, Processes, View};
+use crate::run::state::node::Node;
+
+const LONGEST_WAIT: Duration = Duration::from_millis(200);
+/// Lets the kernel merge the events of a program that opens one file over and over, and bounds how often we wake up.
+const PAUSE: Duration = Duration::from_millis(1);
+/// A read that returns fewer events has emptied the kernel's queue.
+const FULL_BATCH: usize = 170;
+/// After this time a temporary file is gone, and one that replaces another has its final name.
+const SETTLING_TIME: Duration = Duration::from_secs(1);
+/// Each holds a descriptor.
+const MOST_SETTLING: usize = 128;
+/// How long a process is known to be the service's after it has ended.
+const MEMORY: Duration = Duration::from_secs(5);
+const MOST_REMEMBERED: usize = 1000;
+
+/// Watches until `over` is cancelled. `events` must be older than the service, which reads its settings first.
+pub(crate) fn follow(node: Arc<Node>, events: FileEvents, processes: Processes, over: CancellationToken) {
+    let started = threads::spawn("used-files", move || {
+        let mut follower = Follower {
+            node,
+            events,
+            processes,
+            members: HashMap::new(),
+            settling: VecDeque::new(),
+            has_overflowed: false,
+        };
+        while !over.is_cancelled() {
+            follower.take_batch();
+        }
+
+        // What the service has written as it stopped.
+        follower.take_batch();
+        follower.note_writes(Duration::ZERO);
+    });
+    if let Err(error) = started {
+        tracing::warn!(%error, "cannot watch which files the service uses");
+    }
+}
+
+struct Follower {
+    node: Arc<Node>,
+    events: FileEvents,
+    processes: Processes,
+    /// The service's processes that have used a file of interest, and when they last did.
+    members: HashMap<i32, (Rc<View>, Instant)>,
+    settling: VecDeque<Write>,
+    has_overflowed: bool,
+}
+
+struct Write {
+    event: FileEvent,
+    view: Rc<View>,
+    at: Instant,
+}
+
+impl Follower {
+    fn take_batch(&mut self) {
+        let batch = self.events.next(LONGEST_WAIT);
+        let is_behind = batch.len() >= FULL_BATCH;
+        let own_pid = std::process::id().cast_signed();
+
+        // Not kept for longer, since a new process changes its cgroup and its mounts before it becomes the service.
+        let mut views = HashMap::new();
+        for event in batch.into_iter().filter(|event| event.pid() != own_pid) {
+            if self.is_of_interest(&event) {
+                let view = views.entry(event.pid()).or_insert_with(|| self.view_of_member(event.pid()));
+                if let Some(view) = view.clone() {
+                    self.take(event, view);
+                }
+            }
+        }
+
+        self.members.retain(|_, (_, seen)| seen.elapsed() < MEMORY);
+        self.note_writes(SETTLING_TIME);
+        if !is_behind {
+            std::thread::sleep(PAUSE);
+        }
+    }
+
+    fn is_of_interest(&mut self, event: &FileEvent) -> bool {
+        if event.is_overflow() && !std::mem::replace(&mut self.has_overflowed, true) {
+            tracing::warn!(
+                "this machine opens files faster than the runner can follow: `status` may miss one that the service uses"
+            );
+        }
+        let Some(path) = event.path() else { return false };
+
+        let is_same_everywhere = places::is_installed(&path) && !event.is_write();
+        if is_same_everywhere || places::belongs_to_machine(&path) {
+            self.events.mute(event);
+            return false;
+        }
+        !places::is_volatile(&path)
+    }
+
+    /// `None` if the process is not the service's.
+    fn view_of_member(&mut self, pid: i32) -> Option<Rc<View>> {
+        let view = self.processes.contains(pid).then(|| View::of(pid)).flatten();
+        let Some(view) = view.map(Rc::new) else {
+            return self.members.get(&pid).map(|(view, _)| view.clone());
+        };
+
+        // Docker's own program prepares a container from within the service's cgroup.
+        if matches!(self.node.run.service, Service::Compose(_)) && !view.is_container() {
+            return None;
+        }
+        if self.members.len() < MOST_REMEMBERED {
+            self.members.insert(pid, (view.clone(), Instant::now()));
+        }
+        Some(view)
+    }
+
+    fn take(&mut self, event: FileEvent, view: Rc<View>) {
+        if event.is_write() {
+            self.settling.push_back(Write { event, view, at: Instant::now() });
+        } else if let Some(file) = file_on_host(&event, &view) {
+            self.node.touched.lock().note_read(&file);
+            self.events.mute(&event);
+        }
+    }
+
+    fn note_writes(&mut self, settling_time: Duration) {
+        let surplus = self.settling.len().saturating_sub(MOST_SETTLING);
+        let settled = self.settling.iter().take_while(|write| write.at.elapsed() >= settling_time).count();
+        let due = self.settling.drain(..settled.max(surplus));
+
+        let files: Vec<PathBuf> = due.filter_map(|write| file_on_host(&write.event, &write.view)).collect();
+        note_written(&self.node, &files);
+    }
+}
+
+/// `None` unless it is a regular file that still has its name. A container's own files do not count here, because many
+/// images write their settings anew at each start.
+fn file_on_host(event: &FileEvent, view: &View) -> Option<PathBuf> {
+    let Location::Host(path) = view.locate(&event.path()?) else { return None };
+    let used = event.metadata().filter(|file| file.is_file())?;
+
+    // The process may have had other mounts when it used the file.
+    let is_same_file = |path: &Path| path.metadata().is_ok_and(|file| file.ino() == used.ino());
+    let was_replaced = event.is_write() && used.nlink() == 0;
+    match path.to_str().and_then(|text| text.strip_suffix(" (deleted)")) {
+        // A later version has taken its name.
+        Some(name) if was_replaced => Path::new(name).is_file().then(|| name.into()),
+        _ => is_same_file(&path).then_some(path),
+    }
+}
+
+pub(super) fn note_written(node: &Node, files: &[PathBuf]) {
+    if files.is_empty() {
+        return;
+    }
+
+    let coverage = node.coverage();
+    let mut touched = node.touched.lock();
+    files.iter().filter(|file| coverage.leaves_out(file)).for_each(|file| touched.note_write(file));
+}

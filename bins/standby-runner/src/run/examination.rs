@@ -1,0 +1,198 @@
+//! Says whether this machine could protect a directory, a file, a port or a unit, before `protect` records it. All of it
+//! blocks, and changes nothing.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, bail, ensure};
+use managed_service::{Options, Plan, Service, places, sockets};
+use standby::{Amendments, OWN_HOST};
+use standby_setup::{HumanBytes, SingleFile};
+
+use super::host::mount_point;
+use super::state::node::Node;
+use crate::coverage::word;
+use crate::layout::{self, Directory};
+use crate::port::Port;
+use crate::protocol::Examination;
+
+/// The primary is asked first, and the others about what it has resolved. `bytes` is the size that it has found.
+pub(super) fn examine(node: &Node, wanted: &Amendments, bytes: u64) -> anyhow::Result<Examination> {
+    let is_primary = node.plan().lead.is_some();
+    let resolved = if is_primary { resolve(node, wanted)? } else { wanted.clone() };
+
+    let layout = node.layout();
+    let new: Vec<PathBuf> =
+        resolved.directories.iter().filter(|directory| !layout.contains(directory)).cloned().collect();
+    let bytes = if is_primary { standby_setup::size_of(&new) } else { bytes };
+    check_directories(node, &new, bytes)?;
+    check_ports(node, &resolved, is_primary)?;
+    check_units(node, &resolved)?;
+
+    let touched = node.touched.lock();
+    let written =
+        new.iter().chain(&resolved.files).filter(|path| touched.has_written_in(path)).cloned().collect();
+    Ok(Examination { resolved, bytes, written })
+}
+
+fn resolve(node: &Node, wanted: &Amendments) -> anyhow::Result<Amendments> {
+    let mut resolved = Amendments { units: wanted.units.clone(), ..Amendments::default() };
+    for directory in &wanted.directories {
+        resolved.directories.insert(real_directory(directory)?);
+    }
+    for file in &wanted.files {
+        check_file(node, file)?;
+        resolved.files.insert(file.clone());
+    }
+
+    let listeners: Vec<SocketAddr> =
+        sockets::listeners().iter().map(|socket| SocketAddr::new(socket.ip, socket.port)).collect();
+    let own_ip = node.run.address.parse().ok().map(|address: SocketAddr| address.ip());
+    for port in &wanted.ports {
+        let number = Port::parse(port).map_err(anyhow::Error::msg)?.public.port();
+        if node.run.ports.iter().all(|known| known.public.port() != number) {
+            resolved.ports.extend(as_open_as_before(port, &listeners, own_ip)?);
+        }
+    }
+    Ok(resolved)
+}
+
+fn real_directory(given: &Path) -> anyhow::Result<PathBuf> {
+    let real = given.canonicalize().with_context(|| format!("cannot use {}", given.display()))?;
+    let name = word(real.display());
+
+    ensure!(real.is_dir(), "{name} is a file: name its directory, or copy it with --file");
+    ensure!(
+        !places::is_shared(&real) && !places::belongs_to_machine(&real),
+        "{name} is not the service's alone: name a directory in it, or copy a file in it with --file"
+    );
+    ensure!(real.to_str().is_some(), "the name {name} is not UTF-8: rename it");
+    Ok(real)
+}
+
+fn check_file(node: &Node, file: &Path) -> anyhow::Result<()> {
+    let name = word(file.display());
+    ensure!(!node.layout().contains(file), "{name} is mirrored already");
+    ensure!(!places::belongs_to_machine(file), "{name} describes the machine, so each needs its own");
+    ensure!(file.is_symlink() || !file.is_dir(), "{name} is a directory: use --dir");
+
+    SingleFile::read(file)?
+        .with_context(|| format!("it has no {name}: create it there, or check the name"))?;
+    Ok(())
+}
+
+/// A bare number gets the addresses at which the service listens now, so that it reaches no further than before.
+fn as_open_as_before(
+    port: &str,
+    listeners: &[SocketAddr],
+    own_ip: Option<IpAddr>,
+) -> anyhow::Result<BTreeSet<String>> {
+    let Ok(number) = port.parse::<u16>() else { return Ok([port.to_owned()].into()) };
+    let ips: Vec<IpAddr> =
+        listeners.iter().filter(|address| address.port() == number).map(SocketAddr::ip).collect();
+    let value_of = |ip: &IpAddr| match Some(*ip) == own_ip {
+        true => format!("{OWN_HOST}:{number}"),
+        false => SocketAddr::new(*ip, number).to_string(),
+    };
+
+    Ok(match ips.iter().filter(|ip| ip.is_unspecified()).max() {
+        Some(IpAddr::V6(_)) => [number.to_string()].into(),
+        Some(every_ipv4) => [value_of(every_ipv4)].into(),
+        None if ips.is_empty() => {
+            bail!(
+                "nothing listens on port {number}: say where clients may come from, as in --port 0.0.0.0:{number}"
+            )
+        }
+        None => ips.iter().map(value_of).collect(),
+    })
+}
+
+fn check_directories(node: &Node, new: &[PathBuf], bytes: u64) -> anyhow::Result<()> {
+    if new.is_empty() {
+        return Ok(());
+    }
+    let layout = node.layout();
+    ensure!(
+        layout.has_directories(),
+        "a group with `mount` has only that directory: move the files into {}",
+        layout.mount.display()
+    );
+
+    let mut all = layout.directories.clone();
+    for name in new {
+        if let Some(inner) = layout.places().iter().find(|place| place.starts_with(name)) {
+            bail!(
+                "{} is mirrored already: name the other directories in {}",
+                inner.display(),
+                name.display()
+            );
+        }
+        let directory = Directory::parse(&name.to_string_lossy()).map_err(anyhow::Error::msg)?;
+        all.push(mount_point::resolve_directory(&directory, node.copy.path())?);
+    }
+    layout::check_apart(&all).map_err(anyhow::Error::msg)?;
+
+    let disk = rustix::fs::statvfs(node.copy.path())?;
+    let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+    ensure!(
+        bytes < free,
+        "its copy needs {} more, and its disk has {} free: make room",
+        HumanBytes(bytes),
+        HumanBytes(free)
+    );
+    Ok(())
+}
+
+fn check_ports(node: &Node, resolved: &Amendments, is_primary: bool) -> anyhow::Result<()> {
+    let listeners = sockets::listeners();
+    for port in &node.run.amended(resolved).ports[node.run.ports.len()..] {
+        let number = port.public.port();
+        ensure!(
+            port.kept().is_none() || !matches!(node.run.service, Service::Command(_)),
+            "a command cannot keep its port: move it to another one, and write --port :{number}=127.0.0.1:OTHER"
+        );
+
+        // On the primary it is the service, which gives the port up when its runner restarts.
+        let is_taken = !is_primary && listeners.iter().any(|socket| socket.port == number);
+        ensure!(!is_taken, "another program listens on port {number}: stop it");
+    }
+    Ok(())
+}
+
+fn check_units(node: &Node, resolved: &Amendments) -> anyhow::Result<()> {
+    if resolved.units.is_empty() {
+        return Ok(());
+    }
+    ensure!(
+        matches!(node.run.service, Service::Units(_)),
+        "only a service that consists of units can get another"
+    );
+
+    let options =
+        Options { owner: managed_service::STANDBY, id: node.config.id.as_str(), ..Options::default() };
+    let plan = Plan::new(&node.run.amended(resolved).service, &options);
+    plan.map(drop).map_err(|error| {
+        anyhow::anyhow!("{error:#}; `standby-runner protect --file` copies a unit that you have written")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_port_reaches_no_further_than_before() {
+        let values = |listeners: &str| {
+            let listeners: Vec<SocketAddr> =
+                listeners.split(' ').map(|address| address.parse().unwrap()).collect();
+            let values = as_open_as_before("81", &listeners, "10.0.0.1".parse().ok());
+            values.map(|values| Vec::from_iter(values).join(" ")).ok()
+        };
+
+        assert_eq!(values("0.0.0.0:81 [::]:81").unwrap(), "81");
+        assert_eq!(values("0.0.0.0:81 [::]:80").unwrap(), "0.0.0.0:81");
+        assert_eq!(values("172.17.0.1:81 10.0.0.1:81").unwrap(), "172.17.0.1:81 {host}:81");
+        assert_eq!(values("0.0.0.0:80"), None);
+    }
+}

@@ -1,0 +1,148 @@
+//! The files outside the mirror that the service has used on this machine.
+//!
+//! They are kept in the state directory. Otherwise a failover would make `status` pass at the very moment at which it
+//! has left those files behind.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use managed_service::places;
+use serde::{Deserialize, Serialize};
+
+use crate::coverage::Coverage;
+
+pub(crate) const FILE_NAME: &str = "touched.json";
+
+/// A few files stand for the rest of their directory, so that a busy one hides no other.
+const MOST_OF_A_DIRECTORY: usize = 200;
+const MOST_FILES: usize = 2000;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Touched {
+    written: BTreeSet<PathBuf>,
+    read: BTreeSet<PathBuf>,
+}
+
+impl Touched {
+    /// It blocks.
+    pub(crate) fn load(state_dir: &Path) -> io::Result<Self> {
+        match fs::read(state_dir.join(FILE_NAME)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
+            bytes => Ok(serde_json::from_slice(&bytes?)?),
+        }
+    }
+
+    /// It blocks.
+    pub(crate) fn save(&self, state_dir: &Path) -> io::Result<()> {
+        daemon::durable::write(&state_dir.join(FILE_NAME), &serde_json::to_vec(self)?, 0o600)
+    }
+
+    pub(crate) fn note_write(&mut self, file: &Path) {
+        // JSON takes only text. The directory is what counts.
+        insert_if_room(&mut self.written, file.to_string_lossy().as_ref().as_ref());
+    }
+
+    pub(crate) fn note_read(&mut self, file: &Path) {
+        if file.to_str().is_some() {
+            insert_if_room(&mut self.read, file);
+        }
+    }
+
+    pub(crate) fn has_written_in(&self, top: &Path) -> bool {
+        below(&self.written, top).next().is_some()
+    }
+
+    /// The places that no standby gets: each directory to mirror, or single file, with a file that was written.
+    pub(crate) fn written_places(&self, coverage: &Coverage<'_>) -> BTreeMap<PathBuf, PathBuf> {
+        let files = self.written.iter().rev().filter(|file| coverage.leaves_out(file));
+        files.map(|file| (coverage.directory_for(file).unwrap_or(file.clone()), file.clone())).collect()
+    }
+
+    /// A file that was written differs anyway, and has a finding of its own.
+    pub(crate) fn only_read(&self, coverage: &Coverage<'_>) -> impl Iterator<Item = &PathBuf> {
+        self.read.difference(&self.written).filter(|file| coverage.leaves_out(file))
+    }
+
+    /// Those that are settled or gone. It blocks.
+    pub(crate) fn obsolete(&self, coverage: &Coverage<'_>) -> Self {
+        // A spool takes each file away again, and still has data. So a directory counts until it is empty.
+        let has_successors = |file: &Path| {
+            let directory = file.parent().filter(|_| coverage.directory_for(file).is_some());
+            directory.is_some_and(|directory| {
+                directory.read_dir().is_ok_and(|mut entries| entries.next().is_some())
+            })
+        };
+        let written = self
+            .written
+            .iter()
+            .filter(|file| !coverage.leaves_out(file) || is_gone(file) && !has_successors(file));
+        let read = self.read.iter().filter(|file| coverage.layout.contains(file) || is_gone(file));
+
+        Self { written: written.cloned().collect(), read: read.cloned().collect() }
+    }
+
+    pub(crate) fn forget(&mut self, obsolete: &Self) {
+        self.written.retain(|file| !obsolete.written.contains(file));
+        self.read.retain(|file| !obsolete.read.contains(file));
+    }
+}
+
+fn is_gone(file: &Path) -> bool {
+    file.symlink_metadata().is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+}
+
+fn below<'a>(files: &'a BTreeSet<PathBuf>, top: &'a Path) -> impl Iterator<Item = &'a PathBuf> {
+    files
+        .range::<Path, _>((Bound::Included(top), Bound::Unbounded))
+        .take_while(move |file| file.starts_with(top))
+}
+
+fn insert_if_room(files: &mut BTreeSet<PathBuf>, file: &Path) {
+    let directory = file.parent().and_then(places::own_directory);
+    let is_crowded =
+        directory.is_some_and(|directory| below(files, &directory).nth(MOST_OF_A_DIRECTORY - 1).is_some());
+
+    if !is_crowded && files.len() < MOST_FILES {
+        files.insert(file.to_owned());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::coverage::tests::coverage;
+
+    #[test]
+    fn a_busy_directory_hides_no_other() {
+        let mut touched = Touched::default();
+        for number in 0..2 * MOST_FILES {
+            touched.note_write(Path::new(&format!("/srv/thumbnails/{number}/small")));
+        }
+        touched.note_write(Path::new("/var/mail/ann"));
+        touched.note_write(Path::new("/etc/aliases.db"));
+
+        let places =
+            |ignored: &[&str]| touched.written_places(&coverage(ignored)).into_keys().collect::<Vec<_>>();
+        assert_eq!(places(&[]), ["/etc/aliases.db", "/srv/thumbnails", "/var/mail"].map(PathBuf::from));
+        assert_eq!(places(&["/srv/thumbnails", "/etc/aliases.db"]), [PathBuf::from("/var/mail")]);
+    }
+
+    #[test]
+    fn findings_outlast_the_runner_but_not_their_files() {
+        let state_dir = testkit::TempDir::new();
+        let mut touched = Touched::default();
+        let [present, gone] = ["/usr/bin/env", "/srv/no-such-directory/file"].map(Path::new);
+        for file in [present, gone] {
+            touched.note_write(file);
+        }
+        touched.save(&state_dir).unwrap();
+
+        let mut loaded = Touched::load(&state_dir).unwrap();
+        assert!(loaded.has_written_in(gone));
+        loaded.forget(&loaded.obsolete(&coverage(&[])));
+        assert!(loaded.has_written_in(present) && !loaded.has_written_in(gone));
+    }
+}

@@ -1,0 +1,136 @@
+//! What a runner shows of itself, to `status` and in its API.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use managed_service::Service;
+use runner::service::Condition;
+use rustix::process::geteuid;
+
+use super::node::{Findings, Node, Topic};
+use crate::coverage::Coverage;
+use crate::port::Port;
+use crate::protocol::{Concern, Details, Finding, ServiceDetails};
+use crate::run::host::gaps::{self, Gap};
+
+impl Node {
+    pub(crate) fn warning_about_clients(&self) -> Option<String> {
+        let warning = "the service sees every client as local, and some services let those in without a login: set \
+                       --client-address real, or --client-address loopback if that does no harm";
+        (self.run.hides_clients_unasked && !self.tuning().proxy_protocol).then(|| warning.to_owned())
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        let Condition { mut warnings, findings } = self.installation.condition.borrow().clone();
+        if self.service().is_some() {
+            let of_obstacle =
+                |obstacle| format!("the service could not start again here, because {obstacle}");
+            warnings.extend(findings.obstacle.map(of_obstacle));
+            warnings.extend(self.warning_about_clients());
+        }
+        warnings
+    }
+
+    /// All that this machine has seen and that makes a check fail.
+    pub(crate) fn findings(&self, coverage: &Coverage<'_>) -> Vec<Finding> {
+        let service = self.service();
+        let mut gaps = service.as_ref().map(|service| service.gaps()).unwrap_or_default();
+        let written = self.touched.lock().written_places(coverage);
+        gaps.extend(written.into_iter().map(|(place, file)| Gap::Written { place, file }));
+
+        let mut findings = gaps::findings(&gaps, coverage);
+        findings.extend(self.undecided.lock().iter().cloned());
+        findings.extend(service.and_then(|service| service.hang.lock().clone()));
+        findings
+            .extend(self.unapplied_amendments().map(|text| Finding { concern: Concern::Amendment, text }));
+        findings
+    }
+
+    /// The settings in which all machines must agree, in a form that leaves out what may differ between them.
+    fn definition(&self, coverage: &Coverage<'_>) -> BTreeMap<String, String> {
+        let sorted = |values: BTreeSet<String>| format!("[{}]", Vec::from_iter(values).join(", "));
+        let directories =
+            coverage.layout.directories.iter().map(|directory| directory.name().display().to_string());
+
+        // Runners that share a host move their services to different addresses.
+        let port = |(index, port): (usize, &Port)| {
+            port.kept().map_or(format!("moved port {}", index + 1), |number| number.to_string())
+        };
+        let (moved, kept): (Vec<&Port>, Vec<&Port>) =
+            self.run.ports.iter().partition(|port| port.kept().is_none());
+        let ports = moved.into_iter().chain(kept).enumerate().map(port);
+
+        let service = match &self.run.service {
+            Service::Units(units) => {
+                sorted(units.iter().map(|unit| unit.trim_end_matches(".service").to_owned()).collect())
+            }
+            Service::Compose(_) => "a compose project".to_owned(),
+            Service::Command(_) => "a command".to_owned(),
+        };
+        let check = if self.health.borrow().check.is_some() { "one" } else { "none" };
+
+        let definition = [
+            ("the service", service),
+            ("`directories`", sorted(directories.collect())),
+            ("`ports`", sorted(ports.collect())),
+            ("the health check", check.to_owned()),
+        ];
+        definition.into_iter().map(|(subject, value)| (subject.to_owned(), value)).collect()
+    }
+
+    fn service_details(&self) -> ServiceDetails {
+        let failure = self.problems.lock().get(&Topic::Service).cloned();
+        let Findings { obstacle, taken_addresses } = self.findings.lock().clone();
+        let installed = self.installation.condition.borrow().findings.clone();
+        let uid = self.config.user.as_ref().map_or(geteuid().as_raw(), |user| user.uid);
+
+        let coverage = self.coverage();
+        let findings = self.findings(&coverage);
+        let mut warnings = self.warnings();
+        warnings.extend(findings.iter().map(|finding| finding.text.clone()));
+
+        let declared = coverage.declared.equal_files.iter();
+        let mut compared_files: BTreeSet<_> = declared
+            .filter(|file| !coverage.ignores_path(file) && !coverage.layout.contains(file))
+            .cloned()
+            .collect();
+        compared_files.extend(self.touched.lock().only_read(&coverage).cloned());
+
+        ServiceDetails {
+            state: self.term().map(|term| term.service_state()).unwrap_or_default(),
+            failure,
+            obstacle: obstacle.or(installed.obstacle).or_else(|| self.bare_obstacle.lock().clone()),
+            addresses: self.run.ports.iter().map(Port::service_name).collect(),
+            taken_addresses,
+            warnings,
+            findings,
+            compared_files,
+            definition: self.definition(&coverage),
+            awaits_restart: self.awaits_restart(),
+            uid: (!self.installation.managed.launch.is_driver).then_some(uid),
+            users: installed.users,
+            owners: self.owners.lock().iter().map(|(id, name)| (id.to_string(), name.clone())).collect(),
+        }
+    }
+
+    pub(crate) fn details(&self) -> Details {
+        let (report, in_sync) = self.ask(|machine| (machine.report(), machine.in_sync().collect::<Vec<_>>()));
+        let problems = self.problems.lock().values().cloned().collect();
+        let unreached = self.unreached.lock().iter().cloned().collect();
+        let standbys = self.term().map(|term| term.details(&in_sync)).unwrap_or_default();
+        Details {
+            address: self.run.address.clone(),
+            report,
+            service_runs: self.service_runs(),
+            service: Some(self.service_details()),
+            service_refuses: self.service().is_some_and(|service| *service.refuses.lock())
+                && self.has_problem(Topic::Service),
+            standbys_are_full: self.term().is_some_and(|term| term.journal.are_standbys_full()),
+            verified_bytes: self.term().map_or(0, |term| *term.verified_bytes.lock()),
+            reaches_store: !self.has_problem(Topic::Store),
+            store: Some(self.config.lock.address()),
+            problems,
+            unreached,
+            standbys,
+        }
+    }
+}

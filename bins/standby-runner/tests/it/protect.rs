@@ -1,0 +1,138 @@
+//! `protect` and `ignore`, on machines that each have files of their own.
+
+use std::fs;
+use std::net::TcpListener;
+use std::os::unix::fs::{MetadataExt, symlink};
+
+use testkit::{eventually, free_port};
+
+use crate::harness::{Group, SOON};
+
+#[tokio::test]
+async fn a_directory_that_is_added_under_load_follows_a_failover_with_every_write() {
+    testkit::needs::root();
+    let mut group = Group::with_own_files().up().await;
+    let later = group.own_file(0, "/srv/site/later");
+    fs::create_dir_all(&later).unwrap();
+    fs::write(later.join("old"), "kept").unwrap();
+    fs::hard_link(later.join("old"), later.join("twin")).unwrap();
+    symlink("old", later.join("link")).unwrap();
+
+    let mut written = 0;
+    let write = async {
+        loop {
+            assert_eq!(group.ask(1, &format!("put /srv/site/later/{written} text")).await, "ok");
+            written += 1;
+        }
+    };
+    tokio::select! {
+        _ = group.done("protect --dir /srv/site/later --yes") => {}
+        () = write => {}
+    }
+    assert_eq!(group.whole().await, 0);
+    assert_eq!(group.ask(1, "put /srv/site/later/new text").await, "ok");
+    group.done("protect --dir /srv/site/later --yes").await;
+
+    group.lose(0);
+    for name in (0..written).map(|number| number.to_string()).chain(["new".to_owned()]) {
+        assert_eq!(group.ask(1, &format!("get /srv/site/later/{name}")).await, "text", "{name}");
+    }
+    assert_eq!(group.ask(1, "get /srv/site/later/link").await, "kept");
+    assert_eq!(group.data(1).join("srv/site/later/twin").metadata().unwrap().nlink(), 2);
+
+    // A machine that has never heard of it learns it from the group.
+    group.start(0);
+    group.whole().await;
+    group.done(&format!("switchover --to {}", group.machines[0].address)).await;
+    assert_eq!(group.ask(0, "get /srv/site/later/new").await, "text");
+}
+
+#[tokio::test]
+async fn a_primary_that_is_lost_in_the_middle_leaves_no_half_directory() {
+    testkit::needs::root();
+    let mut group = Group::with_own_files().up().await;
+    let later = group.own_file(0, "/srv/later");
+    fs::create_dir(&later).unwrap();
+    (0..500).for_each(|number| fs::write(later.join(number.to_string()), "text").unwrap());
+
+    let mut command = group.spawn("protect --dir /srv/later --yes");
+    let stage = group.data(1).join(".standby-runner-stage");
+    eventually("the copy to begin", SOON, async || stage.join("srv/later").exists().then_some(())).await;
+    group.runner(0).kill9();
+    command.ended(SOON).await;
+
+    assert_eq!(group.ask(1, "put a 1").await, "ok");
+    eventually("the stage to go", SOON, async || (!stage.exists()).then_some(())).await;
+    group.start(0);
+    group.whole().await;
+    group.done(&format!("switchover --to {}", group.machines[0].address)).await;
+
+    group.done("protect --dir /srv/later --yes").await;
+    assert_eq!(group.data(2).join("srv/later").read_dir().unwrap().count(), 500);
+}
+
+#[tokio::test]
+async fn a_file_that_differs_is_copied_and_each_machine_keeps_its_own() {
+    testkit::needs::root();
+    let group = Group::with_own_files().up().await;
+    for (machine, text) in [(0, "new"), (1, "old")] {
+        fs::write(group.own_file(machine, "/srv/notes.conf"), text).unwrap();
+    }
+
+    assert_eq!(group.ask(0, "get /srv/notes.conf").await, "new");
+    assert!(group.failing("files_equal").await.contains("protect --file /srv/notes.conf`"));
+    group.says("protect --file /srv/notes.conf", 1, "add --yes").await;
+    group.says("protect --file /srv/notes.conf --yes", 0, "has kept its own").await;
+    group.whole().await;
+
+    let read = |machine, path| fs::read_to_string(group.own_file(machine, path)).unwrap();
+    assert_eq!([read(1, "/srv/notes.conf"), read(2, "/srv/notes.conf")], ["new", "new"]);
+    assert_eq!(read(1, "/var/lib/standby-runner/replaced.files/srv/notes.conf.1"), "old");
+
+    fs::write(group.own_file(2, "/srv/notes.conf"), "drifted").unwrap();
+    assert!(group.failing("files_equal").await.contains(&group.machines[2].address));
+    group.done("ignore /srv/notes.conf").await;
+    group.whole().await;
+    group.done("ignore --undo /srv/notes.conf").await;
+    group.failing("files_equal").await;
+}
+
+#[tokio::test]
+async fn what_cannot_be_protected_is_refused_before_anything_changes() {
+    testkit::needs::root();
+    let group = Group::with_own_files().up().await;
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let taken = taken.local_addr().unwrap();
+
+    for (words, code, why) in [
+        ("protect --yes", 2, "name what to protect"),
+        ("protect --yes --dir /srv/missing", 1, "cannot use /srv/missing"),
+        ("protect --yes --dir /srv", 1, "not the service's alone"),
+        ("protect --yes --file /etc/hosts", 1, "describes the machine"),
+        ("protect --yes --unit backup", 1, "consists of units"),
+        (&format!("protect --yes --port {}", free_port()), 1, "nothing listens"),
+        (&format!("protect --yes --port {taken}=127.0.0.1:1"), 1, "another program listens"),
+        ("protect --undo --port 81", 1, "has added that"),
+        ("ignore uploads", 2, "neither an absolute path"),
+    ] {
+        group.says(words, code, why).await;
+    }
+    assert!(!fs::read_to_string(group.dir.join("state0/record.json")).unwrap().contains("amendments"));
+}
+
+#[tokio::test]
+async fn a_port_that_a_runner_cannot_take_does_not_keep_it_from_starting() {
+    testkit::needs::root();
+    let mut group = Group::new().up().await;
+    let public = free_port();
+    group.done(&format!("protect --yes --port 127.0.0.1:{public}=127.0.0.1:1")).await;
+    assert!(group.failing("machines_agree").await.contains("restart the runners"));
+
+    let _taken = TcpListener::bind(("127.0.0.1", public)).unwrap();
+    group.runner(2).kill9();
+    group.start(2);
+    group.status("protect --undo").await;
+
+    group.done(&format!("protect --undo --port {public}")).await;
+    group.whole().await;
+}
