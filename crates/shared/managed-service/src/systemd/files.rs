@@ -10,7 +10,7 @@ use crate::slice::Slice;
 use crate::sync::sync_file_system;
 
 /// Of two drop-ins with the same option, the one that sorts last wins.
-const DROP_IN: &str = "zz-muster.conf";
+pub(super) const DROP_IN: &str = "zz-muster.conf";
 /// The file in the slice's directory that has the runner's variables.
 pub(super) const ENVIRONMENT: &str = "environment";
 

@@ -2,11 +2,12 @@
 
 mod describe;
 mod files;
+mod restarts;
 mod state;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
 use serde::{Deserialize, Serialize};
@@ -17,6 +18,7 @@ use crate::manager::{Manager, Progress, runner_variables};
 use crate::recognise::{HiddenCall, hidden_call};
 use crate::slice::Slice;
 use crate::tool::Tool;
+use restarts::{Pending, Policy, Restarts};
 use state::{PROPERTIES, Unit, Watch};
 
 /// Drop-ins here also hold at boot, before the runner has started.
@@ -28,6 +30,7 @@ const RELATIONS: [&str; 3] = ["ConsistsOf", "Triggers", "TriggeredBy"];
 /// For a service that ran before its runner. systemd's own limit is usually much shorter.
 const LONGEST_STOP: Duration = Duration::from_secs(15 * 60);
 const MOST_UNITS: usize = 200;
+const LARGEST_UNIT_FILE: u64 = 1 << 20;
 
 fn systemctl(arguments: &[&str], units: &[String]) -> Tool {
     Tool::new("systemctl").with(arguments).with(["--"]).with(units)
@@ -207,7 +210,7 @@ impl Units {
     }
 
     pub(crate) fn in_slice(self, slice: Slice) -> RunningUnits {
-        RunningUnits { watch: Watch::new(&self.started), units: self, slice }
+        RunningUnits { watch: Watch::new(&self.started), restarts: Restarts::default(), units: self, slice }
     }
 }
 
@@ -291,11 +294,29 @@ pub(crate) struct RunningUnits {
     units: Units,
     slice: Slice,
     watch: Watch,
+    restarts: Restarts,
+}
+
+impl RunningUnits {
+    fn restarts_of(&self, units: &[Unit]) -> Restarts {
+        let Units { first, started, .. } = &self.units;
+        let is_further =
+            |unit: &&Unit| unit.name() != first && started.iter().any(|name| name == unit.name());
+
+        let policy = |unit: &Unit| {
+            // Without a policy, the unit's end is that of the service, which the runner then restarts.
+            let texts = unit.files().into_iter().map(|file| text_file::read(&file, LARGEST_UNIT_FILE));
+            let text = texts.collect::<Result<Vec<_>, _>>().unwrap_or_default().join("\n");
+            (unit.name().to_owned(), Policy::parse(&text))
+        };
+        Restarts::new(units.iter().filter(is_further).map(policy))
+    }
 }
 
 impl Manager for RunningUnits {
     fn start(&mut self) -> anyhow::Result<()> {
-        self.units.check_all_fenced(&self.slice)?;
+        let units = self.units.check_all_fenced(&self.slice)?;
+        self.restarts = self.restarts_of(&units);
 
         let quoted = |value: &str| value.replace('\\', "\\\\").replace('"', "\\\"");
         let variables =
@@ -308,7 +329,22 @@ impl Manager for RunningUnits {
     }
 
     fn progress(&mut self) -> anyhow::Result<Progress> {
-        Ok(self.watch.judge(&show(&self.units.watched)?))
+        let mut units = show(&self.units.watched)?;
+        let pending = self.restarts.pending(&units, Instant::now());
+        let is_pending =
+            |unit: &Unit| pending.due.iter().chain(&pending.waiting).any(|name| name == unit.name());
+        units.retain(|unit| !is_pending(unit));
+
+        let progress = self.watch.judge(&units);
+        if pending == Pending::default() || matches!(progress, Progress::Ended { .. }) {
+            return Ok(progress);
+        }
+
+        if !pending.due.is_empty() {
+            let _ = systemctl(&["reset-failed"], &pending.due).output();
+            systemctl(&["start", "--no-block"], &pending.due).output()?;
+        }
+        Ok(Progress::Changing)
     }
 
     fn stop_command(&self) -> Tool {

@@ -1,16 +1,18 @@
 //! The state of units, as `systemctl show` prints it, and what it means for the service. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
+use super::files::DROP_IN;
 use crate::manager::Progress;
 use crate::report::Started;
 
 /// All that is read of a unit.
 pub(super) const PROPERTIES: &str = "Id,LoadState,ActiveState,SubState,Job,Type,Result,ExecMainCode,ExecMainStatus,\
     MainPID,Slice,Restart,CanReload,UnitFileState,ConsistsOf,Triggers,TriggeredBy,Accept,ExecStart,User,DynamicUser,\
-    PAMName,Wants,Requires";
+    PAMName,Wants,Requires,RuntimeMaxUSec,FragmentPath,DropInPaths";
 /// The value of `ExecMainCode` for a process that was not killed.
-const EXITED: &str = "1";
+pub(super) const EXITED: &str = "1";
 
 /// The properties of one unit.
 #[derive(Clone, Debug, Default)]
@@ -39,9 +41,16 @@ impl Unit {
         self.0.get(property).map_or("", String::as_str)
     }
 
-    /// The units in a property. systemd quotes a name that has a backslash.
+    /// The units or paths in a property.
     pub(super) fn related(&self, property: &str) -> impl Iterator<Item = String> {
-        self.get(property).split_whitespace().map(|name| name.trim_matches('"').replace("\\\\", "\\"))
+        split_list(self.get(property)).into_iter()
+    }
+
+    /// Its file and its drop-ins in their order, without the runner's own.
+    pub(super) fn files(&self) -> Vec<PathBuf> {
+        let fragment = Some(self.get("FragmentPath").to_owned()).filter(|path| !path.is_empty());
+        let paths = fragment.into_iter().chain(self.related("DropInPaths")).map(PathBuf::from);
+        paths.filter(|path| !path.ends_with(DROP_IN)).collect()
     }
 
     pub(super) fn name(&self) -> &str {
@@ -64,7 +73,7 @@ impl Unit {
             || self.program().is_some_and(|program| program.ends_with("bin/true"))
     }
 
-    fn is_changing(&self) -> bool {
+    pub(super) fn is_changing(&self) -> bool {
         !self.get("Job").is_empty() || !(self.is_stopped() || self.get("ActiveState") == "active")
     }
 
@@ -99,6 +108,27 @@ impl Unit {
             reason: format!("{name} {how}: see `journalctl -u {name}`"),
         }
     }
+}
+
+/// systemd quotes an item that has a space or a backslash, as a shell would.
+fn split_list(list: &str) -> Vec<String> {
+    let mut items = Vec::new();
+    let mut item = String::new();
+    let mut is_quoted = false;
+
+    let mut characters = list.chars();
+    while let Some(character) = characters.next() {
+        match character {
+            '"' => is_quoted = !is_quoted,
+            '\\' if is_quoted => item.extend(characters.next()),
+            ' ' | '\n' if !is_quoted => items.push(std::mem::take(&mut item)),
+            _ => item.push(character),
+        }
+    }
+
+    items.push(item);
+    items.retain(|item| !item.is_empty());
+    items
 }
 
 /// Judges the units of one run.
@@ -216,5 +246,6 @@ mod tests {
         );
         assert_eq!(unit.program(), Some("/opt/my app"));
         assert_eq!(unit.related("ConsistsOf").collect::<Vec<_>>(), ["a", "b\\x2dc"]);
+        assert_eq!(split_list(r#""-/srv/my files"  /a "\"b\"""#), ["-/srv/my files", "/a", "\"b\""]);
     }
 }
