@@ -20,6 +20,12 @@ pub struct Description {
     pub settings: BTreeSet<PathBuf>,
     /// The files that define its units.
     pub unit_files: BTreeSet<PathBuf>,
+    /// The names of all its units.
+    pub units: BTreeSet<String>,
+    /// Those of its units that are active timers, sockets or paths.
+    pub triggers: BTreeSet<String>,
+    /// The command lines, variables and other options of its units that may name paths.
+    pub commands: Vec<String>,
     /// The users that its units run as.
     pub users: BTreeSet<String>,
     /// The TCP ports that Docker publishes, or at which systemd listens for it.
@@ -28,6 +34,27 @@ pub struct Description {
     pub images: BTreeMap<String, Option<String>>,
     /// What a runner would not protect, each as the end of a sentence.
     pub not_covered: Vec<String>,
+}
+
+/// A service of this machine that runs, or that a timer or a socket will start.
+#[derive(Debug, Default)]
+pub struct OtherService {
+    /// The name of its unit.
+    pub unit: String,
+    /// The active timers, sockets and paths that start it.
+    pub triggers: Vec<String>,
+    /// What it uses.
+    pub description: Description,
+}
+
+impl OtherService {
+    /// All that systemd has. It blocks.
+    ///
+    /// # Errors
+    /// If systemd does not tell.
+    pub fn all() -> anyhow::Result<Vec<Self>> {
+        crate::systemd::services_in_use()
+    }
 }
 
 /// The processes in and below a cgroup. It may block.

@@ -40,7 +40,7 @@ mod sync;
 mod systemd;
 mod tool;
 
-pub use description::{Description, pids_in_cgroup};
+pub use description::{Description, OtherService, pids_in_cgroup};
 pub use managed::{Findings, Inspector, Launch, Managed};
 pub use open_files::OpenFiles;
 pub use plan::{Options, Plan, Service, job_launch};

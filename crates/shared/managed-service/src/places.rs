@@ -8,8 +8,9 @@ const VOLATILE: [&str; 9] =
     ["/run", "/var/run", "/var/lock", "/tmp", "/var/tmp", "/proc", "/sys", "/dev", "/var/log"];
 
 /// Each machine has its own version of these, and of what lies below them.
-const OF_THE_MACHINE: [&str; 22] = [
+const OF_THE_MACHINE: [&str; 26] = [
     "/etc/.pwd.lock",
+    "/etc/NetworkManager",
     "/etc/debian_version",
     "/etc/fstab",
     "/etc/group",
@@ -21,10 +22,13 @@ const OF_THE_MACHINE: [&str; 22] = [
     "/etc/localtime",
     "/etc/machine-id",
     "/etc/mtab",
+    "/etc/netplan",
+    "/etc/network",
     "/etc/nsswitch.conf",
     "/etc/passwd",
     "/etc/resolv.conf",
     "/etc/shadow",
+    "/etc/ssh",
     "/etc/standby-runner",
     "/etc/subgid",
     "/etc/subuid",
@@ -34,7 +38,7 @@ const OF_THE_MACHINE: [&str; 22] = [
 ];
 
 /// Many programs have their directories in these, or in a directory above them.
-const PARENTS: [&str; 32] = [
+const PARENTS: [&str; 34] = [
     "/boot",
     "/etc/alternatives",
     "/etc/default",
@@ -61,10 +65,12 @@ const PARENTS: [&str; 32] = [
     "/usr/share",
     "/var/backups",
     "/var/cache/private",
+    "/var/lib/docker/volumes",
     "/var/lib/misc",
     "/var/lib/private",
     "/var/local",
     "/var/opt",
+    "/var/snap",
     "/var/spool/cron",
     "/var/www",
 ];
@@ -79,10 +85,15 @@ pub fn belongs_to_machine(path: &Path) -> bool {
     OF_THE_MACHINE.iter().any(|top| path.starts_with(top))
 }
 
+/// Whether this directory has paths that describe the machine, so that it cannot be mirrored even on request.
+pub fn holds_files_of_machine(directory: &Path) -> bool {
+    OF_THE_MACHINE.iter().any(|own| Path::new(own).starts_with(directory))
+}
+
 /// Whether packages install this path, so that it is no service's own.
 pub fn is_installed(path: &Path) -> bool {
     let is_in_usr = path.starts_with("/usr") && !path.starts_with("/usr/local");
-    is_in_usr || ["/bin", "/sbin", "/lib", "/lib64"].iter().any(|top| path.starts_with(top))
+    is_in_usr || ["/bin", "/sbin", "/lib", "/lib64", "/snap"].iter().any(|top| path.starts_with(top))
 }
 
 /// Whether many programs keep their files in this directory, so that it cannot follow one service.
@@ -92,6 +103,7 @@ pub fn is_shared(directory: &Path) -> bool {
 
     PARENTS.iter().any(|parent| Path::new(parent).starts_with(directory))
         || takes_drop_ins && directory.parent() == Some(Path::new("/etc"))
+        || directory.starts_with("/etc/systemd")
 }
 
 /// The highest directory at or above this one that is not shared: `/var/lib/wiki` for `/var/lib/wiki/db/tables`.
@@ -123,9 +135,16 @@ mod tests {
         assert_eq!(own("/etc/nginx/conf.d"), Some("/etc/nginx".into()));
         assert_eq!(own("/var/mail"), Some("/var/mail".into()));
         assert_eq!(own("/data/wiki"), Some("/data".into()));
-        for shared in
-            ["/", "/etc", "/var/lib", "/var/cache", "/etc/ssl/private", "/etc/pam.d", "/etc/cron.daily"]
-        {
+        for shared in [
+            "/",
+            "/etc",
+            "/var/lib",
+            "/var/cache",
+            "/etc/ssl/private",
+            "/etc/pam.d",
+            "/etc/cron.daily",
+            "/etc/systemd/system/a.service.d",
+        ] {
             assert_eq!(own(shared), None, "{shared}");
         }
     }

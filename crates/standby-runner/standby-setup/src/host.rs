@@ -17,7 +17,7 @@ use crate::disk::Disk;
 use crate::fitting::Fitting;
 use crate::protocol::Request;
 use crate::settings::Settings;
-use crate::survey::Survey;
+use crate::survey::{Subject, Survey};
 use crate::terminal::list;
 use crate::token::Token;
 
@@ -49,8 +49,8 @@ pub(crate) trait Installation: Send + Sync {
     /// A short name, such as that of its first unit.
     fn name(&self, service: &Service) -> anyhow::Result<String>;
 
-    /// Fails unless the service runs, and does so without a runner. `chosen` are the operator's directories.
-    fn survey(&self, service: &Service, chosen: &[PathBuf], own_ip: IpAddr) -> anyhow::Result<Survey>;
+    /// Fails unless the service runs, and does so without a runner.
+    fn survey(&self, subject: &Subject<'_>) -> anyhow::Result<Survey>;
 
     /// Checks what a runner needs of the kernel.
     fn check_kernel(&self, settings: &Settings) -> anyhow::Result<()>;
@@ -141,6 +141,9 @@ pub(crate) trait Desk: Send + Sync {
 
 pub(crate) trait Operator: Send + Sync {
     fn say(&self, line: &str);
+
+    /// Asks a question of yes or no. `None` with `--yes`, or without a terminal.
+    fn ask(&self, question: &str) -> Option<bool>;
 
     /// Fails unless the operator agrees to go on.
     fn confirm(&self) -> anyhow::Result<()>;

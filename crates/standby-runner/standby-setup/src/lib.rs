@@ -6,7 +6,7 @@
 //!
 //! | module | what it does |
 //! | --- | --- |
-//! | `setup`, `switch` | begins a group; moves the data under the runner |
+//! | `setup`, `plan`, `switch` | begins a group; says what it will cover; moves the data under the runner |
 //! | `join`, `earlier`, `arrival` | adds a machine; ends its earlier membership; waits until it has the data |
 //! | `invite`, `inviter`, `token`, `protocol` | lets the holder of a token in |
 //! | `leave`, `departure`, `restore` | takes a machine out; decides whether it may go; moves the data back |
@@ -41,6 +41,7 @@ mod join;
 mod leave;
 mod linux;
 mod place;
+mod plan;
 mod protocol;
 mod recover;
 mod requirements;

@@ -4,19 +4,18 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use anyhow::ensure;
-use indicatif::HumanBytes;
 use managed_service::Service;
 
 use crate::certificates::Authority;
 use crate::home::{Home, NOTES, Role, SECRET, SWITCHING};
 use crate::host::Host;
 use crate::invite::new_token;
-use crate::place;
 use crate::settings::{Addresses, Choices, Draft, Settings};
 use crate::state_dir::StateDir;
 use crate::store::{self, Member};
-use crate::survey::Survey;
+use crate::survey::{Subject, Survey};
 use crate::terminal::spinner;
+use crate::{place, plan};
 
 /// What the operator has said to `setup`.
 #[derive(Debug)]
@@ -46,15 +45,27 @@ pub fn setup(host: &Host, options: &SetupOptions) -> anyhow::Result<()> {
 
     let earlier = earlier_attempt(&home, &options.service)?;
     let addresses = choose_addresses(&home, options, earlier.as_ref().map(Settings::addresses))?;
-    let survey = host.service.survey(&options.service, &options.directories, addresses.ip())?;
+    let survey = host.service.survey(&Subject {
+        service: &options.service,
+        chosen: &options.directories,
+        reserved: reserved_directories(&home, options)?,
+        own_ip: addresses.ip(),
+        ask: &|question| host.operator.ask(question),
+    })?;
+
+    let service = match &options.service {
+        Service::Units(named) => Service::Units([&named[..], &survey.further_units].concat()),
+        project => project.clone(),
+    };
+    let placeholder = [placeholder_directory(&home)];
     let draft = Draft {
         id: &home.name,
         secret_file: home.file(SECRET),
         state_dir: home.default_state_dir(),
         addresses,
         lock: store::lock_url(&home, addresses),
-        service: &options.service,
-        directories: &survey.directories,
+        service: &service,
+        directories: if survey.directories.is_empty() { &placeholder } else { &survey.directories },
         ports: &survey.ports,
         equal_files: &survey.equal_files,
         accepted: &survey.accepted,
@@ -78,13 +89,37 @@ pub fn setup(host: &Host, options: &SetupOptions) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// What the service's directories must stay clear of.
+fn reserved_directories(home: &Home, options: &SetupOptions) -> anyhow::Result<Vec<PathBuf>> {
+    let chosen = options.choices.iter().find(|(key, _)| *key == "state-dir");
+    let mut reserved = vec![chosen.map_or(home.default_state_dir(), |(_, path)| path.into())];
+
+    for other in home.other_groups()? {
+        reserved.extend(other.directories().iter().chain([other.state_dir()]).cloned());
+    }
+    Ok(reserved)
+}
+
+/// A group needs a directory, so a service without data gets an empty one.
+fn placeholder_directory(home: &Home) -> PathBuf {
+    home.default_state_dir().with_added_extension("empty")
+}
+
+/// Whether these are the settings for this service, to which `setup` may have added units.
+fn is_for(settings: &Settings, service: &Service) -> bool {
+    match (settings.service(), service) {
+        (Service::Units(all), Service::Units(named)) => all.starts_with(named),
+        (other, _) => other == *service,
+    }
+}
+
 /// The settings of a `setup` that was interrupted, or whose token has expired.
 fn earlier_attempt(home: &Home, service: &Service) -> anyhow::Result<Option<Settings>> {
     let Some(earlier) = home.settings()? else { return Ok(None) };
     home.check_nothing_is_unfinished()?;
 
     ensure!(
-        home.role()? == Role::Founder && !home.has(SWITCHING)? && earlier.service() == *service,
+        home.role()? == Role::Founder && !home.has(SWITCHING)? && is_for(&earlier, service),
         "this machine is in a group {} already: see `standby-runner status`, or choose another --id",
         home.name
     );
@@ -141,19 +176,7 @@ fn show_plan(home: &Home, settings: &Settings, survey: &Survey) {
     let addresses = settings.addresses();
     host.say(format!("The group {} begins on this machine, {}.\n", home.name, addresses.ip()));
 
-    let heading =
-        format!("These directories will be mirrored ({}). Add others with --dir:", HumanBytes(survey.bytes));
-    host.say_list(&heading, settings.directories().iter().map(|directory| directory.display()));
-    host.say_list("Every machine will accept clients at these ports:", settings.ports());
-    host.say_list(
-        "Each machine keeps its own settings in these. Keep them equal, or mirror a directory with --dir:",
-        survey.own_settings.iter().map(|place| place.display()),
-    );
-    host.say_list(
-        "These files will be copied to the other machines:",
-        settings.equal_files().iter().map(|file| file.display()),
-    );
-    host.say_list("This will not be protected:", &survey.not_covered);
+    plan::paragraphs(survey, settings).into_iter().for_each(|paragraph| host.say(paragraph));
 
     let store =
         if Member::of(home, settings).is_some() { ", where each also runs a member of etcd" } else { "" };
@@ -175,6 +198,12 @@ fn install(home: &Home, settings: &Settings) -> anyhow::Result<String> {
     home.write_settings(settings)?;
     if *settings.secret_file() == home.file(SECRET) && !home.has(SECRET)? {
         home.write_new_secret()?;
+    }
+
+    let placeholder = placeholder_directory(home);
+    if settings.directories().contains(&placeholder) {
+        home.disk().create_directory(&placeholder, 0o700)?;
+        home.disk().sync(&placeholder)?;
     }
 
     if let Some(member) = Member::of(home, settings) {

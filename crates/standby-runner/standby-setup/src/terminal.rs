@@ -8,6 +8,7 @@ use anyhow::ensure;
 use indicatif::{HumanDuration, ProgressBar, ProgressFinish, ProgressState, ProgressStyle};
 
 const TICK: Duration = Duration::from_millis(120);
+const MOST_ATTEMPTS: usize = 3;
 
 pub(crate) fn say(line: impl Display) {
     // A closed pipe must not stop a change halfway.
@@ -20,6 +21,31 @@ pub(crate) fn list(heading: &str, items: impl IntoIterator<Item = impl Display>)
     (!lines.is_empty()).then(|| format!("{heading}\n{lines}"))
 }
 
+/// `None` without a terminal, or without a clear answer.
+pub(crate) fn ask(question: &str) -> Option<bool> {
+    if !io::stdin().is_terminal() {
+        return None;
+    }
+
+    for _ in 0..MOST_ATTEMPTS {
+        match read_answer(&format!("{question} [y/n] ")).ok()?.as_str() {
+            "y" | "yes" => return Some(true),
+            "n" | "no" => return Some(false),
+            _ => {}
+        }
+    }
+    None
+}
+
+fn read_answer(prompt: &str) -> io::Result<String> {
+    write!(io::stdout(), "{prompt}")?;
+    io::stdout().flush()?;
+
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer)?;
+    Ok(answer.trim().to_lowercase())
+}
+
 /// Asks whether to go on.
 ///
 /// # Errors
@@ -27,11 +53,8 @@ pub(crate) fn list(heading: &str, items: impl IntoIterator<Item = impl Display>)
 pub fn confirm() -> anyhow::Result<()> {
     ensure!(io::stdin().is_terminal(), "nothing was changed: add --yes to go on without a terminal");
 
-    write!(io::stdout(), "Go on? [y/N] ")?;
-    io::stdout().flush()?;
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer)?;
-    ensure!(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"), "nothing was changed");
+    let answer = read_answer("Go on? [y/N] ")?;
+    ensure!(matches!(answer.as_str(), "y" | "yes"), "nothing was changed");
     Ok(())
 }
 

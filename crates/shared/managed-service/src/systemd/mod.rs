@@ -13,7 +13,7 @@ use anyhow::{bail, ensure};
 use serde::{Deserialize, Serialize};
 use supervise::User;
 
-use crate::description::Description;
+use crate::description::{Description, OtherService};
 use crate::manager::{Manager, Progress, runner_variables};
 use crate::recognise::{HiddenCall, hidden_call};
 use crate::slice::Slice;
@@ -46,6 +46,11 @@ fn show_properties(properties: &str, units: &[String]) -> anyhow::Result<Vec<Uni
         return Ok(Vec::new());
     }
     Ok(Unit::parse_all(&systemctl(&["show", "--property", properties], units).output()?))
+}
+
+pub(crate) fn services_in_use() -> anyhow::Result<Vec<OtherService>> {
+    let patterns = ["*.service", "*.timer", "*.socket", "*.path"].map(String::from);
+    Ok(describe::services_in_use(&show_properties(describe::PROPERTIES, &patterns)?))
 }
 
 /// The units that an operator has named, and all that belong to them.

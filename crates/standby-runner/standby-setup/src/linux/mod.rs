@@ -61,6 +61,10 @@ impl Operator for Terminal {
         terminal::say(line);
     }
 
+    fn ask(&self, question: &str) -> Option<bool> {
+        if self.is_confirmed { None } else { terminal::ask(question) }
+    }
+
     fn confirm(&self) -> anyhow::Result<()> {
         if self.is_confirmed { Ok(()) } else { terminal::confirm() }
     }

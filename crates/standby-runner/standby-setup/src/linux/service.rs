@@ -1,8 +1,6 @@
 //! The service, as systemd or Docker has it.
 
 use std::fs::File;
-use std::net::IpAddr;
-use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
 use managed_service::Service;
@@ -10,7 +8,7 @@ use transparent_relay::{PrivatePort, Rebinding};
 
 use crate::host::Installation;
 use crate::settings::{Settings, plan_of};
-use crate::survey::Survey;
+use crate::survey::{Subject, Survey};
 
 /// Stands for the name of a group that has none yet.
 const NEW_GROUP: &str = "new";
@@ -22,18 +20,20 @@ impl Installation for InstalledService {
         Ok(plan_of(NEW_GROUP, service)?.describe()?.name)
     }
 
-    fn survey(&self, service: &Service, chosen: &[PathBuf], own_ip: IpAddr) -> anyhow::Result<Survey> {
-        let plan = plan_of(NEW_GROUP, service)?;
+    fn survey(&self, subject: &Subject<'_>) -> anyhow::Result<Survey> {
         ensure!(
-            !plan.running_parts()?.is_empty(),
+            !plan_of(NEW_GROUP, subject.service)?.running_parts()?.is_empty(),
             "the service does not run, so its ports and files cannot be seen: start it"
         );
-        ensure!(
-            !plan.is_under_runner(),
-            "the service runs under a runner already: see `standby-runner status`"
-        );
 
-        Survey::take(&plan.describe()?, chosen, own_ip)
+        Survey::take(subject, &|service| {
+            let plan = plan_of(NEW_GROUP, service)?;
+            ensure!(
+                !plan.is_under_runner(),
+                "the service runs under a runner already: see `standby-runner status`"
+            );
+            plan.describe()
+        })
     }
 
     /// The runner would find that out only after the service was stopped.

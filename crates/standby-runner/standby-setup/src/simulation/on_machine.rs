@@ -22,7 +22,7 @@ use crate::invite::Invitations;
 use crate::protocol::{NoResponse, Request};
 use crate::settings::Settings;
 use crate::store::ip_in;
-use crate::survey::Survey;
+use crate::survey::{Subject, Survey};
 use crate::token::Token;
 
 /// Nothing happens faster, and shorter pauses would only take more rounds.
@@ -96,6 +96,10 @@ impl Operator for Process {
         self.trial().transcript.lock().push(line.to_owned());
     }
 
+    fn ask(&self, _question: &str) -> Option<bool> {
+        None
+    }
+
     fn confirm(&self) -> anyhow::Result<()> {
         Ok(())
     }
@@ -144,7 +148,7 @@ impl Installation for Process {
         Ok(GROUP.to_owned())
     }
 
-    fn survey(&self, _service: &Service, _chosen: &[PathBuf], _own_ip: IpAddr) -> anyhow::Result<Survey> {
+    fn survey(&self, _subject: &Subject<'_>) -> anyhow::Result<Survey> {
         self.systemctl(&["is-active", SERVICE])?;
         Ok(Survey { directories: DIRECTORIES.map(PathBuf::from).into(), ..Survey::default() })
     }

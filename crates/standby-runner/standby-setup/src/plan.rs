@@ -1,0 +1,52 @@
+//! What `setup` shows of a survey before it changes anything. No I/O.
+
+use std::path::PathBuf;
+
+use indicatif::HumanBytes;
+
+use crate::settings::Settings;
+use crate::survey::Survey;
+use crate::terminal::list;
+
+/// A longer entry pushes only its own reason to the right.
+const WIDEST_COLUMN: usize = 44;
+
+/// Each is a heading with a list.
+pub(crate) fn paragraphs(survey: &Survey, settings: &Settings) -> Vec<String> {
+    let shown = |paths: &[PathBuf]| paths.iter().map(|path| path.display().to_string()).collect::<Vec<_>>();
+    let with_reasons = |heading: &str, entries: &[String]| list(heading, rows(survey, entries));
+
+    let mirrored =
+        format!("These directories will be mirrored ({}). Add others with --dir:", HumanBytes(survey.bytes));
+    let no_directory =
+        "The service seems to have no directory of its own. If it has one, add it with --dir.\n";
+
+    let paragraphs = [
+        with_reasons(&mirrored, &shown(&survey.directories)).or(Some(no_directory.to_owned())),
+        with_reasons("These files will be copied to the other machines:", &shown(settings.equal_files())),
+        with_reasons("These units will also run only on the primary:", &survey.further_units),
+        with_reasons("Every machine will accept clients at these ports:", settings.ports()),
+        with_reasons(
+            "Cron does not follow the service. Put these jobs on every machine, with `standby-runner exec --if-primary --` \
+             before each command:",
+            &shown(&survey.cron_jobs),
+        ),
+        list("This will not be protected:", &survey.not_covered),
+        with_reasons(
+            "`status` will fail until you have settled these with `standby-runner protect` or `standby-runner ignore`:",
+            &survey.undecided,
+        ),
+        list("These searches were cut short, so check that no directory is missing:", &survey.cut_short),
+    ];
+    paragraphs.into_iter().flatten().collect()
+}
+
+fn rows(survey: &Survey, entries: &[String]) -> Vec<String> {
+    let width = entries.iter().map(String::len).filter(|length| *length <= WIDEST_COLUMN).max().unwrap_or(0);
+
+    let row = |entry: &String| match survey.reasons.get(entry) {
+        Some(reason) => format!("{entry:width$}  {reason}"),
+        None => entry.clone(),
+    };
+    entries.iter().map(row).collect()
+}

@@ -1,0 +1,208 @@
+//! The files of a machine, as the survey reads them.
+
+use std::cell::RefCell;
+use std::collections::{BTreeSet, VecDeque};
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Read};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use managed_service::Tool;
+
+/// A larger file is data or a program, and has no settings.
+const LARGEST_TEXT: u64 = 1 << 20;
+const MOST_ENTRIES_OF_A_DIRECTORY: usize = 200_000;
+const MOST_PENDING_DIRECTORIES: usize = 500_000;
+/// Their files are on other hosts, or in a program that may not respond.
+const REMOTE_FILE_SYSTEMS: [&str; 9] =
+    ["nfs", "nfs4", "cifs", "smb3", "ceph", "9p", "autofs", "virtiofs", "fuse"];
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Directory,
+    File,
+    /// With its target.
+    Link(PathBuf),
+    /// A socket, a pipe or a device.
+    Special,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Entry {
+    pub(super) kind: Kind,
+    pub(super) uid: u32,
+    pub(super) gid: u32,
+    pub(super) mode: u32,
+    pub(super) bytes: u64,
+}
+
+/// No method follows a link. What cannot be read looks absent, and is named by [`Files::unreadable`].
+pub(super) trait Files {
+    fn entry(&self, path: &Path) -> Option<Entry>;
+
+    fn children(&self, directory: &Path) -> Vec<PathBuf>;
+
+    /// `None` for a file that is large or binary.
+    fn text(&self, file: &Path) -> Option<String>;
+
+    /// In hexadecimal, as dpkg records it.
+    fn md5(&self, file: &Path) -> Option<String>;
+
+    /// Whether this path is on a network file system.
+    fn is_remote(&self, path: &Path) -> bool;
+
+    fn unreadable(&self) -> Vec<PathBuf>;
+
+    /// Visits what is below a directory, the upper levels first, and enters a directory if `visit` returns true.
+    /// Returns false if it was cut short.
+    fn walk(&self, top: &Path, limit: Duration, visit: &mut dyn FnMut(&Path, &Entry) -> bool) -> bool {
+        let began = Instant::now();
+        let mut is_whole = true;
+        let mut pending = VecDeque::from([top.to_owned()]);
+
+        while let Some(directory) = pending.pop_front() {
+            let children = self.children(&directory);
+            is_whole &= children.len() < MOST_ENTRIES_OF_A_DIRECTORY;
+
+            for path in children.into_iter().filter(|path| !self.is_remote(path)) {
+                if began.elapsed() >= limit || pending.len() >= MOST_PENDING_DIRECTORIES {
+                    return false;
+                }
+                let Some(entry) = self.entry(&path) else { continue };
+                if visit(&path, &entry) && entry.kind == Kind::Directory {
+                    pending.push_back(path);
+                }
+            }
+        }
+        is_whole
+    }
+}
+
+/// Those of this machine.
+pub(super) struct LocalFiles {
+    remote_mounts: Vec<PathBuf>,
+    unreadable: RefCell<BTreeSet<PathBuf>>,
+}
+
+impl LocalFiles {
+    pub(super) fn new() -> io::Result<Self> {
+        let table = fs::read("/proc/self/mounts")?;
+        Ok(Self {
+            remote_mounts: remote_mounts(&String::from_utf8_lossy(&table)),
+            unreadable: RefCell::default(),
+        })
+    }
+
+    fn if_present<T>(&self, path: &Path, read: io::Result<T>) -> Option<T> {
+        // A word from a text need not be a valid path at all.
+        let absent = [
+            ErrorKind::NotFound,
+            ErrorKind::NotADirectory,
+            ErrorKind::InvalidFilename,
+            ErrorKind::InvalidInput,
+        ];
+
+        if read.as_ref().is_err_and(|error| !absent.contains(&error.kind())) {
+            self.unreadable.borrow_mut().insert(path.to_owned());
+        }
+        read.ok()
+    }
+}
+
+impl Files for LocalFiles {
+    fn entry(&self, path: &Path) -> Option<Entry> {
+        let found = self.if_present(path, path.symlink_metadata())?;
+        let kind = match found.file_type() {
+            kind if kind.is_dir() => Kind::Directory,
+            kind if kind.is_file() => Kind::File,
+            kind if kind.is_symlink() => Kind::Link(self.if_present(path, path.read_link())?),
+            _ => Kind::Special,
+        };
+        Some(Entry { kind, uid: found.uid(), gid: found.gid(), mode: found.mode(), bytes: found.len() })
+    }
+
+    fn children(&self, directory: &Path) -> Vec<PathBuf> {
+        let entries = self.if_present(directory, directory.read_dir()).into_iter().flatten();
+        let paths = entries.take(MOST_ENTRIES_OF_A_DIRECTORY).map(|entry| entry.map(|entry| entry.path()));
+
+        // In order, so that a repeated `setup` makes the same plan.
+        let mut paths: Vec<PathBuf> = paths.filter_map(|path| self.if_present(directory, path)).collect();
+        paths.sort();
+        paths
+    }
+
+    fn text(&self, file: &Path) -> Option<String> {
+        // Opening a pipe would block.
+        self.entry(file).filter(|entry| entry.kind == Kind::File && entry.bytes <= LARGEST_TEXT)?;
+
+        let mut bytes = Vec::new();
+        let read = File::open(file).and_then(|opened| opened.take(LARGEST_TEXT).read_to_end(&mut bytes));
+        self.if_present(file, read)?;
+        (!bytes.contains(&0)).then(|| String::from_utf8_lossy(&bytes).into_owned())
+    }
+
+    fn md5(&self, file: &Path) -> Option<String> {
+        let printed = Tool::new("md5sum").with(["--", file.to_str()?]).output().ok()?;
+        printed.split_whitespace().next().map(str::to_owned)
+    }
+
+    fn is_remote(&self, path: &Path) -> bool {
+        self.remote_mounts.iter().any(|mount| path.starts_with(mount))
+    }
+
+    fn unreadable(&self) -> Vec<PathBuf> {
+        self.unreadable.borrow().iter().cloned().collect()
+    }
+}
+
+/// A machine whose root is such a file system has no other.
+fn remote_mounts(table: &str) -> Vec<PathBuf> {
+    let remote = |row: &str| {
+        let [_, place, kind, ..] = row.split(' ').collect::<Vec<_>>()[..] else { return None };
+        let is_remote = REMOTE_FILE_SYSTEMS.contains(&kind.split('.').next()?) && place != "/";
+        is_remote.then(|| PathBuf::from(place.replace("\\040", " ")))
+    };
+    table.lines().filter_map(remote).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use testkit::TempDir;
+
+    use super::*;
+
+    #[test]
+    fn a_walk_says_when_it_was_cut_short() {
+        let top = TempDir::new();
+        fs::create_dir(top.join("a")).unwrap();
+        top.write("a/deep", "");
+        top.write("b", "");
+        let files = LocalFiles { remote_mounts: Vec::new(), unreadable: RefCell::default() };
+
+        let mut seen = Vec::new();
+        let mut visit = |path: &Path, _: &Entry| {
+            seen.push(path.to_owned());
+            true
+        };
+        assert!(files.walk(&top, Duration::MAX, &mut visit));
+        assert!(!files.walk(&top, Duration::ZERO, &mut visit));
+        assert_eq!(seen, ["a", "b", "a/deep"].map(|name| top.join(name)));
+    }
+
+    #[test]
+    fn a_file_that_cannot_be_read_is_not_taken_for_absent() {
+        let top = TempDir::new();
+        std::os::unix::fs::symlink("loop", top.join("loop")).unwrap();
+        let files = LocalFiles { remote_mounts: Vec::new(), unreadable: RefCell::default() };
+
+        assert!(files.entry(&top.join("absent")).is_none() && files.entry(&top.join("loop/a")).is_none());
+        assert_eq!(files.unreadable(), [top.join("loop/a")]);
+    }
+
+    #[test]
+    fn network_file_systems_are_recognised() {
+        let table = "/dev/vda / ext4 rw\nnas:/a /mnt/my\\040nas nfs4 rw\nb: /srv/b fuse.sshfs rw\n/dev/vdb /c fuseblk rw";
+        assert_eq!(remote_mounts(table), ["/mnt/my nas", "/srv/b"].map(PathBuf::from));
+    }
+}

@@ -1,0 +1,117 @@
+//! Finds data that is named after the host. On another machine the service would not find it, and start empty.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::bail;
+
+use super::files::{Files, Kind};
+use super::mentions::has_word;
+
+/// Deeper down, a host's name is a part of unique names, as those of mails.
+const DEEPEST_LEVEL: usize = 2;
+const LONGEST_SEARCH: Duration = Duration::from_secs(2);
+
+pub(super) struct HostName<'a> {
+    /// Without its domain.
+    name: &'a str,
+    /// A host is often named after its service, so that a database of the same name is no sign.
+    is_also_a_word_of_the_service: bool,
+    /// The mirrored directories.
+    directories: &'a [PathBuf],
+    /// The owner has vouched for these with `--dir`.
+    chosen: &'a [PathBuf],
+}
+
+impl<'a> HostName<'a> {
+    /// `units` are the names of the service's units.
+    pub(super) fn new(
+        host: &'a str,
+        units: &BTreeSet<String>,
+        directories: &'a [PathBuf],
+        chosen: &'a [PathBuf],
+    ) -> Self {
+        let name = host.split('.').next().unwrap_or(host);
+        let is_also_a_word_of_the_service = name == "localhost"
+            || units.iter().any(|unit| unit.contains(name))
+            || directories.iter().any(|directory| directory.to_string_lossy().contains(name));
+        Self { name, is_also_a_word_of_the_service, directories, chosen }
+    }
+
+    /// Fails if the service writes to such a path now.
+    pub(super) fn check(&self, written: &BTreeSet<PathBuf>) -> anyhow::Result<()> {
+        for file in written {
+            let named = file.ancestors().filter(|path| self.is_in(path)).last();
+            let Some(named) = named else { continue };
+
+            let directory = if named == file { file.parent().unwrap_or(file) } else { named };
+            if !self.chosen.iter().any(|chosen| chosen == directory) {
+                bail!(
+                    "{} is named after this host, so on another machine the service would start without it: set a \
+                     fixed name in the service's settings, such as localhost in place of {}, move the data to that \
+                     name, and run this again; if the name does not come from the host, add `--dir {}`",
+                    named.display(),
+                    self.name,
+                    directory.display()
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Such a path that is not in use now, and so may only be left over.
+    pub(super) fn first_unused(&self, files: &dyn Files) -> Option<PathBuf> {
+        let is_chosen = |path: &Path| self.chosen.iter().any(|chosen| chosen == path);
+        let mut found = None;
+
+        for directory in self.directories.iter().filter(|directory| !directory.starts_with("/etc")) {
+            files.walk(directory, LONGEST_SEARCH, &mut |path, entry| {
+                let holder = if entry.kind == Kind::Directory { Some(path) } else { path.parent() };
+                if found.is_none() && self.is_in(path) && !holder.is_some_and(is_chosen) {
+                    found = Some(path.to_owned());
+                }
+                let level = path.components().count() - directory.components().count();
+                level < DEEPEST_LEVEL && !is_chosen(path)
+            });
+        }
+        found
+    }
+
+    /// Whether the last part of this path is mirrored, and has the host's name.
+    fn is_in(&self, path: &Path) -> bool {
+        let last = path.file_name().unwrap_or_default().to_string_lossy();
+        let names_a_node = self.name != "localhost" && last.ends_with(&format!("@{}", self.name));
+        let has_name = names_a_node || !self.is_also_a_word_of_the_service && has_word(&last, self.name);
+
+        has_name && self.directories.iter().any(|directory| path.starts_with(directory))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn refusal(host: &str, written: &str, chosen: &[PathBuf]) -> Option<String> {
+        let directories = ["/var/lib/queue".into()];
+        let host_name = HostName::new(host, &["queue.service".to_owned()].into(), &directories, chosen);
+        host_name.check(&[written.into()].into()).err().map(|error| error.to_string())
+    }
+
+    #[test]
+    fn data_in_use_under_the_name_of_the_host_is_refused_unless_the_owner_vouches_for_it() {
+        let said = refusal("m1.example.org", "/var/lib/queue/node@m1/log/1", &[]).unwrap();
+        assert!(said.starts_with("/var/lib/queue/node@m1 is named after this host"), "{said}");
+        assert!(refusal("m1", "/var/lib/queue/m1.db", &[]).unwrap().ends_with("`--dir /var/lib/queue`"));
+
+        assert_eq!(refusal("m1", "/var/lib/queue/m1.db", &["/var/lib/queue".into()]), None);
+        assert_eq!(refusal("m1", "/var/lib/queue/m12/log", &[]), None);
+        assert_eq!(refusal("m1", "/var/log/queue/m1.log", &[]), None);
+    }
+
+    #[test]
+    fn a_host_that_is_named_after_its_service_counts_only_in_the_name_of_a_node() {
+        assert_eq!(refusal("queue", "/var/lib/queue/queue.db", &[]), None);
+        assert!(refusal("queue", "/var/lib/queue/node@queue/log", &[]).is_some());
+    }
+}
