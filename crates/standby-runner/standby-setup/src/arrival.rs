@@ -3,13 +3,15 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use anyhow::{bail, ensure};
-use standby::status::Status;
+use anyhow::{Context, bail, ensure};
+use standby::status::{Activity, Status};
 
 use crate::home::Home;
 use crate::host::MOMENT;
 use crate::inviter::Inviter;
+use crate::probation::LONGEST_START;
 use crate::protocol::{Stage, Step};
+use crate::settings::Settings;
 use crate::terminal::{byte_bar, spinner};
 
 /// The group goes on without this command, so it only waits while something happens.
@@ -34,7 +36,7 @@ impl Arrival<'_> {
             return Ok(());
         }
 
-        let status = self.until_whole();
+        let status = self.until_whole()?;
         if lacks_third_machine(&status) && self.has_arrived(&status) {
             host.say("This machine has joined. No machine can be lost until a third one has joined too.");
             return Ok(());
@@ -63,11 +65,7 @@ impl Arrival<'_> {
             match host.retry(|| self.inviter.ask(Step::Progress))? {
                 Stage::Waiting => return Ok(false),
                 Stage::Switched => return Ok(true),
-                Stage::Failed(why) => {
-                    bail!(
-                        "the service still runs on {founder} alone, because {why}; correct that, and run this again"
-                    )
-                }
+                Stage::Failed(explanation) => bail!(explanation),
                 Stage::Switching => {
                     progress.set_message(format!(
                         "{founder} copies the service's data, and restarts it under the runner"
@@ -78,7 +76,8 @@ impl Arrival<'_> {
         }
     }
 
-    fn until_whole(&self) -> Status {
+    fn until_whole(&self) -> anyhow::Result<Status> {
+        let settings = self.home.settings()?.context("this machine has left the group")?;
         let clock = &self.home.host.clock;
         let progress = byte_bar("copying the data", self.data_bytes);
         let mut last_bytes = 0;
@@ -101,15 +100,32 @@ impl Arrival<'_> {
             let is_settled = self.update_record(&status).is_ok_and(|has_changed| !has_changed);
             let is_complete = status.is_whole() || lacks_third_machine(&status);
             let is_hindered = own.is_some_and(|own| own.in_sync && own.obstacle.is_some());
-            let patience = if is_hindered { LONGEST_OBSTACLE } else { LONGEST_STANDSTILL };
+            let patience = match is_hindered {
+                true => LONGEST_OBSTACLE,
+                false if !is_complete && self.is_starting(&settings, &status) => LONGEST_START,
+                false => LONGEST_STANDSTILL,
+            };
 
             if is_settled && is_complete && self.has_arrived(&status)
                 || clock.elapsed() > last_change + patience
             {
-                return status;
+                // An inviter that is restarted during the switch says for a moment that this is over.
+                if !is_complete
+                    && let Ok(Stage::Switching | Stage::Failed(_)) = self.inviter.ask(Step::Progress)
+                {
+                    self.until_switched()?;
+                    return Ok(self.home.status());
+                }
+                return Ok(status);
             }
             clock.sleep(MOMENT);
         }
+    }
+
+    fn is_starting(&self, settings: &Settings, status: &Status) -> bool {
+        let primary = status.machines.iter().find(|machine| machine.role == Activity::Primary);
+        status.paused != Some(true)
+            && primary.is_some_and(|primary| !self.home.service_works(settings, primary))
     }
 
     /// True if it has changed something. The group may refuse to forget the lost machine until this one has the data.

@@ -31,12 +31,16 @@ pub(crate) const INVITATION: &str = "invitation.json";
 pub(crate) const JOINED: &str = "joined.json";
 /// Exists from the first step of a switch to the last, so that it is completed after a crash.
 pub(crate) const SWITCHING: &str = "switching.json";
+/// On the founder: exists until the service has come up under the runner.
+pub(crate) const PROBATION: &str = "probation.json";
+/// On the founder: why the service has not, and how far it has been put back.
+pub(crate) const PUT_BACK: &str = "put-back.json";
 /// How far `leave` has come.
 pub(crate) const DEPARTURE: &str = "departure.json";
 /// Exists while `recover` replaces the store and the secrets, and has the address that it has chosen.
 pub(crate) const RECOVERY: &str = "recovery.json";
 /// The notes of commands that are under way.
-pub(crate) const NOTES: [&str; 5] = [INVITATION, JOINED, SWITCHING, DEPARTURE, RECOVERY];
+pub(crate) const NOTES: [&str; 7] = [INVITATION, JOINED, SWITCHING, PROBATION, PUT_BACK, DEPARTURE, RECOVERY];
 
 /// What a machine is to its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -55,6 +55,9 @@ pub(crate) trait Installation: Send + Sync {
     /// Checks what a runner needs of the kernel.
     fn check_kernel(&self, settings: &Settings) -> anyhow::Result<()>;
 
+    /// Whether the service, which runs here under the runner, listens on as many ports as `setup` has seen.
+    fn has_all_ports(&self, settings: &Settings) -> anyhow::Result<bool>;
+
     /// Starts the service as it was installed, now and at each boot.
     fn resume_alone(&self, settings: &Settings) -> anyhow::Result<()>;
 
@@ -92,6 +95,9 @@ pub trait Runner: Send + Sync {
 
     /// Whether a runner responds at this address. One with another secret counts, since it may have been recovered.
     fn responds(&self, id: &str, secret_file: &Path, address: SocketAddr) -> anyhow::Result<bool>;
+
+    /// Whether the runner at this address has the service running, and taking clients.
+    fn service_works(&self, id: &str, secret_file: &Path, address: &str) -> anyhow::Result<bool>;
 
     /// Ends the group in this store, so that its runners stop and leave their copies alone. The addresses are those of
     /// the recovered machine. A group that has removed that machine goes on.

@@ -7,6 +7,7 @@
 //! | module | what it does |
 //! | --- | --- |
 //! | `setup`, `plan`, `switch` | begins a group; says what it will cover; moves the data under the runner |
+//! | `probation`, `put_back` | checks that the service works there; otherwise gives the plain one back |
 //! | `join`, `earlier`, `arrival` | adds a machine; ends its earlier membership; waits until it has the data |
 //! | `invite`, `inviter`, `token`, `protocol` | lets the holder of a token in |
 //! | `leave`, `departure`, `restore` | takes a machine out; decides whether it may go; moves the data back |
@@ -42,7 +43,9 @@ mod leave;
 mod linux;
 mod place;
 mod plan;
+mod probation;
 mod protocol;
+mod put_back;
 mod recover;
 mod requirements;
 mod restore;

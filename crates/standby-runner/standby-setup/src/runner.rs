@@ -1,8 +1,9 @@
 //! The runner's own commands, as an operator would call them.
 
-use standby::status::Status;
+use standby::status::{Row, Status};
 
 use crate::home::Home;
+use crate::settings::Settings;
 
 impl Home {
     /// Runs a subcommand on this group.
@@ -14,6 +15,11 @@ impl Home {
     pub(crate) fn status(&self) -> Status {
         let status = self.host.runner.status(&self.settings_file());
         status.unwrap_or_else(|error| Status::unknown(&self.name, "", format!("{error:#}")))
+    }
+
+    /// Whether this machine says that it runs the service, and that this takes clients.
+    pub(crate) fn service_works(&self, settings: &Settings, machine: &Row) -> bool {
+        self.host.runner.service_works(&self.name, settings.secret_file(), &machine.address).unwrap_or(false)
     }
 
     /// With three copies, responses can wait for two and the group can still lose a machine. True if this has changed it.

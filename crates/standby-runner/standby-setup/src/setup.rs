@@ -7,7 +7,7 @@ use anyhow::ensure;
 use managed_service::Service;
 
 use crate::certificates::Authority;
-use crate::home::{Home, NOTES, Role, SECRET, SWITCHING};
+use crate::home::{Home, NOTES, PUT_BACK, Role, SECRET, SWITCHING};
 use crate::host::Host;
 use crate::invite::new_token;
 use crate::settings::{Addresses, Choices, Draft, Settings};
@@ -117,6 +117,10 @@ fn is_for(settings: &Settings, service: &Service) -> bool {
 fn earlier_attempt(home: &Home, service: &Service) -> anyhow::Result<Option<Settings>> {
     let Some(earlier) = home.settings()? else { return Ok(None) };
     home.check_nothing_is_unfinished()?;
+    ensure!(
+        !home.has(PUT_BACK)?,
+        "the last attempt has put the plain service back: run `standby-runner leave --force` on each machine first"
+    );
 
     ensure!(
         home.role()? == Role::Founder && !home.has(SWITCHING)? && is_for(&earlier, service),

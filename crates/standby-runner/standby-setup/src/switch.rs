@@ -1,31 +1,65 @@
 //! Moves the founder's service under the runner, once enough machines have joined.
 //!
-//! The group's record in the store is the point of no return. Until it exists, the service's own directories are the
-//! truth, and a failure starts the service on them again. From then on, only the runner may start it.
+//! The group's record in the store decides which data is the truth. Until it exists, that is the service's own
+//! directories, and a failure starts the service on them again. From then on it is the group's copy, which a service
+//! that fails its [probation](crate::probation) [gets back](crate::put_back).
+
+use std::time::Duration;
 
 use anyhow::Context;
 
-use crate::home::{Home, Role, SWITCHING};
+use crate::home::{Home, PROBATION, Role, SWITCHING};
+use crate::probation::{self, Verdict};
 use crate::protocol::Stage;
+use crate::put_back::PutBack;
 use crate::settings::Settings;
 use crate::state_dir::StateDir;
 
+const LONGEST_START_OF_RUNNER: Duration = Duration::from_secs(10);
+
 /// After an error, it has to be called again.
 pub(crate) fn run(home: &Home, settings: &Settings) -> anyhow::Result<Stage> {
+    if let Some(put_back) = PutBack::noted(home)? {
+        return put_back.carry_out(home, settings).map(failure);
+    }
     home.write_json(SWITCHING, &true)?;
 
     if home.role()? == Role::Founder {
         if let Err(error) = create_group(home, settings)? {
-            tracing::error!("cannot move the service under the runner, so it runs as before: {error:#}");
             give_up(home, settings)?;
-            return Ok(Stage::Failed(format!("{error:#}")));
+            let ip = settings.addresses().ip();
+            return Ok(failure(format!(
+                "the service still runs on {ip} alone, because {error:#}; correct that, and run this again"
+            )));
         }
+        home.write_json(PROBATION, &true)?;
         home.set_role(Role::Member)?;
     }
 
-    home.start_runner()?;
+    if !home.has(PROBATION)? {
+        home.start_runner()?;
+        return Ok(Stage::Switched);
+    }
+    if let Verdict::Failed(reason) = start_on_probation(home, settings)? {
+        tracing::error!("putting the plain service back, because {reason}");
+        return PutBack::new(home, settings, reason)?.carry_out(home, settings).map(failure);
+    }
+
+    home.delete(&[PROBATION])?;
     tracing::info!("the service runs under the runner now");
     Ok(Stage::Switched)
+}
+
+fn failure(explanation: String) -> Stage {
+    tracing::error!("{explanation}");
+    Stage::Failed(explanation)
+}
+
+fn start_on_probation(home: &Home, settings: &Settings) -> anyhow::Result<Verdict> {
+    match home.host.retry_for(LONGEST_START_OF_RUNNER, || home.start_runner()) {
+        Ok(()) => probation::watch(home, settings),
+        Err(error) => Ok(Verdict::Failed(format!("{error:#}"))),
+    }
 }
 
 /// Ends the switch once responses wait for two copies, or at once if the group has a witness in place of a third.

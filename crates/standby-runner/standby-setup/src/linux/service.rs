@@ -1,17 +1,19 @@
 //! The service, as systemd or Docker has it.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 
 use anyhow::{Context, ensure};
-use managed_service::Service;
+use managed_service::{OpenFiles, Service, sockets};
 use transparent_relay::{PrivatePort, Rebinding};
 
 use crate::host::Installation;
 use crate::settings::{Settings, plan_of};
-use crate::survey::{Subject, Survey};
+use crate::survey::{Subject, Survey, random_ports};
 
 /// Stands for the name of a group that has none yet.
 const NEW_GROUP: &str = "new";
+const MOST_DESCRIPTORS: usize = 1_000_000;
 
 pub(super) struct InstalledService;
 
@@ -49,6 +51,26 @@ impl Installation for InstalledService {
             programs.with_context(refusal)?;
         }
         Ok(())
+    }
+
+    /// The runner has moved the ports, so only their number tells.
+    fn has_all_ports(&self, settings: &Settings) -> anyhow::Result<bool> {
+        // The runner itself does not start a project that lacks one.
+        if !matches!(settings.service(), Service::Units(_)) {
+            return Ok(true);
+        }
+        let description = settings.plan()?.describe()?;
+
+        // systemd may hold the ports of socket units by itself.
+        let random = random_ports();
+        let is_of_systemd = |port: &u16| description.ports.iter().any(|address| address.port() == *port);
+        let expected = settings.port_numbers().filter(|port| !random.contains(port) && !is_of_systemd(port));
+
+        let open = OpenFiles::of(&description.pids, MOST_DESCRIPTORS);
+        let own =
+            sockets::listeners().into_iter().filter(|socket| open.socket_inodes.contains(&socket.inode));
+        let present: BTreeSet<u16> = own.map(|socket| socket.port).collect();
+        Ok(present.len() >= expected.collect::<BTreeSet<_>>().len())
     }
 
     fn resume_alone(&self, settings: &Settings) -> anyhow::Result<()> {

@@ -27,6 +27,7 @@ impl Lab {
             world: Mutex::new(world),
             pending: Mutex::default(),
             invitations: Mutex::default(),
+            inviting: Mutex::default(),
             transcript: Mutex::default(),
         }))
     }
@@ -82,6 +83,16 @@ impl Lab {
         assert!(was_pending && self.0.pending.lock().is_none(), "the command has failed: {error:?}");
         self.0.transcript.lock().push(format!("The command is repeated, after {error:?}."));
         self.run(machine, command);
+    }
+
+    /// Runs a command that may fail, and repeats it if a mishap has met it.
+    pub(super) fn attempt(&self, machine: usize, command: impl Fn(&Host) -> anyhow::Result<()>) {
+        let was_pending = self.0.pending.lock().is_some();
+        run_process(|| command(&self.host(machine)));
+
+        if was_pending && self.0.pending.lock().is_none() {
+            self.attempt(machine, command);
+        }
     }
 
     /// Runs a command that must fail with this text.

@@ -56,10 +56,12 @@ impl Process {
             ensure!(invitations.is_needed()?);
             invitations.advance().map(|()| invitations)
         };
-        if is_started(INVITE)
-            && let Some(Ok(invitations)) = run_process(invite)
-        {
-            trial.invitations.lock().insert(self.machine, invitations);
+        // Its own waiting gives the units their turn too.
+        if is_started(INVITE) && trial.inviting.lock().insert(self.machine) {
+            if let Some(Ok(invitations)) = run_process(invite) {
+                trial.invitations.lock().insert(self.machine, invitations);
+            }
+            trial.inviting.lock().remove(&self.machine);
         }
 
         if is_started(DISMISS)
@@ -82,6 +84,7 @@ impl Clock for Process {
     fn sleep(&self, duration: Duration) {
         assert!(self.elapsed() < LONGEST_STORY, "a command never ends");
         self.in_world(|world| world.now += duration.max(SHORTEST_SLEEP));
+        self.in_world(World::fail_over_if_crashing);
         self.in_world(World::settle);
         self.in_world(World::serve_client);
 
@@ -155,6 +158,10 @@ impl Installation for Process {
 
     fn check_kernel(&self, _settings: &Settings) -> anyhow::Result<()> {
         Ok(())
+    }
+
+    fn has_all_ports(&self, _settings: &Settings) -> anyhow::Result<bool> {
+        Ok(true)
     }
 
     fn resume_alone(&self, _settings: &Settings) -> anyhow::Result<()> {
@@ -315,6 +322,15 @@ impl Process {
         let mut removed = None;
         match words {
             ["min-copies", number] => record.min_copies = number.parse()?,
+            ["pause"] => record.is_paused = true,
+            ["resume"] => record.is_paused = false,
+            ["switchover", "--to", address] => {
+                let ip = address.parse::<SocketAddr>()?.ip();
+                let successor = self.in_world(|world| world.machine_at(ip));
+                record.primary = Some(
+                    successor.filter(|number| record.linked.contains(number)).context("it is not ready")?,
+                );
+            }
             ["switchover"] => {
                 let successor = record.linked.iter().find(|number| Some(**number) != record.primary);
                 record.primary = Some(*successor.context("no standby is ready")?);
@@ -406,6 +422,8 @@ impl Runner for Process {
             let healthy = members.iter().filter(|member| member.is_healthy).count();
             Status {
                 exists: Some(true),
+                epoch: Some(record.epoch),
+                paused: Some(record.is_paused),
                 min_copies: Some(record.min_copies),
                 primary: record.primary.map(|number| world.machines[number].ip.to_string()),
                 machines: record.copies.values().map(|ip| row(world, &record, *ip)).collect(),
@@ -419,6 +437,10 @@ impl Runner for Process {
 
     fn responds(&self, _id: &str, _secret_file: &Path, address: SocketAddr) -> anyhow::Result<bool> {
         Ok(self.connects(address))
+    }
+
+    fn service_works(&self, _id: &str, _secret_file: &Path, _address: &str) -> anyhow::Result<bool> {
+        Ok(self.in_world(|world| !world.crashes_under_runner && world.now >= world.end_of_start))
     }
 
     fn dismiss(

@@ -1,5 +1,7 @@
 //! What operators do.
 
+use std::time::Duration;
+
 use super::files::MOUNTS;
 use super::lab::{Lab, MISHAPS, setup_options};
 use super::on_disk::BYTES_OF_A_FILE;
@@ -62,6 +64,58 @@ fn two_machines_join_and_the_service_moves_under_the_runner() {
         lab.join(2, &token, None);
     };
     lab.at_every_step(&MISHAPS, commands, |lab| lab.expect_group_of(&[0, 1, 2]));
+}
+
+/// Machine 0 has run `setup`, and machine 1 has joined. Returns the token too.
+fn before_the_switch(world: World) -> (Lab, String) {
+    let lab = Lab::of(world);
+    let token = lab.setup(0, &Choices::new());
+    lab.join(1, &token, None);
+    (lab, token)
+}
+
+fn expect_plain_service_and_a_way_to_begin_again(lab: &Lab) {
+    lab.expect_service_on(&[0]);
+    lab.refuses(0, "leave --force", |host| setup(host, &setup_options(&Choices::new())));
+
+    (0..3).for_each(|machine| lab.leave_by_force(machine));
+    lab.expect_service_on(&[0]);
+    lab.expect_has_left(0);
+    lab.setup(0, &Choices::new());
+}
+
+#[test]
+fn a_service_that_fails_under_the_runner_is_put_back_with_the_writes_of_all_machines() {
+    let mut world = World::new(3);
+    world.crashes_under_runner = true;
+    let (lab, token) = before_the_switch(world);
+
+    let last_join = |lab: &Lab| lab.attempt(2, |host| join(host, &token, &JoinOptions::default()));
+    lab.at_every_step(&MISHAPS[1..2], last_join, |lab| lab.expect_service_on(&[0]));
+
+    lab.refuses(2, "it has failed again and again", |host| join(host, &token, &JoinOptions::default()));
+    assert!(lab.machine(0).files.tree(&format!("{STATE_DIR}.kept-1")).is_empty());
+    expect_plain_service_and_a_way_to_begin_again(&lab);
+}
+
+#[test]
+fn a_service_whose_runner_does_not_start_is_put_back() {
+    let (lab, token) = before_the_switch(World::new(3));
+    lab.machine(0).has_broken_runner = true;
+
+    lab.refuses(2, "no runner has started it", |host| join(host, &token, &JoinOptions::default()));
+    expect_plain_service_and_a_way_to_begin_again(&lab);
+}
+
+#[test]
+fn join_waits_for_a_service_that_starts_slowly() {
+    let mut world = World::new(3);
+    world.end_of_start = Duration::from_secs(400);
+    let (lab, token) = before_the_switch(world);
+
+    lab.join(2, &token, None);
+    assert!(lab.host(2).clock.elapsed() > Duration::from_secs(400));
+    lab.expect_group_of(&[0, 1, 2]);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! One run of a story: it counts the steps, and lets a mishap strike at one of them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::{Arc, Weak};
 
@@ -29,6 +29,8 @@ pub(super) struct Trial {
     pub(super) pending: Mutex<Option<(Mishap, usize)>>,
     /// The process of each machine's unit for invitations.
     pub(super) invitations: Mutex<BTreeMap<usize, Arc<Invitations>>>,
+    /// The machines on which that process is having its turn.
+    pub(super) inviting: Mutex<BTreeSet<usize>>,
     pub(super) transcript: Mutex<Vec<String>>,
 }
 

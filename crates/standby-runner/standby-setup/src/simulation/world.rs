@@ -38,6 +38,10 @@ pub(super) struct World {
     pub(super) now: Duration,
     /// The number of the client's last acknowledged write.
     pub(super) acknowledged: u64,
+    /// Under a runner, the service takes writes for a moment, and then ends.
+    pub(super) crashes_under_runner: bool,
+    /// Until then, the runner does not say that the service works.
+    pub(super) end_of_start: Duration,
     last_id: u64,
 }
 
@@ -50,6 +54,7 @@ pub(super) struct Machine {
     pub(super) free_bytes: [u64; 3],
     /// Its disk returns other bytes than a copy has written.
     pub(super) spoils_copies: bool,
+    pub(super) has_broken_runner: bool,
     /// Those that systemd keeps starting. They may fail each time.
     pub(super) units: BTreeSet<String>,
     /// That of its member of etcd, while that runs.
@@ -76,6 +81,9 @@ pub(super) struct Cluster {
 #[derive(Clone, Default)]
 pub(super) struct Record {
     pub(super) group: u64,
+    /// It is 0 until a machine has led.
+    pub(super) epoch: u64,
+    pub(super) is_paused: bool,
     pub(super) min_copies: usize,
     pub(super) copies: BTreeMap<u64, IpAddr>,
     pub(super) in_sync: BTreeSet<u64>,
@@ -113,6 +121,7 @@ impl Machine {
             files,
             free_bytes: [1 << 40; 3],
             spoils_copies: false,
+            has_broken_runner: false,
             units: [SERVICE.to_owned()].into(),
             seat: None,
             runner: None,
@@ -170,7 +179,8 @@ impl Machine {
         let has_token =
             settings.api_token_file().is_none_or(|file| self.files.get(file.to_str().unwrap()).is_some());
         let state_dir = settings.state_dir().display().to_string();
-        (has_token && settings.addresses().ip() == self.ip).then_some(Runner { state_dir, secret })
+        (has_token && !self.has_broken_runner && settings.addresses().ip() == self.ip)
+            .then_some(Runner { state_dir, secret })
     }
 
     fn state_dir(&self) -> String {
@@ -189,7 +199,15 @@ impl World {
     pub(super) fn new(count: usize) -> Self {
         let mut machines: Vec<_> = (0..count).map(Machine::new).collect();
         DATA.iter().for_each(|path| machines[0].files.write_durably(path, &content(path, 0)));
-        Self { machines, clusters: Vec::new(), now: Duration::ZERO, acknowledged: 0, last_id: 0 }
+        Self {
+            machines,
+            clusters: Vec::new(),
+            now: Duration::ZERO,
+            acknowledged: 0,
+            crashes_under_runner: false,
+            end_of_start: Duration::ZERO,
+            last_id: 0,
+        }
     }
 
     pub(super) fn new_id(&mut self) -> u64 {
@@ -241,6 +259,16 @@ impl World {
         }
     }
 
+    pub(super) fn fail_over_if_crashing(&mut self) {
+        let records = self.clusters.iter_mut().filter_map(|cluster| cluster.record.as_mut());
+        for record in records.filter(|record| self.crashes_under_runner && !record.is_paused) {
+            if let Some(&last) = record.linked.last() {
+                record.primary = Some(last);
+                record.epoch += 1;
+            }
+        }
+    }
+
     /// A member that has once started cannot start again without its data, nor with that of another seat.
     fn start_store(&mut self, number: usize) -> Option<u64> {
         let id = self.new_id();
@@ -274,7 +302,10 @@ impl World {
         let candidate = runners.iter().find(may_lead).map(|(number, _)| *number);
 
         record.primary = record.primary.filter(|primary| runners.contains_key(primary));
-        record.primary = record.primary.or(candidate.filter(|_| self.now >= record.lease_ends));
+        if record.primary.is_none() && candidate.is_some() && self.now >= record.lease_ends {
+            record.primary = candidate;
+            record.epoch += 1;
+        }
         if record.primary.is_some() || !self.has_quorum(&self.clusters[cluster].seats) {
             record.lease_ends = self.now + EXPIRY;
         }
@@ -360,7 +391,7 @@ impl World {
     /// The client reads and writes, if the service responds. Returns the machines that have got the write.
     pub(super) fn serve_client(&mut self) -> Vec<usize> {
         let records = self.clusters.iter().filter_map(|cluster| cluster.record.as_ref());
-        let groups = records.filter(|record| record.linked.len() >= record.min_copies);
+        let groups = records.filter(|record| record.linked.len() >= record.min_copies && !record.is_paused);
         let with_top = |number: &usize| (*number, format!("{}/data", self.machines[*number].state_dir()));
 
         let mut services: Vec<Vec<_>> =

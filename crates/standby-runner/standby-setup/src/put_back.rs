@@ -1,0 +1,156 @@
+//! Gives the founder its plain service back, after that has failed under the runner.
+//!
+//! The service may have taken writes meanwhile, on any machine, so the group's copy is the truth. The group is paused
+//! and handed to this machine, whose copy then has all writes. Only after the group has ended for good does that copy
+//! go into the service's directories, as when the last machine leaves.
+
+use std::path::PathBuf;
+
+use anyhow::{Context, ensure};
+use serde::{Deserialize, Serialize};
+use standby::Integrity;
+
+use crate::home::{Home, PROBATION, PUT_BACK, Role, SWITCHING};
+use crate::restore::Restore;
+use crate::settings::Settings;
+use crate::state_dir::StateDir;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Step {
+    TakeLatestData,
+    EndGroup,
+    SetOriginalAside,
+    PutDataBack,
+    ReleaseService,
+    /// The note stays until `leave`, so that the switch does not begin again.
+    Done,
+}
+
+/// It is on disk before each step, and each step can be repeated.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct PutBack {
+    /// How the service has failed, as the end of a sentence.
+    reason: String,
+    next: Step,
+    /// Where the files from before the switch go.
+    aside: PathBuf,
+    /// Why the plain service has not started either.
+    #[serde(default)]
+    trouble: Option<String>,
+}
+
+impl PutBack {
+    pub(crate) fn new(home: &Home, settings: &Settings, reason: String) -> anyhow::Result<Self> {
+        let aside = StateDir::of(&home.host, settings).unused_sibling("before")?;
+        Ok(Self { reason, next: Step::TakeLatestData, aside, trouble: None })
+    }
+
+    pub(crate) fn noted(home: &Home) -> anyhow::Result<Option<Self>> {
+        home.read_json(PUT_BACK)
+    }
+
+    /// Returns what to tell the operator. After an error, it has to be called again.
+    pub(crate) fn carry_out(mut self, home: &Home, settings: &Settings) -> anyhow::Result<String> {
+        let host = &home.host;
+        let state_dir = StateDir::of(host, settings);
+        let aside = self.aside.clone();
+        let restore = Restore {
+            disk: home.disk(),
+            directories: settings.directories(),
+            data: state_dir.data(),
+            aside: &aside,
+        };
+        let mut redundant = Vec::new();
+
+        loop {
+            home.write_json(PUT_BACK, &self)?;
+            self.next = match self.next {
+                Step::TakeLatestData => {
+                    let taken =
+                        host.retry(|| restore.check().and_then(|()| take_latest_data(home, settings)));
+                    if let Err(obstacle) = taken {
+                        return self.abandon(home, &obstacle);
+                    }
+                    Step::EndGroup
+                }
+                Step::EndGroup => {
+                    let addresses = settings.addresses();
+                    host.runner.dismiss(&home.name, settings.lock(), addresses.runner, addresses.ip())?;
+                    Step::SetOriginalAside
+                }
+                Step::SetOriginalAside => {
+                    restore.set_originals_aside()?;
+                    Step::PutDataBack
+                }
+                Step::PutDataBack => {
+                    redundant = restore.put_data_back()?;
+                    Step::ReleaseService
+                }
+                Step::ReleaseService => {
+                    // From here on, `leave` must not take this machine for one whose service stays stopped.
+                    home.set_role(Role::Founder)?;
+                    self.trouble =
+                        host.service.resume_alone(settings).err().map(|error| format!("{error:#}"));
+                    state_dir.clear(&redundant)?;
+                    Step::Done
+                }
+                Step::Done => {
+                    home.delete(&[PROBATION, SWITCHING])?;
+                    return Ok(self.explanation(settings));
+                }
+            };
+        }
+    }
+
+    /// Without the latest data here, the service is safer under the runner, whatever it does there.
+    fn abandon(&self, home: &Home, obstacle: &anyhow::Error) -> anyhow::Result<String> {
+        let _ = home.start_runner();
+        let _ = home.call(&["resume"]);
+        home.delete(&[PROBATION, PUT_BACK])?;
+
+        Ok(format!(
+            "the service does not work under the runner, because {}, and it cannot be put back, because \
+             {obstacle:#}; its data is in the group: see `standby-runner status`",
+            self.reason
+        ))
+    }
+
+    fn explanation(&self, settings: &Settings) -> String {
+        let ip = settings.addresses().ip();
+        let outcome = match &self.trouble {
+            None => format!("It runs on {ip} alone again, with all its data."),
+            Some(trouble) => {
+                format!("Its data is back on {ip}, but it does not start there either: {trouble}.")
+            }
+        };
+
+        format!(
+            "the service did not work under the runner, because {}. {outcome} Its files from before the attempt are \
+             in {}. Run `standby-runner leave --force` on each machine, correct the cause, and begin again with \
+             `standby-runner setup`",
+            self.reason,
+            self.aside.display()
+        )
+    }
+}
+
+/// Leaves this machine with its runner stopped, and with every write on its disk. No machine can take another.
+fn take_latest_data(home: &Home, settings: &Settings) -> anyhow::Result<()> {
+    // Only this machine can be the first primary. Its runner may be what does not start.
+    let has_never_run = || home.status().epoch == Some(0);
+    if has_never_run() {
+        home.remove_unit(&home.runner_unit())?;
+    }
+
+    if !has_never_run() {
+        home.start_runner()?;
+        home.call(&["pause"])?;
+        home.call(&["switchover", "--to", &settings.addresses().runner.to_string()])?;
+        home.remove_unit(&home.runner_unit())?;
+        ensure!(home.status().paused == Some(true), "the service is no longer paused");
+    }
+
+    let copy = home.host.runner.copy_in(settings.state_dir())?.context("this machine has lost its copy")?;
+    ensure!(copy.integrity == Integrity::Intact, "this machine's copy may lack changes");
+    home.disk().sync(settings.state_dir())
+}
