@@ -98,12 +98,11 @@ pub fn is_installed(path: &Path) -> bool {
 
 /// Whether many programs keep their files in this directory, so that it cannot follow one service.
 pub fn is_shared(directory: &Path) -> bool {
-    let name = directory.file_name().unwrap_or_default().to_string_lossy();
-    let takes_drop_ins = name.ends_with(".d") || name.starts_with("cron.");
+    let in_etc = directory.strip_prefix("/etc").ok().and_then(|rest| rest.iter().next());
+    let name = in_etc.unwrap_or_default().to_string_lossy();
+    let takes_drop_ins = name.ends_with(".d") || name.starts_with("cron.") || name == "systemd";
 
-    PARENTS.iter().any(|parent| Path::new(parent).starts_with(directory))
-        || takes_drop_ins && directory.parent() == Some(Path::new("/etc"))
-        || directory.starts_with("/etc/systemd")
+    takes_drop_ins || PARENTS.iter().any(|parent| Path::new(parent).starts_with(directory))
 }
 
 /// The highest directory at or above this one that is not shared: `/var/lib/wiki` for `/var/lib/wiki/db/tables`.
@@ -141,7 +140,7 @@ mod tests {
             "/var/lib",
             "/var/cache",
             "/etc/ssl/private",
-            "/etc/pam.d",
+            "/etc/apparmor.d/local",
             "/etc/cron.daily",
             "/etc/systemd/system/a.service.d",
         ] {

@@ -50,7 +50,9 @@ fn show_properties(properties: &str, units: &[String]) -> anyhow::Result<Vec<Uni
 
 pub(crate) fn services_in_use() -> anyhow::Result<Vec<OtherService>> {
     let patterns = ["*.service", "*.timer", "*.socket", "*.path"].map(String::from);
-    Ok(describe::services_in_use(&show_properties(describe::PROPERTIES, &patterns)?))
+    // Without `--all`, a pattern misses the service that waits for its timer.
+    let shown = systemctl(&["show", "--all", "--property", describe::PROPERTIES], &patterns).output()?;
+    Ok(describe::services_in_use(&Unit::parse_all(&shown)))
 }
 
 /// The units that an operator has named, and all that belong to them.

@@ -178,6 +178,9 @@ impl<'a> Search<'a> {
     fn follow_one(&mut self, Lead { path, source }: &Lead) {
         let resolved = self.machine.resolve(path);
         let path = &resolved.path;
+        if resolved.links.iter().any(|link| belongs_to_machine(link)) {
+            return;
+        }
         if self.machine.files.is_remote(path) {
             return self.leave_to_owner(path, source, "it is on a network file system");
         }
@@ -201,7 +204,7 @@ impl<'a> Search<'a> {
 
     /// Another machine must reach the same file by the same path.
     fn take_link(&mut self, link: &Path, source: &Source) {
-        if is_installed(link) || self.machine.packages.has(link) {
+        if is_installed(link) || is_left_out(link) || self.machine.packages.has(link) {
             return;
         }
         match self.machine.own_directory(parent(link)) {
