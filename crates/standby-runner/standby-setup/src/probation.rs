@@ -1,5 +1,6 @@
 //! Decides whether the service has come up under the runner as it ran before.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -12,7 +13,9 @@ use crate::settings::Settings;
 /// A service may listen before it finds that it cannot work.
 const STEADY: Duration = Duration::from_secs(3);
 /// Each primary has an epoch, and gives the service two attempts. This is one for each of three machines.
-const MOST_EPOCHS: u64 = 3;
+const MOST_EPOCHS: usize = 3;
+/// Some failures pass, and three machines can fail within a second.
+const SHORTEST_PROBATION: Duration = Duration::from_secs(20);
 const LONGEST_WITHOUT_PRIMARY: Duration = Duration::from_secs(60);
 const LONGEST_WITHOUT_ALL_PORTS: Duration = Duration::from_secs(120);
 /// A little more than the runner gives a service to start.
@@ -35,17 +38,39 @@ pub(crate) enum Verdict {
     Failed(String),
 }
 
-/// `lasted` is the time for which the service has been in this condition, in this epoch.
-fn verdict(condition: Condition, epoch: u64, lasted: Duration) -> Option<Result<(), &'static str>> {
-    match condition {
-        Condition::Works => (lasted >= STEADY).then_some(Ok(())),
-        _ if epoch > MOST_EPOCHS => Some(Err("it has failed again and again")),
-        Condition::NoPrimary => {
-            (lasted >= LONGEST_WITHOUT_PRIMARY).then_some(Err("no runner has started it"))
-        }
-        Condition::Starting => (lasted >= LONGEST_START).then_some(Err("it has not started in ten minutes")),
-        Condition::LacksPorts => {
-            (lasted >= LONGEST_WITHOUT_ALL_PORTS).then_some(Err("it does not listen on all its ports"))
+/// What has been seen of the service so far. No I/O.
+#[derive(Default)]
+struct Course {
+    /// The last condition and epoch, and since when they have lasted.
+    last: Option<(Condition, u64, Duration)>,
+    /// They rise by any amount, so only their number tells how often the primary has changed.
+    epochs: BTreeSet<u64>,
+}
+
+impl Course {
+    /// `now` counts from the start of the probation. An error says how the service has failed.
+    fn observe(
+        &mut self,
+        condition: Condition,
+        epoch: u64,
+        now: Duration,
+    ) -> Option<Result<(), &'static str>> {
+        let unchanged = self.last.filter(|last| (last.0, last.1) == (condition, epoch));
+        let since = unchanged.map_or(now, |(_, _, since)| since);
+        self.last = Some((condition, epoch, since));
+        self.epochs.extend((epoch > 0).then_some(epoch));
+
+        let keeps_failing =
+            self.epochs.len() > MOST_EPOCHS && now >= SHORTEST_PROBATION || now > 2 * LONGEST_START;
+        let after = |limit: Duration, verdict| (now - since >= limit).then_some(verdict);
+        match condition {
+            Condition::Works => after(STEADY, Ok(())),
+            _ if keeps_failing => Some(Err("it has failed again and again")),
+            Condition::NoPrimary => after(LONGEST_WITHOUT_PRIMARY, Err("no runner has started it")),
+            Condition::Starting => after(LONGEST_START, Err("it has not started in ten minutes")),
+            Condition::LacksPorts => {
+                after(LONGEST_WITHOUT_ALL_PORTS, Err("it does not listen on all its ports"))
+            }
         }
     }
 }
@@ -55,35 +80,28 @@ pub(crate) fn watch(home: &Home, settings: &Settings) -> anyhow::Result<Verdict>
     let clock = &home.host.clock;
     let began = clock.elapsed();
     let mut last_response = began;
-    let mut last_change = (began, None);
+    let mut course = Course::default();
     let mut problem = format!("see `journalctl -u {}`", home.runner_unit());
 
     loop {
         let status = home.status();
-        let now = clock.elapsed();
         // An operator who has paused it is at work on it.
         if status.paused == Some(true) {
             return Ok(Verdict::Passed);
         }
         problem = problems_in(&status).unwrap_or(problem);
 
-        let present = status.epoch.map(|epoch| (condition(home, settings, &status), epoch));
-        if present != last_change.1 {
-            last_change = (now, present);
-        }
-        if let Some((condition, epoch)) = present {
-            last_response = now;
-            match verdict(condition, epoch, now - last_change.0) {
+        if let Some(epoch) = status.epoch {
+            last_response = clock.elapsed();
+            match course.observe(condition(home, settings, &status), epoch, last_response - began) {
                 Some(Ok(())) => return Ok(Verdict::Passed),
                 Some(Err(how)) => return Ok(Verdict::Failed(format!("{how} ({problem})"))),
-                None if now - began > 2 * LONGEST_START => {
-                    return Ok(Verdict::Failed(format!("it does not keep running ({problem})")));
-                }
                 None => {}
             }
         }
 
-        ensure!(now - last_response < LONGEST_WITHOUT_STORE, "cannot watch the service: {}", status.advice);
+        let silence = clock.elapsed() - last_response;
+        ensure!(silence < LONGEST_WITHOUT_STORE, "cannot watch the service: {}", status.advice);
         clock.sleep(MOMENT);
     }
 }
@@ -114,22 +132,27 @@ fn problems_in(status: &Status) -> Option<String> {
 mod tests {
     use super::*;
 
+    /// Each look is an epoch and a time in seconds. Returns whether the service has passed at the last.
+    fn passes(condition: Condition, looks: &[(u64, u64)]) -> Option<bool> {
+        let mut course = Course::default();
+        let observe = |&(epoch, seconds)| course.observe(condition, epoch, Duration::from_secs(seconds));
+        let verdicts: Vec<_> = looks.iter().map(observe).collect();
+        verdicts.last()?.map(|verdict| verdict.is_ok())
+    }
+
+    #[test]
+    fn a_service_passes_once_it_has_worked_for_a_moment_on_one_machine() {
+        assert_eq!(passes(Condition::Works, &[(70, 0), (70, 3)]), Some(true));
+        assert_eq!(passes(Condition::Works, &[(70, 0), (80, 3)]), None);
+    }
+
     #[test]
     fn a_slow_start_is_waited_for_and_a_failing_one_is_not() {
-        let passes = |condition, epoch, seconds| {
-            verdict(condition, epoch, Duration::from_secs(seconds)).map(|verdict| verdict.is_ok())
-        };
-
-        assert_eq!([passes(Condition::Works, 1, 1), passes(Condition::Works, 9, 3)], [None, Some(true)]);
-        assert_eq!(
-            [passes(Condition::Starting, 3, 600), passes(Condition::Starting, 4, 0)],
-            [None, Some(false)]
-        );
-        assert_eq!(passes(Condition::Starting, 1, 700), Some(false));
-        assert_eq!(
-            [passes(Condition::NoPrimary, 0, 30), passes(Condition::NoPrimary, 0, 60)],
-            [None, Some(false)]
-        );
-        assert_eq!(passes(Condition::LacksPorts, 1, 120), Some(false));
+        assert_eq!(passes(Condition::Starting, &[(0, 0), (70, 1), (70, 600)]), None);
+        assert_eq!(passes(Condition::Starting, &[(70, 1), (70, 700)]), Some(false));
+        assert_eq!(passes(Condition::Starting, &[(1, 0), (2, 1), (3, 2), (4, 3)]), None);
+        assert_eq!(passes(Condition::Starting, &[(1, 0), (2, 1), (3, 2), (4, 20)]), Some(false));
+        assert_eq!(passes(Condition::NoPrimary, &[(0, 0), (0, 60)]), Some(false));
+        assert_eq!(passes(Condition::LacksPorts, &[(70, 0), (70, 120)]), Some(false));
     }
 }

@@ -81,7 +81,7 @@ pub(super) struct Cluster {
 #[derive(Clone, Default)]
 pub(super) struct Record {
     pub(super) group: u64,
-    /// It is 0 until a machine has led.
+    /// It is 0 until a machine has led, and rises by any amount.
     pub(super) epoch: u64,
     pub(super) is_paused: bool,
     pub(super) min_copies: usize,
@@ -304,7 +304,7 @@ impl World {
         record.primary = record.primary.filter(|primary| runners.contains_key(primary));
         if record.primary.is_none() && candidate.is_some() && self.now >= record.lease_ends {
             record.primary = candidate;
-            record.epoch += 1;
+            record.epoch += 10;
         }
         if record.primary.is_some() || !self.has_quorum(&self.clusters[cluster].seats) {
             record.lease_ends = self.now + EXPIRY;
