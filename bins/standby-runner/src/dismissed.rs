@@ -12,21 +12,43 @@ const MAY_HAVE_MORE: &str = "; but that machine was not in sync, so this copy ma
                              `standby-runner recover` here";
 
 #[derive(Debug, thiserror::Error, Serialize, Deserialize)]
-#[error(
-    "the group was recovered on {recovered_on} without this machine, whose copy is untouched: run \
-     `standby-runner token` there, and here the line that it prints, with --replace and this machine's address{}",
-    if self.was_in_sync { "" } else { MAY_HAVE_MORE }
-)]
+#[error("{}", self.message())]
 pub(crate) struct Dismissed {
     recovered_on: IpAddr,
     was_in_sync: bool,
+    /// That machine runs the plain service again, which has never worked in this group.
+    #[serde(default)]
+    is_put_back: bool,
 }
 
 impl Dismissed {
+    pub(crate) fn put_back_on(founder: IpAddr) -> Self {
+        Self { recovered_on: founder, was_in_sync: true, is_put_back: true }
+    }
+
+    fn message(&self) -> String {
+        let machine = self.recovered_on;
+        if self.is_put_back {
+            return format!(
+                "the service did not work under the runner, and was put back on {machine}: read why with \
+                 `journalctl -u 'standby-runner-invite-*'` there, and run `standby-runner leave --force` on each machine"
+            );
+        }
+        format!(
+            "the group was recovered on {machine} without this machine, whose copy is untouched: run \
+             `standby-runner token` there, and here the line that it prints, with --replace and this machine's address{}",
+            if self.was_in_sync { "" } else { MAY_HAVE_MORE }
+        )
+    }
+
     /// `None` if an operator has removed the recovered machine from this group, over which it then has no say.
     pub(crate) fn of(record: &Record, old_address: &str, recovered_on: IpAddr) -> Option<Self> {
         let is_listed = record.copies.values().any(|address| address == old_address);
-        is_listed.then(|| Self { recovered_on, was_in_sync: record.is_in_sync_at(old_address) })
+        is_listed.then(|| Self {
+            recovered_on,
+            was_in_sync: record.is_in_sync_at(old_address),
+            is_put_back: false,
+        })
     }
 
     /// To older versions, this looks like the record of another group, at which their runners stop too.

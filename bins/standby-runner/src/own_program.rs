@@ -70,6 +70,14 @@ impl Runner for OwnProgram {
         })
     }
 
+    fn end_group(&self, id: &str, lock: &str, founder: IpAddr) -> anyhow::Result<()> {
+        let id = Id::new(id).map_err(anyhow::Error::msg)?;
+        self.runtime.block_on(async {
+            let lock = gone::lock::dial(lock)?;
+            Store::at(&*lock, &id, COMMAND_TIMEOUT)?.end(founder).await
+        })
+    }
+
     fn copy_in(&self, state_dir: &Path) -> anyhow::Result<Option<CopyState>> {
         let Some(mut marks) = LocalCopy::peek(state_dir)?.filter(|marks| marks.group.is_some()) else {
             return Ok(None);

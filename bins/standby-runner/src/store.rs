@@ -79,6 +79,17 @@ impl Store {
         Ok(())
     }
 
+    /// Ends a group whose service is put back on its first machine.
+    pub(crate) async fn end(&mut self, founder: IpAddr) -> anyhow::Result<()> {
+        match self.read().await {
+            Err(error) if error.is::<Dismissed>() => return Ok(()),
+            read => read?,
+        };
+        let notice = Dismissed::put_back_on(founder).as_record()?;
+        ensure!(self.write_json(notice).await?, "the group has changed just now");
+        Ok(())
+    }
+
     async fn write_json(&mut self, mut json: Value) -> anyhow::Result<bool> {
         json["format"] = FORMAT.into();
         let written = self.register.write(self.version, &json.to_string()).await;

@@ -103,6 +103,9 @@ pub trait Runner: Send + Sync {
     /// the recovered machine. A group that has removed that machine goes on.
     fn dismiss(&self, id: &str, lock: &str, old_address: SocketAddr, new_ip: IpAddr) -> anyhow::Result<()>;
 
+    /// Like [`Runner::dismiss`], for a group whose service is put back on its first machine.
+    fn end_group(&self, id: &str, lock: &str, founder: IpAddr) -> anyhow::Result<()>;
+
     /// `None` if the state directory belongs to no group.
     fn copy_in(&self, state_dir: &Path) -> anyhow::Result<Option<CopyState>>;
 

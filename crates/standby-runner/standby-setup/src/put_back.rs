@@ -74,8 +74,9 @@ impl PutBack {
                     Step::EndGroup
                 }
                 Step::EndGroup => {
-                    let addresses = settings.addresses();
-                    host.runner.dismiss(&home.name, settings.lock(), addresses.runner, addresses.ip())?;
+                    host.retry(|| {
+                        host.runner.end_group(&home.name, settings.lock(), settings.addresses().ip())
+                    })?;
                     Step::SetOriginalAside
                 }
                 Step::SetOriginalAside => {

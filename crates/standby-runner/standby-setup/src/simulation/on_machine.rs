@@ -457,6 +457,10 @@ impl Runner for Process {
         Ok(())
     }
 
+    fn end_group(&self, id: &str, lock: &str, founder: IpAddr) -> anyhow::Result<()> {
+        self.dismiss(id, lock, SocketAddr::new(founder, 7160), founder)
+    }
+
     fn copy_in(&self, state_dir: &Path) -> anyhow::Result<Option<CopyState>> {
         let has_marks = self.host().disk.exists(&state_dir.join("copy.json"))?;
         Ok(has_marks.then_some(CopyState { integrity: Integrity::Intact, reached: None }))
