@@ -19,24 +19,16 @@ pub(super) fn findings(machine: &Machine<'_>, description: &Description, chosen:
     findings.mirrored.extend(chosen.iter().map(|directory| (directory.clone(), Source::Chosen.to_string())));
 
     for volume in &description.directories {
-        let resolved = machine.resolve(volume);
-        let path = resolved.path;
+        let path = machine.resolve(volume).path;
         if OF_THE_KERNEL.iter().any(|top| path.starts_with(top)) || belongs_to_machine(&path) {
             continue;
         }
 
-        let directory = match resolved.entry.map(|entry| entry.kind) {
-            Some(Kind::Directory) => Some(path.clone()).filter(|path| !holds_files_of_machine(path)),
-            Some(Kind::File) => own_parent(machine, &path),
-            _ if machine.files.is_remote(&path) => None,
-            _ => continue,
-        };
-        match directory {
-            Some(directory) => findings.mirrored.insert(directory, "a container may write there".to_owned()),
-            None => findings
-                .undecided
-                .insert(path, "a container may write there, but it cannot be mirrored".to_owned()),
-        };
+        if holds_files_of_machine(&path) {
+            findings.undecided.insert(path, "a container has it, but so does the machine".to_owned());
+        } else {
+            findings.mirrored.insert(path, "a container has it".to_owned());
+        }
     }
 
     let all = findings.directories();
@@ -55,12 +47,4 @@ pub(super) fn findings(machine: &Machine<'_>, description: &Description, chosen:
         }
     }
     findings
-}
-
-/// A file that is mounted by itself can be mirrored only with its directory.
-fn own_parent(machine: &Machine<'_>, file: &Path) -> Option<PathBuf> {
-    let parent = file.parent()?;
-    let is_own =
-        machine.own_directory(parent).is_some() && !["/tmp", "/var/tmp"].map(Path::new).contains(&parent);
-    is_own.then(|| parent.to_owned())
 }

@@ -321,20 +321,20 @@ fn units_that_use_the_data_move_with_it_if_no_machine_needs_its_own() {
 }
 
 #[test]
-fn a_project_has_its_volumes_as_they_are_and_a_single_file_brings_its_directory() {
+fn a_project_has_its_volumes_as_they_are_and_its_other_files_are_copied() {
     let mut example = Example::new();
-    let directories = ["/tmp/a/data", "/srv/b/www", "/run/c", "/etc"];
-    let files = ["/srv/b/b.db", "/root/c.db", "/srv/a/compose.yml", "/srv/b/.env"];
+    let directories = ["/tmp/a/data", "/srv/b", "/srv/b/www", "/run/c", "/etc"];
+    let files = ["/srv/a/compose.yml", "/srv/b/.env"];
     directories.into_iter().for_each(|directory| _ = example.directory(directory));
     files.into_iter().for_each(|file| _ = example.file(file, ""));
 
     let description = Description {
-        directories: directories.iter().chain(&files[..2]).map(PathBuf::from).collect(),
-        settings: files[2..].iter().chain(&["/srv/a/.env"]).map(PathBuf::from).collect(),
+        directories: directories.map(PathBuf::from).into(),
+        settings: files.iter().chain(&["/srv/a/.env"]).map(PathBuf::from).collect(),
         ..Description::default()
     };
     let findings = project::findings(&example.machine(), &description, &[]);
     assert_eq!(keys(&findings.mirrored), "/srv/b /tmp/a/data");
     assert_eq!(keys(&findings.copied), "/srv/a/compose.yml");
-    assert_eq!(keys(&findings.undecided), "/etc /root/c.db");
+    assert_eq!(keys(&findings.undecided), "/etc");
 }
