@@ -1,6 +1,6 @@
 //! Finds data that is named after the host. On another machine the service would not find it, and start empty.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -39,18 +39,18 @@ impl<'a> HostName<'a> {
         Self { name, is_also_a_word_of_the_service, directories, chosen }
     }
 
-    /// Fails if the service writes to such a path now.
-    pub(super) fn check(&self, written: &BTreeSet<PathBuf>) -> anyhow::Result<()> {
-        for file in written {
-            let named = file.ancestors().filter(|path| self.is_in(path)).last();
-            let Some(named) = named else { continue };
+    /// Fails if one of these paths is such data, or lies in it.
+    pub(super) fn check(&self, paths: &BTreeMap<PathBuf, Kind>) -> anyhow::Result<()> {
+        for (path, kind) in paths {
+            let Some(named) = path.ancestors().filter(|above| self.is_in(above)).last() else { continue };
+            let is_file = named == path && *kind != Kind::Directory;
+            let directory = named.parent().filter(|_| is_file).unwrap_or(named);
 
-            let directory = if named == file { file.parent().unwrap_or(file) } else { named };
             if !self.chosen.iter().any(|chosen| chosen == directory) {
                 bail!(
                     "{} is named after this host, so on another machine the service would start without it: set a \
                      fixed name in the service's settings, such as localhost in place of {}, move the data to that \
-                     name, and run this again; if the name does not come from the host, add `--dir {}`",
+                     name, and run this again; if the service does not depend on that name, add `--dir {}`",
                     named.display(),
                     self.name,
                     directory.display()
@@ -60,19 +60,16 @@ impl<'a> HostName<'a> {
         Ok(())
     }
 
-    /// Such a path that is not in use now, and so may only be left over.
-    pub(super) fn first_unused(&self, files: &dyn Files) -> Option<PathBuf> {
-        let is_chosen = |path: &Path| self.chosen.iter().any(|chosen| chosen == path);
-        let mut found = None;
+    /// The entries near the top of its directories. Settings and people's homes have a host's name for other reasons.
+    pub(super) fn upper_entries(&self, files: &dyn Files) -> BTreeMap<PathBuf, Kind> {
+        let has_data =
+            |directory: &&PathBuf| !directory.starts_with("/etc") && !directory.starts_with("/home");
+        let mut found = BTreeMap::new();
 
-        for directory in self.directories.iter().filter(|directory| !directory.starts_with("/etc")) {
+        for directory in self.directories.iter().filter(has_data) {
             files.walk(directory, LONGEST_SEARCH, &mut |path, entry| {
-                let holder = if entry.kind == Kind::Directory { Some(path) } else { path.parent() };
-                if found.is_none() && self.is_in(path) && !holder.is_some_and(is_chosen) {
-                    found = Some(path.to_owned());
-                }
-                let level = path.components().count() - directory.components().count();
-                level < DEEPEST_LEVEL && !is_chosen(path)
+                found.extend(self.is_in(path).then(|| (path.to_owned(), entry.kind.clone())));
+                path.components().count() - directory.components().count() < DEEPEST_LEVEL
             });
         }
         found
@@ -95,11 +92,11 @@ mod tests {
     fn refusal(host: &str, written: &str, chosen: &[PathBuf]) -> Option<String> {
         let directories = ["/var/lib/queue".into()];
         let host_name = HostName::new(host, &["queue.service".to_owned()].into(), &directories, chosen);
-        host_name.check(&[written.into()].into()).err().map(|error| error.to_string())
+        host_name.check(&[(written.into(), Kind::File)].into()).err().map(|error| error.to_string())
     }
 
     #[test]
-    fn data_in_use_under_the_name_of_the_host_is_refused_unless_the_owner_vouches_for_it() {
+    fn data_under_the_name_of_the_host_is_refused_unless_the_owner_vouches_for_it() {
         let said = refusal("m1.example.org", "/var/lib/queue/node@m1/log/1", &[]).unwrap();
         assert!(said.starts_with("/var/lib/queue/node@m1 is named after this host"), "{said}");
         assert!(refusal("m1", "/var/lib/queue/m1.db", &[]).unwrap().ends_with("`--dir /var/lib/queue`"));

@@ -39,7 +39,7 @@ use managed_service::places::is_volatile;
 use managed_service::{Description, OtherService, Service};
 
 use crate::requirements::size_of;
-use files::{Files, LocalFiles};
+use files::{Files, Kind, LocalFiles};
 use greeting::Server;
 use host_name::HostName;
 use machine::Machine;
@@ -123,7 +123,7 @@ impl Survey {
 
                 let all = Service::Units([&named[..], &survey.further_units].concat());
                 let usage = Usage::observe(describe(&all)?);
-                survey.check_host_name(&files, &usage, &findings.directories(), &chosen)?;
+                check_host_name(&files, &usage, &findings.directories(), &chosen)?;
                 (findings, usage)
             }
             _ => (project::findings(&machine, &usage.description, &chosen), usage),
@@ -182,24 +182,20 @@ impl Survey {
             self.leave_undecided(text_of(&path), reason);
         }
     }
+}
 
-    fn check_host_name(
-        &mut self,
-        files: &dyn Files,
-        usage: &Usage,
-        directories: &[PathBuf],
-        chosen: &[PathBuf],
-    ) -> anyhow::Result<()> {
-        let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        let host_name = HostName::new(&host, &usage.description.units, directories, chosen);
-        host_name.check(&usage.written)?;
+fn check_host_name(
+    files: &dyn Files,
+    usage: &Usage,
+    directories: &[PathBuf],
+    chosen: &[PathBuf],
+) -> anyhow::Result<()> {
+    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let host_name = HostName::new(&host, &usage.description.units, directories, chosen);
 
-        if let Some(path) = host_name.first_unused(files) {
-            let reason = "it is named after this host, so the service may not find it on another machine";
-            self.leave_undecided(text_of(&path), reason.to_owned());
-        }
-        Ok(())
-    }
+    let mut paths = host_name.upper_entries(files);
+    paths.extend(usage.written.iter().map(|file| (file.clone(), Kind::File)));
+    host_name.check(&paths)
 }
 
 fn belongings_of_units(
