@@ -249,7 +249,8 @@ impl<'a> Search<'a> {
         if is_settings && source.is_direct() {
             self.add_namesake(place);
         }
-        if is_settings && !source.shows_writing() && !machine.has_own_files(place) {
+        let is_needed_anyway = source.shows_writing() || matches!(source, Source::Link(_));
+        if is_settings && !is_needed_anyway && !machine.has_own_files(place) {
             if source.is_direct() {
                 self.look_inside(place);
             }
