@@ -142,7 +142,11 @@ impl Units {
     pub(crate) fn resume_alone(&self, slice: &Slice) -> anyhow::Result<()> {
         self.set_enabled("enable");
         self.remove_drop_ins(slice)?;
-        systemctl(&["start"], &self.started).output_without_timeout().map(drop)
+
+        // systemd starts them in this order, and refuses a socket whose service runs already.
+        let mut units = self.started.clone();
+        units.sort_by_key(|unit| !unit.ends_with(".socket"));
+        systemctl(&["start"], &units).output_without_timeout().map(drop)
     }
 
     /// Undoes [`Self::take_over`], but keeps the units from starting at a boot.
