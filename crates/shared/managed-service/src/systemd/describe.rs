@@ -1,5 +1,6 @@
 //! Reads from units what they use.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use super::PERMANENT;
@@ -38,8 +39,7 @@ pub(super) fn describe(name: &str, units: &[Unit]) -> Description {
         description.settings.extend(settings(unit));
         description.unit_files.extend(defining_files(unit));
         description.commands.extend(commands(unit));
-        let streams = unit.get("Listen").lines().filter_map(|listener| listener.strip_suffix(" (Stream)"));
-        description.ports.extend(streams.filter_map(|address| address.parse::<std::net::SocketAddr>().ok()));
+        description.ports.extend(open_ports(unit));
 
         if !unit.get("User").is_empty() && unit.get("DynamicUser") != "yes" {
             description.users.insert(unit.get("User").to_owned());
@@ -70,6 +70,12 @@ pub(super) fn services_in_use(units: &[Unit]) -> Vec<OtherService> {
 
 fn is_active_trigger(unit: &Unit) -> bool {
     [".timer", ".socket", ".path"].iter().any(|kind| unit.name().ends_with(kind)) && !unit.is_stopped()
+}
+
+/// Many packages ship a socket for all addresses that is not in use.
+fn open_ports(unit: &Unit) -> Vec<SocketAddr> {
+    let listeners = unit.get("Listen").lines().filter(|_| !unit.is_stopped());
+    listeners.filter_map(|listener| listener.strip_suffix(" (Stream)")?.parse().ok()).collect()
 }
 
 /// `postgresql` for `postgresql@15-main.service`.
@@ -132,6 +138,7 @@ mod tests {
             "Id=wiki@main.service\nUser=wiki\nStateDirectory=wiki\nReadWritePaths=-/etc/wiki \"/srv/my files\"\n\
              CacheDirectory=wiki\nFragmentPath=/opt/wiki/wiki@.service\nDropInPaths=/etc/a.conf /etc/zz-muster.conf\n\
              ExecStart={ path=/bin/wiki ; argv[]=/bin/wiki --config=/etc/w.toml ; ignore_errors=no ; pid=7 }\n\n\
+             Id=wiki@unused.socket\nActiveState=inactive\nListen=[::]:81 (Stream)\n\n\
              Id=wiki.socket\nListen=[::]:80 (Stream)\nListen=/run/wiki.sock (Stream)\nListen=[::]:53 (Datagram)",
         );
         let description = describe("wiki@main.service", &units);
