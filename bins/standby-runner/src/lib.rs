@@ -13,7 +13,7 @@
 //! | `commands` | all other subcommands |
 //! | `copy`, `store` | the state directory; the group's record |
 //! | [`protocol`], `peer` | what machines say to each other; how it travels |
-//! | [`mount_watchdog`] | a helper process that lets a killed runner end |
+//! | [`mount_watchdog`], [`stage`] | helper processes: one lets a killed runner end, and one adds a directory to the mirror |
 //! | `replica` | the receiving end of a mirror, for a standby or a backup |
 
 #![forbid(unsafe_code)]
@@ -42,4 +42,5 @@ mod run;
 mod service_details;
 pub mod settings;
 mod setup;
+pub mod stage;
 mod store;

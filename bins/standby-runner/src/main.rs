@@ -6,10 +6,11 @@ use standby_runner::installer;
 use standby_runner::settings::PROGRAM;
 
 fn main() -> ExitCode {
-    // The guard, the driver and the watchdog are this program, started again. In their processes, these calls never return.
+    // The guard, the driver and the other helpers are this program, started again. In their processes, these calls never return.
     supervise::enter();
     managed_service::enter();
     standby_runner::mount_watchdog::enter();
+    standby_runner::stage::enter();
 
     // The installer's commands do not need the settings that all others do.
     if std::env::args_os()
