@@ -25,6 +25,9 @@ const ROLE: &str = "mirror-stage";
 const FUSE: u32 = 0x6573_5546;
 /// The times of files lag behind the clock by up to this much.
 const COARSEST_TICK: Duration = Duration::from_secs(2);
+/// Each waits for a round trip and three disks. The mount serves twice as many calls, so the service gets its share.
+const SYNCS_AT_ONCE: usize = 4;
+const SYNCS_OF_A_BATCH: usize = 1000;
 
 /// Each is one line of JSON on its input, and gets an [`Answer`] on its output.
 #[derive(Serialize, Deserialize)]
@@ -148,6 +151,7 @@ fn finish(Begun { directory, copy, synced_until }: Begun) -> io::Result<()> {
 fn sync_changes_since(since: SystemTime) -> io::Result<()> {
     let seconds = since.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs().cast_signed();
 
+    let mut changed = Vec::new();
     let mut pending = vec![PathBuf::from(STAGE)];
     while let Some(path) = pending.pop() {
         let file = path.symlink_metadata()?;
@@ -157,8 +161,23 @@ fn sync_changes_since(since: SystemTime) -> io::Result<()> {
             }
         }
         if (file.is_dir() || file.is_file()) && file.ctime() >= seconds {
-            File::open(&path)?.sync_all()?;
+            changed.push(path);
+        }
+        if changed.len() == SYNCS_OF_A_BATCH || pending.is_empty() {
+            sync_all(&std::mem::take(&mut changed))?;
         }
     }
     Ok(())
+}
+
+fn sync_all(paths: &[PathBuf]) -> io::Result<()> {
+    let sync_share = |first: usize| {
+        paths.iter().skip(first).step_by(SYNCS_AT_ONCE).try_for_each(|path| File::open(path)?.sync_all())
+    };
+
+    std::thread::scope(|scope| {
+        let threads: Vec<_> =
+            (0..SYNCS_AT_ONCE).map(|first| scope.spawn(move || sync_share(first))).collect();
+        threads.into_iter().try_for_each(|thread| thread.join().expect("a sync does not panic"))
+    })
 }

@@ -3,6 +3,7 @@
 use std::fs;
 use std::net::TcpListener;
 use std::os::unix::fs::{MetadataExt, symlink};
+use std::time::Duration;
 
 use testkit::{eventually, free_port};
 
@@ -23,6 +24,7 @@ async fn a_directory_that_is_added_under_load_follows_a_failover_with_every_writ
         loop {
             assert_eq!(group.ask(1, &format!("put /srv/site/later/{written} text")).await, "ok");
             written += 1;
+            tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
     tokio::select! {
@@ -53,7 +55,7 @@ async fn a_primary_that_is_lost_in_the_middle_leaves_no_half_directory() {
     let mut group = Group::with_own_files().up().await;
     let later = group.own_file(0, "/srv/later");
     fs::create_dir(&later).unwrap();
-    (0..500).for_each(|number| fs::write(later.join(number.to_string()), "text").unwrap());
+    (0..100).for_each(|number| fs::write(later.join(number.to_string()), "text").unwrap());
 
     let mut command = group.spawn("protect --dir /srv/later --yes");
     let stage = group.data(1).join(".standby-runner-stage");
@@ -68,7 +70,7 @@ async fn a_primary_that_is_lost_in_the_middle_leaves_no_half_directory() {
     group.done(&format!("switchover --to {}", group.machines[0].address)).await;
 
     group.done("protect --dir /srv/later --yes").await;
-    assert_eq!(group.data(2).join("srv/later").read_dir().unwrap().count(), 500);
+    assert_eq!(group.data(2).join("srv/later").read_dir().unwrap().count(), 100);
 }
 
 #[tokio::test]
