@@ -78,8 +78,10 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
 
     let ended = match subcommand {
         "setup" => {
-            let options = setup_options(config, values)?;
-            standby_setup::setup(&host()?, &options)
+            let mut options = setup_options(config, values)?;
+            let host = host()?;
+            options.service = options.service.as_running()?;
+            standby_setup::setup(&host, &options)
         }
         "join" => {
             let options = join_options(config, values)?;

@@ -33,6 +33,8 @@ pub struct ServiceDetails {
     pub uid: Option<u32>,
     /// The ids of the users that its units run as.
     pub users: BTreeMap<String, u32>,
+    /// For a compose project: a checksum of each image.
+    pub images: BTreeMap<String, String>,
     /// For units: the ids that own the service's files, each with its name on this machine if it has one.
     pub owners: BTreeMap<String, Option<String>>,
 }

@@ -179,6 +179,7 @@ const RUN: Subcommand = Subcommand {
         command::COMMAND,
         service::UNIT,
         service::COMPOSE,
+        service::COMPOSE_WITH,
         USER,
         setting(
             "ignore-unprotected",
@@ -337,6 +338,7 @@ const INIT: Subcommand = Subcommand {
         DIRECTORIES,
         service::UNIT,
         service::COMPOSE,
+        service::COMPOSE_WITH,
     ],
     ..subcommand("init", "Create the group, once and on one machine")
 };

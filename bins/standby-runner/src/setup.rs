@@ -25,7 +25,7 @@ impl Setup {
     pub(crate) fn new(address: &str, layout: &Layout, service: &Service) -> Self {
         let words = match service {
             Service::Command(words) | Service::Units(words) => words.join("\0"),
-            Service::Compose(file) => file.display().to_string(),
+            Service::Compose(project) => project.file.display().to_string(),
         };
         Self {
             address: address.to_owned(),

@@ -1,13 +1,13 @@
 //! The Docker engine, and the containers that it runs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
 use serde::{Deserialize, Serialize};
 
-use crate::description::Description;
+use crate::engine::{self, Backing};
 use crate::report::PublishedPort;
 use crate::slice::Slice;
 use crate::tool::Tool;
@@ -74,6 +74,26 @@ pub(crate) fn check_engine(docker: &Tool) -> anyhow::Result<CgroupDriver> {
     Ok(if info.cgroup_driver == "systemd" { CgroupDriver::Systemd } else { CgroupDriver::Cgroupfs })
 }
 
+/// The engine's own directory.
+pub(crate) fn data_root(docker: &Tool) -> anyhow::Result<PathBuf> {
+    Ok(docker.with(["info", "--format", "{{.DockerRootDir}}"]).output()?.trim().into())
+}
+
+/// Where each volume of these containers has its files, by its name.
+pub(crate) fn backings_of(
+    docker: &Tool,
+    containers: &[Container],
+) -> anyhow::Result<BTreeMap<String, Backing>> {
+    let mounts = containers.iter().flat_map(|container| &container.mounts);
+    let names: BTreeSet<&String> = mounts.map(|mount| &mount.name).filter(|name| !name.is_empty()).collect();
+    engine::backings(docker, names)
+}
+
+/// The value of a variable among entries like `NAME=value`.
+pub(crate) fn value_of<'a>(name: &str, mut entries: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    entries.find_map(|entry| entry.strip_prefix(name)?.strip_prefix('='))
+}
+
 /// The options of `docker run` that put the container into the slice, and make it need the permit.
 pub(crate) fn slice_options(slice: &Slice, driver: CgroupDriver) -> [String; 2] {
     [
@@ -114,10 +134,14 @@ fn list_and_inspect(docker: &Tool, label: &str) -> anyhow::Result<Vec<Container>
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct Container {
     name: String,
+    /// A time that sorts as text.
+    pub(crate) created: String,
+    /// The id of its image.
+    pub(crate) image: String,
     pub(crate) state: State,
     config: Config,
     host_config: HostConfig,
-    mounts: Vec<Mount>,
+    pub(crate) mounts: Vec<Mount>,
     network_settings: NetworkSettings,
 }
 
@@ -125,6 +149,7 @@ pub(crate) struct Container {
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct State {
     pub(crate) running: bool,
+    pub(crate) restarting: bool,
     pub(crate) pid: i32,
     pub(crate) exit_code: i32,
 }
@@ -133,12 +158,16 @@ pub(crate) struct State {
 #[serde(default, rename_all = "PascalCase")]
 struct Config {
     labels: Option<BTreeMap<String, String>>,
+    env: Option<Vec<String>>,
+    cmd: Option<Vec<String>>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct HostConfig {
     restart_policy: RestartPolicy,
+    network_mode: String,
+    port_bindings: Option<BTreeMap<String, Option<Vec<Binding>>>>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -149,13 +178,15 @@ struct RestartPolicy {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-struct Mount {
+pub(crate) struct Mount {
+    #[serde(rename = "Type")]
+    kind: String,
     /// That of a volume.
-    name: String,
-    destination: PathBuf,
-    source: PathBuf,
+    pub(crate) name: String,
+    pub(crate) destination: PathBuf,
+    pub(crate) source: PathBuf,
     #[serde(rename = "RW")]
-    is_writable: bool,
+    pub(crate) is_writable: bool,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -182,6 +213,25 @@ struct Network {
     gateway: String,
 }
 
+impl Mount {
+    /// Whether it is a volume whose name Docker has made up.
+    pub(crate) fn is_anonymous(&self) -> bool {
+        self.name.len() == 64 && self.name.chars().all(|c| c.is_ascii_hexdigit())
+    }
+
+    pub(crate) fn is_in_memory(&self) -> bool {
+        self.kind == "tmpfs"
+    }
+
+    /// `volumes` is the result of [`backings_of`].
+    pub(crate) fn backing(&self, volumes: &BTreeMap<String, Backing>) -> Backing {
+        if self.is_in_memory() {
+            return Backing::Memory;
+        }
+        volumes.get(&self.name).cloned().unwrap_or_else(|| Backing::Directory(self.source.clone()))
+    }
+}
+
 impl Container {
     pub(crate) fn name(&self) -> &str {
         self.name.trim_start_matches('/')
@@ -195,9 +245,45 @@ impl Container {
         !matches!(self.host_config.restart_policy.name.as_str(), "" | "no")
     }
 
-    pub(crate) fn writable_directories(&self) -> impl Iterator<Item = &Path> {
-        let writable = self.mounts.iter().filter(|mount| mount.is_writable);
-        writable.map(|mount| mount.source.as_path()).filter(|source| source.is_dir())
+    pub(crate) fn is_always_restarted(&self) -> bool {
+        matches!(self.host_config.restart_policy.name.as_str(), "always" | "unless-stopped")
+    }
+
+    /// Its service in a compose project.
+    pub(crate) fn service(&self) -> &str {
+        self.label("com.docker.compose.service").unwrap_or_default()
+    }
+
+    /// Whether `compose run` has started it, as for a migration.
+    pub(crate) fn is_one_off(&self) -> bool {
+        self.label("com.docker.compose.oneoff") == Some("True")
+    }
+
+    pub(crate) fn is_on_host_network(&self) -> bool {
+        self.host_config.network_mode == "host"
+    }
+
+    pub(crate) fn variable(&self, name: &str) -> Option<&str> {
+        value_of(name, self.config.env.iter().flatten().map(String::as_str))
+    }
+
+    pub(crate) fn command(&self) -> &[String] {
+        self.config.cmd.as_deref().unwrap_or_default()
+    }
+
+    /// The directories and regular files of the host that it may write to. It blocks.
+    pub(crate) fn writable_paths(&self, volumes: &BTreeMap<String, Backing>) -> Vec<PathBuf> {
+        let on_host = |mount: &Mount| match mount.backing(volumes) {
+            Backing::Directory(path) => Some(path),
+            Backing::Elsewhere(_) => Some(mount.source.clone()),
+            Backing::Memory => None,
+        };
+        let is_scratch =
+            |mount: &Mount| mount.is_anonymous() && crate::places::is_volatile(&mount.destination);
+
+        let writable = self.mounts.iter().filter(|mount| mount.is_writable && !is_scratch(mount));
+        let paths = writable.filter_map(on_host).filter(|path| path.is_dir() || path.is_file());
+        paths.collect()
     }
 
     pub(crate) fn addresses(&self) -> Vec<IpAddr> {
@@ -212,36 +298,24 @@ impl Container {
         self.network_settings.networks.iter().flat_map(BTreeMap::values)
     }
 
-    /// Adds its volumes and its published ports.
-    pub(crate) fn add_to(&self, description: &mut Description) {
-        for mount in self.mounts.iter().filter(|mount| mount.is_writable && mount.source.is_dir()) {
-            let is_anonymous = mount.name.len() == 64 && mount.name.chars().all(|c| c.is_ascii_hexdigit());
-            if !is_anonymous {
-                description.directories.insert(mount.source.clone());
-            } else if !crate::places::is_volatile(&mount.destination) {
-                let place = format!("{} in {}", mount.destination.display(), self.name());
-                description
-                    .not_covered
-                    .push(format!("{place}, whose volume has no name: give it one in the compose file"));
-            }
-        }
+    /// The ports of the host that it was created with, whether it runs or not.
+    pub(crate) fn requested_ports(&self) -> BTreeSet<u16> {
+        let bindings = self.host_config.port_bindings.iter().flat_map(BTreeMap::values).flatten().flatten();
+        bindings.filter_map(|binding| binding.host_port.parse().ok()).collect()
+    }
 
+    /// The addresses at which Docker listens for it, each with whether it is one of TCP.
+    pub(crate) fn published(&self) -> Vec<(SocketAddr, bool)> {
+        let address_of = |binding: &Binding| {
+            Some(SocketAddr::new(binding.host_ip.parse().ok()?, binding.host_port.parse().ok()?))
+        };
+
+        let mut published = Vec::new();
         for (inside, bindings) in self.network_settings.ports.iter().flatten() {
-            for Binding { host_ip, host_port } in bindings.iter().flatten() {
-                let address = host_ip
-                    .parse()
-                    .ok()
-                    .zip(host_port.parse().ok())
-                    .map(|(ip, port)| SocketAddr::new(ip, port));
-                match inside.ends_with("/tcp") {
-                    true => description.ports.extend(address),
-                    false => description
-                        .not_covered
-                        .push(format!("UDP port {host_port}, which will work only on the primary")),
-                }
-            }
+            let addresses = bindings.iter().flatten().filter_map(address_of);
+            published.extend(addresses.map(|address| (address, inside.ends_with("/tcp"))));
         }
-        description.not_covered.dedup();
+        published
     }
 
     /// Its published ports, without those on a loopback address.

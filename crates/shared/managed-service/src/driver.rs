@@ -92,7 +92,7 @@ fn drive(slice: &Slice, mut manager: impl Manager) -> anyhow::Result<i32> {
 
 /// Returns the exit code and the reason if the service ends by itself, and `None` at SIGTERM.
 fn watch(slice: &Slice, manager: &mut impl Manager, signals: &Receiver<i32>) -> Option<(i32, String)> {
-    let mut has_reported = false;
+    let mut reported = None;
     let mut has_had_processes = false;
     loop {
         let progress = match manager.progress() {
@@ -115,16 +115,16 @@ fn watch(slice: &Slice, manager: &mut impl Manager, signals: &Receiver<i32>) -> 
                         format!("the service was stopped, because {reason}, and could not be fenced"),
                     ));
                 }
-                if !has_reported {
-                    report(&Report::Started(started));
-                    has_reported = true;
+                if reported.as_ref() != Some(&started) {
+                    report(&Report::Started(started.clone()));
+                    reported = Some(started);
                 }
-                has_had_processes = !main_pids.is_empty();
+                has_had_processes = !main_pids.is_empty() || manager.next_look().is_some();
                 Some(main_pids)
             }
         };
 
-        match wait_for_change(main_pids.as_deref(), signals) {
+        match wait_for_change(main_pids.as_deref(), manager.next_look(), signals) {
             Some(SIGTERM) => return None,
             Some(SIGHUP) if manager.reload() => {}
             Some(signal) => pass_on(signal, main_pids.as_deref().unwrap_or_default()),
@@ -134,16 +134,21 @@ fn watch(slice: &Slice, manager: &mut impl Manager, signals: &Receiver<i32>) -> 
 }
 
 /// Waits until it is worth asking the manager again, or returns the signal that comes first.
-fn wait_for_change(main_pids: Option<&[i32]>, signals: &Receiver<i32>) -> Option<i32> {
+fn wait_for_change(
+    main_pids: Option<&[i32]>,
+    next_look: Option<Instant>,
+    signals: &Receiver<i32>,
+) -> Option<i32> {
     let is_alive = |pid: &i32| Pid::from_raw(*pid).is_some_and(|pid| test_kill_process(pid).is_ok());
 
-    let began = Instant::now();
+    let idle_time = if main_pids.is_some() { IDLE_INTERVAL } else { Duration::ZERO };
+    let deadline = next_look.unwrap_or_else(|| Instant::now() + idle_time);
     loop {
         if let Ok(signal) = signals.recv_timeout(POLL_INTERVAL) {
             return Some(signal);
         }
-        let is_unchanged = main_pids.is_some_and(|pids| pids.iter().all(is_alive));
-        if !is_unchanged || began.elapsed() >= IDLE_INTERVAL {
+        let is_unchanged = main_pids.unwrap_or_default().iter().all(is_alive);
+        if !is_unchanged || Instant::now() >= deadline {
             return None;
         }
     }

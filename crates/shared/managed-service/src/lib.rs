@@ -16,7 +16,7 @@
 //! | `aftermath` | stops a service without a slice after its runner was killed |
 //! | `description`, `open_files`, [`sockets`], [`places`] | what a service uses, and which of it is data |
 //! | `driver`, `report` | the guard's child, and what it tells the runner |
-//! | `manager`, `systemd`, `compose`, `docker`, `tool` | the managers, through their command lines |
+//! | `manager`, `systemd`, `compose`, `docker`, `engine`, `tool` | the managers, through their command lines |
 //! | `sync` | puts what they have written on disk |
 
 #![forbid(unsafe_code)]
@@ -26,6 +26,7 @@ mod compose;
 mod description;
 mod docker;
 mod driver;
+mod engine;
 mod managed;
 mod manager;
 mod open_files;
@@ -40,6 +41,7 @@ mod sync;
 mod systemd;
 mod tool;
 
+pub use compose::{ComposeProject, EngineNeeds};
 pub use description::{Description, OtherService, pids_in_cgroup};
 pub use managed::{Findings, Inspector, Launch, Managed};
 pub use open_files::OpenFiles;

@@ -6,7 +6,7 @@ use std::time::SystemTime;
 
 use supervise::Fence;
 
-use crate::compose::{Definition, Project};
+use crate::compose::{Deployment, Reading};
 use crate::slice::{Claim, Slice};
 use crate::systemd::Units;
 
@@ -38,7 +38,7 @@ pub struct Managed {
 pub(crate) enum Parts {
     None,
     Units(Slice, Units),
-    Project(Project),
+    Project(Box<Deployment>),
 }
 
 impl Managed {
@@ -55,7 +55,7 @@ impl Managed {
         match &self.parts {
             Parts::None => Ok(Vec::new()),
             Parts::Units(_, units) => units.running(),
-            Parts::Project(project) => project.running_strays(),
+            Parts::Project(deployment) => deployment.project.running_strays(),
         }
     }
 
@@ -83,16 +83,21 @@ pub struct Findings {
     pub obstacle: Option<String>,
     /// The ids of the users that its units run as.
     pub users: BTreeMap<String, u32>,
+    /// For each image of its project, a checksum that is equal on machines with equal images.
+    pub images: BTreeMap<String, String>,
     /// Containers of the project that someone had started beside the runner. They have been stopped.
     pub stopped_strays: Vec<String>,
 }
+
+/// Files, each with the time of its last change.
+type Versions = Vec<(PathBuf, Option<SystemTime>)>;
 
 /// Looks after the units or the project of a service, on every machine.
 #[derive(Debug)]
 pub struct Inspector {
     parts: Parts,
     /// Reading a project takes a second, so it is read again only when its files have changed.
-    last_read: Option<(Vec<Option<SystemTime>>, Definition)>,
+    last_read: Option<(Versions, Reading)>,
 }
 
 impl Inspector {
@@ -102,7 +107,7 @@ impl Inspector {
         let inspected = match self.parts.clone() {
             Parts::None => Ok(()),
             Parts::Units(slice, units) => units.inspect(&slice, locate).map(|users| findings.users = users),
-            Parts::Project(project) => self.inspect_project(&project, locate, &mut findings),
+            Parts::Project(deployment) => self.inspect_project(&deployment, locate, &mut findings),
         };
 
         findings.obstacle = inspected.err().map(|error| format!("{error:#}"));
@@ -111,25 +116,41 @@ impl Inspector {
 
     fn inspect_project(
         &mut self,
-        project: &Project,
+        deployment: &Deployment,
         locate: &dyn Fn(&Path) -> PathBuf,
         findings: &mut Findings,
     ) -> anyhow::Result<()> {
-        let located = project.located(locate);
-        let definition = self.read(&located)?;
+        let project = &deployment.project;
+        let reading = self.read(deployment, locate);
 
-        findings.stopped_strays = project.stop_strays(&project.name(&located, definition))?;
-        project.check_images(definition)
+        // Containers must not run beside the runner even while the project's files cannot be read.
+        let name_in_files = reading.as_ref().ok().map(|reading| &reading.name);
+        if let Some(name) = project.selection.name.as_ref().or(name_in_files) {
+            findings.stopped_strays = project.stop_strays(name)?;
+        }
+
+        let reading = reading?;
+        findings.images = deployment.fingerprints(reading);
+        deployment.check_images(reading, &findings.images)?;
+        if deployment.has_standbys { deployment.check_surroundings(reading) } else { Ok(()) }
     }
 
-    fn read(&mut self, project: &Project) -> anyhow::Result<&Definition> {
-        let modified = |file: &PathBuf| file.metadata().and_then(|file| file.modified()).ok();
-        let times: Vec<_> = project.sources().iter().map(modified).collect();
+    fn read(
+        &mut self,
+        deployment: &Deployment,
+        locate: &dyn Fn(&Path) -> PathBuf,
+    ) -> anyhow::Result<&Reading> {
+        let with_time = |file: PathBuf| {
+            let modified = file.metadata().and_then(|file| file.modified()).ok();
+            (file, modified)
+        };
+        let versions: Versions =
+            deployment.project.located(locate).sources().into_iter().map(with_time).collect();
 
         let current = match self.last_read.take() {
-            Some((known, definition)) if known == times => definition,
-            _ => project.read()?,
+            Some((known, reading)) if known == versions => reading,
+            _ => deployment.project.read_located(locate)?,
         };
-        Ok(&self.last_read.insert((times, current)).1)
+        Ok(&self.last_read.insert((versions, current)).1)
     }
 }

@@ -1,5 +1,7 @@
 //! What a driver needs of systemd and of compose.
 
+use std::time::Instant;
+
 use crate::report::Started;
 use crate::tool::Tool;
 
@@ -12,6 +14,11 @@ pub(crate) trait Manager {
     fn start(&mut self) -> anyhow::Result<()>;
 
     fn progress(&mut self) -> anyhow::Result<Progress>;
+
+    /// When [`Self::progress`] has something to do, even if no process ends before.
+    fn next_look(&self) -> Option<Instant> {
+        None
+    }
 
     /// The command that stops all parts in their order. Whatever is left afterwards is killed by the guard.
     fn stop_command(&self) -> Tool;

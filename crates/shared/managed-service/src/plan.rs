@@ -11,7 +11,7 @@ use daemon::Failure;
 use supervise::Fence;
 
 use crate::aftermath;
-use crate::compose::{Deployment, Project};
+use crate::compose::{self, ComposeProject, Deployment, EngineNeeds, Project};
 use crate::description::Description;
 use crate::docker::{self, CgroupDriver, LABEL};
 use crate::driver::Task;
@@ -33,11 +33,22 @@ pub enum Service {
     Command(Vec<String>),
     /// systemd units.
     Units(Vec<String>),
-    /// The project of a compose file.
-    Compose(PathBuf),
+    /// A compose project.
+    Compose(ComposeProject),
 }
 
 impl Service {
+    /// For a compose project, the one that runs from its file, with all that it was started with. It blocks.
+    ///
+    /// # Errors
+    /// If a runner could not start the same containers from the project's files, or not mirror their data.
+    pub fn as_running(&self) -> anyhow::Result<Self> {
+        match self {
+            Self::Compose(project) => compose::as_running(project).map(Self::Compose),
+            Self::Command(_) | Self::Units(_) => Ok(self.clone()),
+        }
+    }
+
     /// The warning about a command that calls Docker or systemd where no runner can fence that, as in a script.
     pub fn hidden_call_warning(&self) -> Option<String> {
         let Self::Command(words) = self else { return None };
@@ -78,6 +89,8 @@ pub struct Options<'a> {
     pub changes_user: bool,
     /// The directories that this machine may get only from other machines.
     pub mirrored: Vec<PathBuf>,
+    /// Where a standby has those directories, under their whole paths.
+    pub copy: Option<PathBuf>,
 }
 
 /// How a service will be run. Making a plan changes nothing.
@@ -108,7 +121,7 @@ enum Method {
     /// With the arguments of the operator's own `compose up`, if that is the command.
     Project {
         slice: Slice,
-        deployment: Deployment,
+        deployment: Box<Deployment>,
         up_arguments: Option<Vec<String>>,
     },
 }
@@ -124,7 +137,7 @@ impl Plan {
             Service::Units(names) => {
                 Self::of_units(names, systemd::PERMANENT, options).map_err(refusal("unit"))
             }
-            Service::Compose(file) => Self::of_compose_file(file, options),
+            Service::Compose(project) => Self::of_project(project, options),
         }
     }
 
@@ -141,24 +154,22 @@ impl Plan {
         Ok(Self { warnings, ..Self::of(Method::Units { slice, units, directory }) })
     }
 
-    fn of_compose_file(file: &Path, options: &Options<'_>) -> anyhow::Result<Self> {
+    fn of_project(named: &ComposeProject, options: &Options<'_>) -> anyhow::Result<Self> {
         let refuse = refusal("compose");
         requirements::of_slice().map_err(&refuse)?;
         let slice = Slice::new(options.owner, options.id).map_err(&refuse)?;
-        let project = Project::of_file(file).map_err(&refuse)?;
+        let project = Project::of_settings(named).map_err(&refuse)?;
 
-        let is_mirrored = options.mirrored.iter().any(|directory| file.starts_with(directory));
-        let published_ports =
-            match project.read().and_then(|mut definition| definition.take_ports(&options.kept_ports)) {
-                Ok(taken) => taken.iter().map(|port| port.public).collect(),
-                // This machine's own version may be missing or outdated. Each start reads the file again.
-                Err(_) if is_mirrored => options.kept_ports.clone(),
-                Err(reason) => return Err(refuse(reason)),
-            };
+        let is_mirrored = options.mirrored.iter().any(|directory| named.file.starts_with(directory));
+        let published_ports = match compose::published_among_kept(&project, options) {
+            Ok(published) => published,
+            // This machine's own version may be missing or outdated. Each start reads the file again.
+            Err(_) if is_mirrored => options.kept_ports.clone(),
+            Err(reason) => return Err(refuse(reason)),
+        };
 
         // No refusal, because the engine may be back when the runner is restarted.
-        let cgroup_driver = docker::check_engine(&project.docker)?;
-        let deployment = Deployment { project, cgroup_driver, kept_ports: options.kept_ports.clone() };
+        let deployment = Box::new(Deployment::new(project, options)?);
         Ok(Self { published_ports, ..Self::of(Method::Project { slice, deployment, up_arguments: None }) })
     }
 
@@ -209,11 +220,10 @@ impl Plan {
                     named_services(&arguments).is_empty(),
                     "the command starts only a part of its project: give that a file of its own"
                 );
-                let cgroup_driver = docker::check_engine(&docker)?;
-                let project = Project::of_options(docker, compose, options)?;
-                project.read()?;
+                let deployment =
+                    Box::new(Deployment::attached(Project::of_options(docker, compose, options)?)?);
+                deployment.project.read()?;
 
-                let deployment = Deployment { project, cgroup_driver, kept_ports: Vec::new() };
                 Method::Project { slice, deployment, up_arguments: Some(arguments) }
             }
         };
@@ -244,8 +254,30 @@ impl Plan {
     pub fn describe(&self) -> anyhow::Result<Description> {
         match &self.method {
             Method::Units { units, .. } => units.describe(),
-            Method::Project { deployment, .. } => deployment.project.describe(),
+            Method::Project { deployment, .. } => deployment.describe(),
             Method::Direct(_) | Method::Container { .. } => Ok(Description::default()),
+        }
+    }
+
+    /// What another machine's Docker engine must have. `None` unless the service is a compose project.
+    ///
+    /// # Errors
+    /// If the project cannot be read, or Docker does not tell.
+    pub fn engine_needs(&self) -> anyhow::Result<Option<EngineNeeds>> {
+        match &self.method {
+            Method::Project { deployment, .. } => deployment.engine_needs().map(Some),
+            Method::Units { .. } | Method::Direct(_) | Method::Container { .. } => Ok(None),
+        }
+    }
+
+    /// The files without which a compose project cannot be read. Empty for other services.
+    ///
+    /// # Errors
+    /// If this machine's own version of the project cannot be read.
+    pub fn project_files(&self) -> anyhow::Result<Vec<PathBuf>> {
+        match &self.method {
+            Method::Project { deployment, .. } => deployment.defining_files(),
+            Method::Units { .. } | Method::Direct(_) | Method::Container { .. } => Ok(Vec::new()),
         }
     }
 
@@ -314,15 +346,18 @@ impl Plan {
             }
             Method::Project { slice, deployment, up_arguments } => {
                 let claim = slice.claim_any()?;
-                let project = deployment.project.clone();
-                let fence = claim.fence(&docker::stop_command(&project.docker, claim.slice.name()))?;
+                let fence =
+                    claim.fence(&docker::stop_command(&deployment.project.docker, claim.slice.name()))?;
+                deployment.store_variables(&claim.slice)?;
 
                 let is_driver = up_arguments.is_none();
                 let task = match up_arguments {
-                    Some(arguments) => Task::AttachedProject(claim.slice.clone(), deployment, arguments),
-                    None => Task::Project(claim.slice.clone(), deployment),
+                    Some(arguments) => {
+                        Task::AttachedProject(claim.slice.clone(), *deployment.clone(), arguments)
+                    }
+                    None => Task::Project(claim.slice.clone(), *deployment.clone()),
                 };
-                (Launch { words: task.command()?, fence, is_driver }, Some(claim), Parts::Project(project))
+                (Launch { words: task.command()?, fence, is_driver }, Some(claim), Parts::Project(deployment))
             }
         };
         Ok(Managed { launch, warnings, claim, parts })

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// One report.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Report {
-    /// All units or containers have started.
+    /// All units or containers have started. It comes again when a restart has changed something.
     Started(Started),
     /// Why the service has ended without being asked to, and where its log is.
     Ended(String),
@@ -21,8 +21,15 @@ pub struct Started {
     pub ports: Vec<ContainerPort>,
     /// The ports that Docker still publishes to the network.
     pub published: Vec<PublishedPort>,
-    /// The directories of the host that a container may write to.
+    /// The directories and files of the host that a container may write to.
     pub volumes: Vec<PathBuf>,
+}
+
+impl Started {
+    /// Whether the container of one of its ports has exited since. It blocks.
+    pub fn is_outdated(&self) -> bool {
+        self.ports.iter().any(|port| std::fs::read_link(format!("/proc/{}/ns/net", port.pid)).is_err())
+    }
 }
 
 /// A port in a container.

@@ -194,7 +194,7 @@ pub(crate) fn close_abandoned() {
     });
 }
 
-fn cgroup_of(pid: i32) -> Option<PathBuf> {
+pub(crate) fn cgroup_of(pid: i32) -> Option<PathBuf> {
     let rows = fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
     let path = rows.lines().find_map(|row| row.strip_prefix("0::/"))?;
     Some(Path::new(CGROUPS).join(path))

@@ -1,5 +1,6 @@
 //! Runs the command-line tools of systemd and Docker.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read, Seek};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -46,7 +47,10 @@ impl Tool {
     }
 
     /// Like [`Self::output`], with another time limit.
-    pub(crate) fn output_within(&self, timeout: Duration) -> anyhow::Result<String> {
+    ///
+    /// # Errors
+    /// If it fails, or takes longer.
+    pub fn output_within(&self, timeout: Duration) -> anyhow::Result<String> {
         self.run(Some(timeout))
     }
 
@@ -58,12 +62,26 @@ impl Tool {
         self.run(None)
     }
 
+    /// Runs it with these variables in place of this process's.
+    pub(crate) fn output_in(
+        &self,
+        environment: &BTreeMap<String, String>,
+        timeout: Duration,
+    ) -> anyhow::Result<String> {
+        let mut command = self.command();
+        command.env_clear().envs(environment);
+        self.run_as(command, Some(timeout))
+    }
+
     fn run(&self, timeout: Option<Duration>) -> anyhow::Result<String> {
+        self.run_as(self.command(), timeout)
+    }
+
+    fn run_as(&self, mut command: Command, timeout: Option<Duration>) -> anyhow::Result<String> {
         // Files, because a pipe that nobody reads would block the program.
         let stdout = File::from(memfd_create("stdout", MemfdFlags::CLOEXEC)?);
         let stderr = File::from(memfd_create("stderr", MemfdFlags::CLOEXEC)?);
 
-        let mut command = self.command();
         command.stdin(Stdio::null()).stdout(stdout.try_clone()?).stderr(stderr.try_clone()?);
         let child = command.spawn().map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => anyhow!("the program {} is not installed", self.0[0]),

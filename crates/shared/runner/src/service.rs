@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use daemon::settings::{Problems, Values, key};
-use managed_service::{Findings, Inspector, Launch, Managed, Options, Plan, Service};
+use managed_service::{ComposeProject, Findings, Inspector, Launch, Managed, Options, Plan, Service};
 use supervise::Spec;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::command;
-pub use crate::settings::{COMPOSE, UNIT};
+pub use crate::settings::{COMPOSE, COMPOSE_WITH, UNIT};
 
 const INSPECT_EVERY: Duration = Duration::from_secs(5);
 /// A manager that takes longer than this would not start the service in time either.
@@ -44,21 +44,34 @@ pub fn read_installed(values: &Values, problems: &mut Problems) -> Option<Servic
             "a service is either `unit` or `compose`: remove one of them",
         );
     }
-    named_service(values)
+    named_service(values).unwrap_or_else(|mistake| {
+        problems.report(values, key!("compose-with"), mistake);
+        values.opt_path(key!("compose")).map(|file| Service::Compose(file.into()))
+    })
 }
 
-fn named_service(values: &Values) -> Option<Service> {
+/// The error is what is wrong with `compose-with`, which not every runner has.
+fn named_service(values: &Values) -> Result<Option<Service>, String> {
     let units = values.texts(key!("unit"));
+    let entries =
+        if values.knows(key!("compose-with")) { values.texts(key!("compose-with")) } else { Vec::new() };
+
     match values.opt_path(key!("compose")) {
-        Some(file) => Some(Service::Compose(std::path::absolute(&file).unwrap_or(file))),
-        None => (!units.is_empty()).then_some(Service::Units(units)),
+        Some(file) => {
+            let project = ComposeProject::new(std::path::absolute(&file).unwrap_or(file), &entries)?;
+            Ok(Some(Service::Compose(project)))
+        }
+        None if !entries.is_empty() => {
+            Err("it needs the setting `compose`: add that, or remove this".to_owned())
+        }
+        None => Ok((!units.is_empty()).then_some(Service::Units(units))),
     }
 }
 
 /// Extra check for `--check-config`: warns if this host lacks the units or the project, or what they need. Only a
 /// warning, as for a [command](command::check).
 pub fn check(values: &Values, problems: &mut Problems, command_variable: &str) {
-    let installed = values.knows(key!("unit")).then(|| named_service(values)).flatten();
+    let installed = values.knows(key!("unit")).then(|| named_service(values).ok()?).flatten();
     let Some(service) = installed else { return command::check(values, problems, command_variable) };
     let key = if matches!(service, Service::Units(_)) { key!("unit") } else { key!("compose") };
 

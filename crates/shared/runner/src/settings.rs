@@ -13,6 +13,7 @@ pub(crate) static PROGRAM: Program = Program {
         COMMAND,
         UNIT,
         COMPOSE,
+        COMPOSE_WITH,
         CHECK_CMD,
         CHECK_URL,
         CHECK_INTERVAL,
@@ -57,6 +58,12 @@ pub const COMPOSE: Setting =
     Setting::new("compose", Kind::Path, "Run the project of this compose file in place of a command")
         .flag("compose")
         .value_name("FILE")
+        .group(CHILD)
+        .at_start();
+/// The setting `compose-with`. Its variables may be passwords.
+pub const COMPOSE_WITH: Setting =
+    Setting::new("compose-with", Kind::Texts, "What else selects the compose project, each as KEY=VALUE")
+        .secret()
         .group(CHILD)
         .at_start();
 /// The setting `check.cmd`.

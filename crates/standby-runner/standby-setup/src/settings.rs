@@ -6,8 +6,8 @@ use std::fmt::Display;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
-use anyhow::{bail, ensure};
-use managed_service::Service;
+use anyhow::{anyhow, bail, ensure};
+use managed_service::{ComposeProject, Options, Plan, STANDBY, Service};
 use serde::Deserialize;
 use toml_edit::{Array, DocumentMut, Value, table, value};
 
@@ -90,6 +90,8 @@ struct Keys {
     #[serde(default)]
     unit: Vec<String>,
     compose: Option<PathBuf>,
+    #[serde(default)]
+    compose_with: Vec<String>,
     directories: Vec<PathBuf>,
     #[serde(default)]
     ports: Vec<String>,
@@ -112,6 +114,7 @@ struct ApiKeys {
 pub(crate) struct Settings {
     text: String,
     keys: Keys,
+    service: Service,
 }
 
 /// What `setup` has decided.
@@ -143,7 +146,10 @@ impl Draft<'_> {
         file["state-dir"] = value(text(&self.state_dir));
         match self.service {
             Service::Units(units) => file["unit"] = value(Array::from_iter(units)),
-            Service::Compose(compose_file) => file["compose"] = value(text(compose_file)),
+            Service::Compose(project) => {
+                file["compose"] = value(text(&project.file));
+                file["compose-with"] = value(Array::from_iter(project.entries()));
+            }
             Service::Command(_) => bail!("a plain command is set up by hand"),
         }
         file["directories"] = value(Array::from_iter(self.directories.iter().map(text)));
@@ -168,7 +174,15 @@ impl Draft<'_> {
 
 impl Settings {
     pub(crate) fn parse(text: &str) -> anyhow::Result<Self> {
-        Ok(Self { text: text.to_owned(), keys: toml::from_str(text)? })
+        let keys: Keys = toml::from_str(text)?;
+        let service = match keys.compose.clone() {
+            Some(file) => {
+                let project = ComposeProject::new(file, &keys.compose_with);
+                Service::Compose(project.map_err(|mistake| anyhow!("cannot use `compose-with`: {mistake}"))?)
+            }
+            None => Service::Units(keys.unit.clone()),
+        };
+        Ok(Self { text: text.to_owned(), keys, service })
     }
 
     pub(crate) fn text(&self) -> &str {
@@ -230,12 +244,19 @@ impl Settings {
     }
 
     pub(crate) fn service(&self) -> Service {
-        self.keys.compose.clone().map_or_else(|| Service::Units(self.keys.unit.clone()), Service::Compose)
+        self.service.clone()
     }
 
     /// The service as the runner would run it. It fails if this machine cannot, and changes nothing.
-    pub(crate) fn plan(&self) -> anyhow::Result<managed_service::Plan> {
-        plan_of(self.id(), &self.service())
+    pub(crate) fn plan(&self) -> anyhow::Result<Plan> {
+        let options = Options {
+            owner: STANDBY,
+            id: self.id(),
+            mirrored: self.directories().to_vec(),
+            copy: Some(self.state_dir().join(crate::state_dir::DATA)),
+            ..Options::default()
+        };
+        Plan::new(&self.service, &options)
     }
 
     /// The same settings, with this text for one key.
@@ -294,11 +315,8 @@ impl Settings {
     }
 }
 
-pub(crate) fn plan_of(id: &str, service: &Service) -> anyhow::Result<managed_service::Plan> {
-    managed_service::Plan::new(
-        service,
-        &managed_service::Options { owner: managed_service::STANDBY, id, ..Default::default() },
-    )
+pub(crate) fn plan_of(id: &str, service: &Service) -> anyhow::Result<Plan> {
+    Plan::new(service, &Options { owner: STANDBY, id, ..Options::default() })
 }
 
 #[cfg(test)]

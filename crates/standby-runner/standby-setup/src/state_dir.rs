@@ -10,6 +10,9 @@ use crate::disk::{Disk, Kind};
 use crate::host::Host;
 use crate::settings::Settings;
 
+/// The entry of a state directory that has the service's files.
+pub(crate) const DATA: &str = "data";
+
 /// For the store, and for the runner's own files.
 const SPARE_BYTES: u64 = 256 << 20;
 
@@ -26,7 +29,7 @@ impl<'a> StateDir<'a> {
 
     /// The copy, which has each of the service's directories under its whole path.
     pub(crate) fn data(&self) -> PathBuf {
-        self.path.join("data")
+        self.path.join(DATA)
     }
 
     pub(crate) fn has_copy(&self) -> anyhow::Result<bool> {

@@ -77,6 +77,7 @@ fn check_and_install(
         kept_ports: run.ports.iter().filter_map(Port::kept).collect(),
         changes_user: config.user.as_ref().is_some_and(|user| user.uid != 0),
         mirrored: whole.places(),
+        copy: whole.has_directories().then(|| state_dir.join(DATA)),
     };
 
     // A dead mount comes first, since the compose file may lie below it.

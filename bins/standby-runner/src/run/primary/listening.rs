@@ -53,7 +53,7 @@ async fn silent(entrances: &Arc<[Entrance]>) -> Vec<String> {
 
 /// Waits until the service has started, and listens on one of its ports if it has any.
 pub(super) async fn until_listening(service: &Service) {
-    let entrances = service.until_started().await;
+    let mut entrances = service.until_started().await;
     let began = Instant::now();
     while !entrances.is_empty() && silent(&entrances).await.len() == entrances.len() {
         // A command may start its service in a network namespace that we do not know. Connecting comes second,
@@ -64,17 +64,19 @@ pub(super) async fn until_listening(service: &Service) {
             }
         }
         sleep((began.elapsed() / 8).clamp(FIRST_LOOK / 20, FIRST_LOOK)).await;
+        // A container that was restarted has new ones.
+        entrances = service.until_started().await;
     }
 }
 
 /// Says when the service does not listen where `--port` expects it.
 pub(super) async fn watch(node: &Node, service: &Service) -> Infallible {
-    let entrances = service.until_started().await;
+    service.until_started().await;
     let readiness = &service.readiness;
     let began = Instant::now();
     loop {
         sleep(began.elapsed().clamp(FIRST_LOOK, LOOK_EVERY)).await;
-        let silent = silent(&entrances).await;
+        let silent = silent(&service.until_started().await).await;
 
         // A recovery can take minutes, in which the service need not listen.
         let may_be_starting = !readiness.has_listened() && began.elapsed() < node.health.borrow().start;

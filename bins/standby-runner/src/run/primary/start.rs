@@ -21,7 +21,7 @@ use crate::run::state::node::Node;
 use crate::run::state::term::{Fence, Service, Term};
 use crate::run::state::traffic::Traffic;
 
-const MOST_REPORTED_BYTES: u64 = 1 << 20;
+const LONGEST_REPORT: u64 = 1 << 20;
 
 pub(super) fn environment(node: &Node, term: &Term) -> Vec<(String, String)> {
     vec![("STANDBY_ID".into(), node.config.id.to_string()), ("STANDBY_EPOCH".into(), term.epoch.to_string())]
@@ -102,8 +102,9 @@ pub(super) async fn follow(
         return open_entrances(node, service, Started::default()).await.map(|()| None);
     };
 
-    let mut lines = BufReader::new(reports.take(MOST_REPORTED_BYTES)).lines();
+    let mut lines = BufReader::new(reports.take(LONGEST_REPORT)).lines();
     while let Some(line) = lines.next_line().await? {
+        lines.get_mut().get_mut().set_limit(LONGEST_REPORT);
         match serde_json::from_str(&line)? {
             Report::Started(started) => open_entrances(node, service, started).await?,
             Report::Ended(reason) => return Ok(Some(reason)),
@@ -116,7 +117,13 @@ async fn open_entrances(node: &Arc<Node>, service: &Service, started: Started) -
     service.lasting_gaps.lock().extend(Gap::of_containers(&started));
 
     let opener = node.clone();
-    let entrances = threads::blocking(move || opener.installation.entrances.open(&started)).await?;
-    service.entrances.send_replace(Some(entrances.into()));
+    let open = move || match opener.installation.entrances.open(&started) {
+        // The driver reports again when it has restarted that container, or ends.
+        Err(_) if started.is_outdated() => Ok(None),
+        opened => opened.map(Some),
+    };
+    if let Some(entrances) = threads::blocking(open).await? {
+        service.entrances.send_replace(Some(entrances.into()));
+    }
     Ok(())
 }

@@ -108,6 +108,7 @@ impl Node {
             awaits_restart: self.awaits_restart(),
             uid: (!self.installation.managed.launch.is_driver).then_some(uid),
             users: installed.users,
+            images: installed.images,
             owners: self.owners.lock().iter().map(|(id, name)| (id.to_string(), name.clone())).collect(),
         }
     }

@@ -11,8 +11,8 @@ use crate::docker::{LABEL, PERMIT_IN_CONTAINER};
 /// The whole project, with all files merged and all variables replaced.
 #[derive(Clone, Debug)]
 pub(crate) struct Definition {
-    services: BTreeMap<String, Map<String, Value>>,
-    rest: Map<String, Value>,
+    pub(super) services: BTreeMap<String, Map<String, Value>>,
+    pub(super) rest: Map<String, Value>,
 }
 
 /// What puts the containers into a slice.
@@ -67,6 +67,18 @@ impl Definition {
     /// The project's name. docker-compose 1 does not print it.
     pub(super) fn name(&self) -> Option<&str> {
         self.rest.get("name")?.as_str()
+    }
+
+    pub(super) fn is_of_version_1(&self) -> bool {
+        self.name().is_none()
+    }
+
+    /// How many containers a service has.
+    pub(super) fn replicas(&self, service: &str) -> u64 {
+        let defined = |service: &Map<String, Value>| {
+            service.get("scale").or(service.get("deploy").map(|deploy| &deploy["replicas"]))?.as_u64()
+        };
+        self.services.get(service).and_then(defined).unwrap_or(1)
     }
 
     pub(super) fn has_service(&self, name: &str) -> bool {
@@ -131,6 +143,17 @@ impl Definition {
         }
     }
 
+    /// Keeps a start from pulling or building. `project` is the project's name.
+    pub(super) fn use_present_images(&mut self, project: &str) {
+        let images: Vec<String> = self.services.keys().map(|name| self.image_of(name, project)).collect();
+
+        for (service, image) in self.services.values_mut().zip(images) {
+            service.remove("build");
+            service.remove("pull_policy");
+            service.insert("image".into(), json!(image));
+        }
+    }
+
     /// Removes these published TCP ports, and returns where they led. One that is not published is fine if a service
     /// is on the host's network.
     pub(crate) fn take_ports(&mut self, public_ports: &[u16]) -> anyhow::Result<Vec<TakenPort>> {
@@ -164,7 +187,7 @@ fn shares_host_name(service: &Map<String, Value>) -> bool {
 }
 
 /// The host's port and the container's, of an entry like `127.0.0.1:8080:80/tcp` or its long form.
-fn tcp_mapping(entry: &Value) -> Option<(u16, u16)> {
+pub(super) fn tcp_mapping(entry: &Value) -> Option<(u16, u16)> {
     let number = |value: &Value| value.as_str().map_or(value.to_string(), str::to_owned).parse().ok();
 
     if let Some(short) = entry.as_str() {

@@ -1,46 +1,124 @@
 //! A service that is a compose project. Each run starts from a changed copy of its definition.
+//!
+//! | module | what it does |
+//! | --- | --- |
+//! | `selection`, `project`, `sources` | what names a project; reads it; the files that it is read from |
+//! | `definition`, `active`, `uses` | the project as it is read, and our changes; which services start; what they use |
+//! | `discover`, `labels`, `drift` | finds the project that runs; how it was started; whether its files still agree |
+//! | `describe`, `storage` | what its containers use; how other machines get that |
+//! | `needs`, `preflight` | prepares a machine that joins; checks one that has joined |
+//! | `run`, `restarts` | starts and watches the containers; decides which to restart |
 
+mod active;
 mod definition;
+mod describe;
+mod discover;
+mod drift;
+mod labels;
+mod needs;
+mod preflight;
 mod project;
+mod restarts;
+mod run;
+mod selection;
+mod sources;
+mod storage;
+mod uses;
 
-use std::collections::BTreeSet;
-use std::io::Write;
-use std::time::Duration;
+use std::path::{Path, PathBuf};
 
+use anyhow::Context;
 use serde::{Deserialize, Serialize};
 
-use crate::docker::{self, CgroupDriver, Container, LABEL};
-use crate::manager::{Manager, Progress, runner_variables};
-use crate::report::{ContainerPort, Started};
+use crate::description::Description;
+use crate::docker::{self, CgroupDriver};
+use crate::plan::Options;
 use crate::slice::Slice;
 use crate::tool::Tool;
-pub(crate) use definition::Definition;
-use definition::{Placement, TakenPort};
-pub(crate) use project::Project;
-use project::is_one_off;
+use definition::{Definition, Placement};
+pub(crate) use discover::as_running;
+pub use needs::EngineNeeds;
+pub(crate) use project::{Project, Reading};
+pub(crate) use run::RunningProject;
+pub use selection::ComposeProject;
 
 /// The changed copy, in the slice's directory.
 const CHANGED_FILE: &str = "compose.json";
+/// Takes the project's variables to the driver. Any user could read them in its command line.
+const VARIABLES_FILE: &str = "variables.json";
 /// A container from an earlier run would still have the mounts of that run.
 const UP: [&str; 2] = ["up", "--force-recreate"];
-/// Enough to pull or build images, and to wait for the health checks of dependencies.
-const LONGEST_START: Duration = Duration::from_secs(30 * 60);
-const SHOWN_LOG_LINES: &str = "20";
 
 /// A project, and how it is run on this machine.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Deployment {
     pub(crate) project: Project,
-    pub(crate) cgroup_driver: CgroupDriver,
+    cgroup_driver: CgroupDriver,
+    /// The engine's own directory.
+    data_root: PathBuf,
     /// The published ports that the runner takes over.
-    pub(crate) kept_ports: Vec<u16>,
+    kept_ports: Vec<u16>,
+    mirrored: Vec<PathBuf>,
+    /// Where a standby has the mirrored directories, under their whole paths.
+    copy: Option<PathBuf>,
+    /// The runner is standby-runner, and the project is its setting `compose`.
+    pub(crate) has_standbys: bool,
 }
 
 impl Deployment {
+    /// For the operator's own `compose up`. It fails if the engine cannot put containers into a slice.
+    pub(crate) fn attached(project: Project) -> anyhow::Result<Self> {
+        Self::new(project, &Options::default())
+    }
+
+    /// For the setting `compose`. It fails if the engine cannot put containers into a slice.
+    pub(crate) fn new(project: Project, options: &Options<'_>) -> anyhow::Result<Self> {
+        Ok(Self {
+            cgroup_driver: docker::check_engine(&project.docker)?,
+            data_root: docker::data_root(&project.docker)?,
+            project,
+            kept_ports: options.kept_ports.clone(),
+            mirrored: options.mirrored.clone(),
+            copy: options.copy.clone(),
+            has_standbys: options.owner == crate::STANDBY,
+        })
+    }
+
+    pub(crate) fn describe(&self) -> anyhow::Result<Description> {
+        let Reading { definition, name, .. } = self.read()?;
+        describe::describe(&self.project, &definition, &name)
+    }
+
+    pub(crate) fn engine_needs(&self) -> anyhow::Result<EngineNeeds> {
+        let Reading { definition, name, .. } = self.read()?;
+        EngineNeeds::of(&self.project.docker, &definition, &name, &self.mirrored)
+    }
+
+    pub(crate) fn defining_files(&self) -> anyhow::Result<Vec<PathBuf>> {
+        Ok(self.project.defining_files(&self.project.read()?).into_iter().collect())
+    }
+
+    fn read(&self) -> anyhow::Result<Reading> {
+        self.project.read_located(&|path| in_copy(path, &self.mirrored, self.copy.as_deref()))
+    }
+
     /// The operator's own `compose up`, with its containers in the slice.
     pub(crate) fn attached_up(&self, slice: &Slice, arguments: &[String]) -> anyhow::Result<Tool> {
         let compose = self.tool_for(slice, self.project.read()?)?;
         Ok(compose.with(UP).with(arguments.iter().filter(|argument| *argument != "--no-recreate")))
+    }
+
+    pub(crate) fn store_variables(&self, slice: &Slice) -> anyhow::Result<()> {
+        slice
+            .write_private(VARIABLES_FILE, &serde_json::to_string(&self.project.selection.variables)?)
+            .map(drop)
+    }
+
+    fn load_variables(&mut self, slice: &Slice) -> anyhow::Result<()> {
+        let file = slice.file(VARIABLES_FILE);
+        let text = std::fs::read(&file).with_context(|| format!("cannot read {}", file.display()))?;
+        self.project.selection.variables = serde_json::from_slice(&text)?;
+        Ok(())
     }
 
     /// Places the project in the slice, and returns the tool that acts on that version.
@@ -56,143 +134,17 @@ impl Deployment {
     }
 }
 
-/// One run of a project.
-pub(crate) struct RunningProject {
-    docker: Tool,
-    compose: Tool,
-    label: String,
-    definition: Definition,
-    /// The services that must not exit, not even with 0.
-    daemons: BTreeSet<String>,
-    ports: Vec<TakenPort>,
-    /// The main processes at the first look.
-    first_pids: Option<Vec<i32>>,
+/// Those of the kept ports that the project publishes. The others are on the host's network.
+pub(crate) fn published_among_kept(project: &Project, options: &Options<'_>) -> anyhow::Result<Vec<u16>> {
+    let locate = |path: &Path| in_copy(path, &options.mirrored, options.copy.as_deref());
+    let taken = project.read_located(&locate)?.definition.take_ports(&options.kept_ports)?;
+    Ok(taken.iter().map(|port| port.public).collect())
 }
 
-impl RunningProject {
-    pub(crate) fn new(slice: &Slice, deployment: Deployment) -> anyhow::Result<Self> {
-        let mut definition = deployment.project.read()?;
-        let daemons = definition.daemons();
-        let ports = definition.take_ports(&deployment.kept_ports)?;
-        definition.hand_to_runner(&runner_variables());
-
-        let compose = deployment.tool_for(slice, definition.clone())?;
-        let label = format!("{LABEL}={}", slice.name());
-        Ok(Self {
-            docker: deployment.project.docker,
-            compose,
-            label,
-            definition,
-            daemons,
-            ports,
-            first_pids: None,
-        })
-    }
-
-    fn describe(&self, containers: &[Container]) -> Started {
-        let locate = |taken: &TakenPort| {
-            let container = containers.iter().find(|container| service_of(container) == taken.service)?;
-            Some(ContainerPort {
-                public: taken.public,
-                port: taken.port,
-                pid: container.state.pid,
-                addresses: container.addresses(),
-                gateway: container.gateway(),
-            })
-        };
-
-        Started {
-            ports: self.ports.iter().filter_map(locate).collect(),
-            published: containers.iter().flat_map(Container::public_ports).collect(),
-            volumes: containers.iter().flat_map(Container::writable_directories).map(Into::into).collect(),
-        }
-    }
-
-    /// The next run replaces the container, and its log with it.
-    fn show_log(&self, container: &Container) {
-        let logs = self.docker.with(["logs", "--tail", SHOWN_LOG_LINES, container.name()]);
-        let both_streams = Tool::new("sh").with(["-c", r#"exec "$@" 2>&1"#, "sh"]).with(logs.0);
-
-        if let Ok(lines) = both_streams.output() {
-            let _ = write!(std::io::stderr(), "the last output of {}:\n{lines}", container.name());
-        }
-    }
-}
-
-impl Manager for RunningProject {
-    fn start(&mut self) -> anyhow::Result<()> {
-        self.compose.with(UP).with(["--detach"]).output_within(LONGEST_START).map(drop)
-    }
-
-    fn progress(&mut self) -> anyhow::Result<Progress> {
-        let mut containers = docker::containers(&self.docker, &self.label)?;
-        containers
-            .retain(|container| self.definition.has_service(service_of(container)) && !is_one_off(container));
-
-        if let Some(container) = first_to_end(&containers, &self.daemons) {
-            self.show_log(container);
-            let code = container.state.exit_code;
-            let name = container.name();
-            let reason =
-                format!("the container {name} exited with code {code}: its output is in the runner's log");
-            return Ok(Progress::Ended { code, reason });
-        }
-
-        containers.retain(|container| container.state.running);
-        if containers.is_empty() {
-            return Ok(Progress::Ended { code: 0, reason: "all containers have finished".to_owned() });
-        }
-        let main_pids: Vec<i32> = containers.iter().map(|container| container.state.pid).collect();
-
-        // It has a new network namespace then, which the runner does not know.
-        let first_pids = self.first_pids.get_or_insert_with(|| main_pids.clone());
-        if let Some(container) =
-            containers.iter().find(|container| !first_pids.contains(&container.state.pid))
-        {
-            return Ok(Progress::Ended {
-                code: 0,
-                reason: format!("the container {} was restarted", container.name()),
-            });
-        }
-        Ok(Progress::Running { main_pids, started: self.describe(&containers) })
-    }
-
-    fn stop_command(&self) -> Tool {
-        self.compose.with(["stop"])
-    }
-
-    fn reload(&mut self) -> bool {
-        false
-    }
-}
-
-fn service_of(container: &Container) -> &str {
-    container.label("com.docker.compose.service").unwrap_or_default()
-}
-
-/// A container whose exit ends the whole service. One without a restart policy may finish, as a migration does.
-fn first_to_end<'a>(containers: &'a [Container], daemons: &BTreeSet<String>) -> Option<&'a Container> {
-    let mut stopped = containers.iter().filter(|container| !container.state.running);
-    stopped.find(|container| container.state.exit_code != 0 || daemons.contains(service_of(container)))
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn only_a_job_that_succeeds_may_exit() {
-        let ends = |service: &str, running: bool, code: i32| {
-            let container = json!({
-                "State": {"Running": running, "ExitCode": code},
-                "Config": {"Labels": {"com.docker.compose.service": service}},
-            });
-            first_to_end(&[serde_json::from_value(container).unwrap()], &["db".to_owned()].into()).is_some()
-        };
-
-        assert!(!ends("db", true, 0) && !ends("migrate", false, 0));
-        assert!(ends("db", false, 0) && ends("migrate", false, 1));
-    }
+/// The group's version of a file, if this machine has one.
+fn in_copy(path: &Path, mirrored: &[PathBuf], copy: Option<&Path>) -> PathBuf {
+    let is_mirrored = mirrored.iter().any(|directory| path.starts_with(directory));
+    let found =
+        copy.filter(|_| is_mirrored).zip(path.strip_prefix("/").ok()).map(|(copy, rest)| copy.join(rest));
+    found.filter(|found| found.exists()).unwrap_or_else(|| path.to_owned())
 }

@@ -1,22 +1,29 @@
 //! Where a compose project is defined, and which tool reads it.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, ensure};
 use serde::{Deserialize, Serialize};
 
 use super::definition::Definition;
-use crate::description::Description;
+use super::labels;
+use super::selection::{ComposeProject, Selection, Variables};
+use super::sources::Sources;
 use crate::docker::{self, Container, LABEL};
 use crate::recognise::take_option;
 use crate::tool::Tool;
 
 const DEFAULT_FILES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml"];
-const NAME_VARIABLE: &str = "COMPOSE_PROJECT_NAME";
+pub(super) const NAME_VARIABLE: &str = "COMPOSE_PROJECT_NAME";
 const LARGEST_ENV_FILE: u64 = 1 << 20;
+const LONGEST_READ: Duration = Duration::from_secs(60);
+/// Enough to pull or build images, and to wait for the health checks of dependencies.
+pub(super) const LONGEST_START: Duration = Duration::from_secs(30 * 60);
 
 /// A project, as the options of a compose tool select it.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Project {
     pub(crate) docker: Tool,
     compose: Tool,
@@ -24,18 +31,43 @@ pub(crate) struct Project {
     files: Vec<PathBuf>,
     directory: PathBuf,
     other_options: Vec<String>,
+    pub(crate) selection: Selection,
+}
+
+/// A project as it was read.
+#[derive(Debug)]
+pub(crate) struct Reading {
+    pub(crate) name: String,
+    pub(crate) definition: Definition,
+    /// If it was read from a standby's copy, the directory that stood for `/`.
+    top: Option<PathBuf>,
+}
+
+impl Reading {
+    /// What has to be on the host before a start, by the paths that it has on a primary.
+    pub(super) fn host_files(&self) -> Vec<PathBuf> {
+        let on_primary = |file: PathBuf| {
+            let below_top = self.top.as_ref().and_then(|top| file.strip_prefix(top).ok());
+            below_top.map(|rest| Path::new("/").join(rest)).unwrap_or(file)
+        };
+        self.definition.host_files().into_iter().map(on_primary).collect()
+    }
 }
 
 impl Project {
-    /// The project of one file, with whichever tool is installed.
-    pub(crate) fn of_file(file: &Path) -> anyhow::Result<Self> {
+    /// The project of the settings, with whichever tool is installed.
+    pub(crate) fn of_settings(named: &ComposeProject) -> anyhow::Result<Self> {
         let docker = Tool::new("docker");
-        let tools = [docker.with(["compose"]), Tool::new("docker-compose")];
-        let compose = tools.into_iter().find(|tool| tool.with(["version"]).output().is_ok());
-        let compose =
-            compose.context("neither `docker compose` nor `docker-compose` is installed: install one")?;
+        let compose = installed_compose(&docker)?;
+        let mut project =
+            Self::of_options(docker, compose, vec!["--file".to_owned(), named.file.display().to_string()])?;
 
-        Self::of_options(docker, compose, vec!["--file".to_owned(), file.display().to_string()])
+        project.selection = named.selection.clone();
+        project.files.extend(named.selection.further_files.clone());
+        if let Some(directory) = &named.selection.directory {
+            project.directory = directory.clone();
+        }
+        Ok(project)
     }
 
     /// The project that a command selects with the options before `up`.
@@ -53,36 +85,134 @@ impl Project {
         // The tool would search further up, and the directory that it finds there gives the project its name.
         let has_file = !files.is_empty() || DEFAULT_FILES.iter().any(|name| directory.join(name).exists());
         ensure!(has_file, "{} has no compose file: name it with --file", directory.display());
-        Ok(Self { docker, compose, files, directory, other_options: options })
+        Ok(Self {
+            docker,
+            compose,
+            files,
+            directory,
+            other_options: options,
+            selection: Selection::default(),
+        })
     }
 
     /// The tool with the options that select this project, but with these files.
     pub(super) fn tool(&self, files: &[PathBuf]) -> Tool {
         let files = files.iter().flat_map(|file| ["--file".to_owned(), file.display().to_string()]);
         let directory = ["--project-directory".to_owned(), self.directory.display().to_string()];
-        self.compose.with(files).with(directory).with(&self.other_options)
+        let Selection { name, env_files, profiles, .. } = &self.selection;
+
+        self.compose
+            .with(files)
+            .with(directory)
+            .with(name.iter().map(|name| format!("--project-name={name}")))
+            .with(env_files.iter().map(|file| format!("--env-file={}", file.display())))
+            .with(profiles.iter().map(|profile| format!("--profile={profile}")))
+            .with(&self.other_options)
     }
 
-    pub(crate) fn read(&self) -> anyhow::Result<Definition> {
-        let printed = self.tool(&self.files).with(["config"]).output()?;
-        Definition::parse(&printed)
+    /// The variables of the tool. A project with a selection gets the same ones from a shell as from a runner's unit.
+    fn environment(&self) -> Variables {
+        let is_for_tool =
+            |name: &str| ["PATH", "HOME", "LANG"].contains(&name) || name.starts_with("DOCKER_");
+        let inherited = std::env::vars_os()
+            .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
+            .filter(|(name, _)| name != "NOTIFY_SOCKET" && (self.selection.is_empty() || is_for_tool(name)));
+
+        inherited.chain(self.selection.variables.clone()).collect()
+    }
+
+    fn config(&self, options: &[&str]) -> anyhow::Result<String> {
+        self.tool(&self.files).with(["config"]).with(options).output_in(&self.environment(), LONGEST_READ)
+    }
+
+    fn read_unselected(&self) -> anyhow::Result<Definition> {
+        Definition::parse(&self.config(&[])?)
             .with_context(|| format!("cannot read the project in {}", self.directory.display()))
     }
 
-    /// The files that decide what [`Self::read`] returns, as far as they are known.
-    pub(crate) fn sources(&self) -> Vec<PathBuf> {
-        let defaults = DEFAULT_FILES.iter().chain(&[".env"]).map(|name| self.directory.join(name));
-        self.files.iter().cloned().chain(defaults).collect()
+    pub(crate) fn read(&self) -> anyhow::Result<Definition> {
+        let mut definition = self.read_unselected()?;
+        definition.select(&self.selection)?;
+        Ok(definition)
+    }
+
+    /// With the services of every profile, which `docker compose` leaves out by default.
+    pub(super) fn read_with_all_profiles(&self) -> anyhow::Result<Definition> {
+        let mut all = self.clone();
+        all.selection.profiles =
+            self.config(&["--profiles"])?.split_whitespace().map(str::to_owned).collect();
+        all.read_unselected()
+    }
+
+    /// Reads it where a primary has it.
+    pub(super) fn read_here(&self) -> anyhow::Result<Reading> {
+        self.read_located(&Path::to_owned)
+    }
+
+    /// Reads it from where this machine has its files now. In a standby's copy, a path that leads out of the mirrored
+    /// directory finds nothing. So this machine's own version serves if that fails.
+    pub(crate) fn read_located(&self, locate: &dyn Fn(&Path) -> PathBuf) -> anyhow::Result<Reading> {
+        let located = self.located(locate);
+        let definition = match located.read() {
+            Ok(definition) => definition,
+            Err(error) if located != *self => return self.read_here().map_err(|_| error),
+            Err(error) => return Err(error),
+        };
+
+        let rest = self.directory.strip_prefix("/").unwrap_or(&self.directory);
+        let top = located.directory.ancestors().find(|top| top.join(rest) == located.directory);
+        Ok(Reading { name: self.name(&located, &definition), definition, top: top.map(Path::to_owned) })
+    }
+
+    fn scan(&self) -> Sources {
+        let defaults = DEFAULT_FILES.map(|name| self.directory.join(name));
+        Sources::of(if self.files.is_empty() { &defaults } else { &self.files }, &self.directory)
+    }
+
+    /// The names of the variables that its files use.
+    pub(super) fn used_variables(&self) -> BTreeSet<String> {
+        self.scan().variables
+    }
+
+    /// The files that decide what [`Self::read`] returns, as far as they are known. Some may not exist.
+    pub(crate) fn sources(&self) -> BTreeSet<PathBuf> {
+        let mut files = self.scan().files;
+        match &self.selection.env_files[..] {
+            [] => files.extend([self.directory.join(".env")]),
+            chosen => files.extend(chosen.iter().cloned()),
+        }
+        files
+    }
+
+    /// The files that another machine needs to read it, with those that their links lead to.
+    pub(super) fn defining_files(&self, definition: &Definition) -> BTreeSet<PathBuf> {
+        let mut files = self.sources();
+        if definition.is_of_version_1() {
+            files.extend(definition.dockerfiles());
+        }
+        files.retain(|file| file.is_file());
+
+        let targets: Vec<PathBuf> =
+            files.iter().filter(|file| file.is_symlink()).flat_map(|file| file.canonicalize()).collect();
+        files.into_iter().chain(targets).collect()
     }
 
     /// The same project, read from the place where this machine has its files now.
     pub(crate) fn located(&self, locate: &dyn Fn(&Path) -> PathBuf) -> Self {
-        let files = self.files.iter().map(|file| locate(file)).collect();
-        Self { files, directory: locate(&self.directory), ..self.clone() }
+        let locate_all = |files: &[PathBuf]| files.iter().map(|file| locate(file)).collect();
+
+        let mut located =
+            Self { files: locate_all(&self.files), directory: locate(&self.directory), ..self.clone() };
+        located.selection.env_files = locate_all(&self.selection.env_files);
+        located
     }
 
     /// The project's name. `definition` is what `located` has read, whose directory may have another name than ours.
-    pub(crate) fn name(&self, located: &Self, definition: &Definition) -> String {
+    fn name(&self, located: &Self, definition: &Definition) -> String {
+        if let Some(name) = &self.selection.name {
+            return name.clone();
+        }
+
         let printed =
             definition.name().filter(|name| *name != located.name_of_directory()).map(str::to_owned);
         let option = take_option(&mut self.other_options.clone(), &["-p", "--project-name"]).pop();
@@ -90,6 +220,11 @@ impl Project {
         let chosen =
             printed.or(option).or(std::env::var(NAME_VARIABLE).ok()).or_else(|| located.name_in_env_file());
         chosen.map_or_else(|| self.name_of_directory(), |name| normalised(&name))
+    }
+
+    /// It reads the files only if it has to, since a standby may have none.
+    fn name_here(&self) -> anyhow::Result<String> {
+        self.selection.name.clone().map_or_else(|| Ok(self.read_here()?.name), Ok)
     }
 
     fn name_of_directory(&self) -> String {
@@ -104,18 +239,18 @@ impl Project {
     }
 
     fn containers(&self, name: &str) -> anyhow::Result<Vec<Container>> {
-        docker::containers(&self.docker, &format!("com.docker.compose.project={name}"))
+        docker::containers(&self.docker, &format!("{}={name}", labels::PROJECT))
     }
 
     /// The project's containers that no runner has started.
-    fn strays(&self, name: &str) -> anyhow::Result<Vec<Container>> {
+    pub(super) fn strays(&self, name: &str) -> anyhow::Result<Vec<Container>> {
         let mut strays = self.containers(name)?;
-        strays.retain(|container| container.label(LABEL).is_none() && !is_one_off(container));
+        strays.retain(|container| container.label(LABEL).is_none() && !container.is_one_off());
         Ok(strays)
     }
 
     pub(crate) fn running_strays(&self) -> anyhow::Result<Vec<String>> {
-        let strays = self.strays(&self.name(self, &self.read()?))?;
+        let strays = self.strays(&self.name_here()?)?;
         Ok(strays
             .iter()
             .filter(|container| container.state.running)
@@ -146,62 +281,35 @@ impl Project {
         Ok(running)
     }
 
-    pub(crate) fn describe(&self) -> anyhow::Result<Description> {
-        let definition = self.read()?;
-        let name = self.name(self, &definition);
-        let id_of = |image: &str| self.image_id(image).ok();
-        let images = definition.images().into_iter().map(|image| (image.to_owned(), id_of(image))).collect();
-
-        let containers = self.strays(&name)?;
-        let mut description = Description {
-            name,
-            images,
-            settings: self.sources().into_iter().collect(),
-            ..Description::default()
-        };
-        containers.iter().for_each(|container| container.add_to(&mut description));
-        Ok(description)
-    }
-
     /// Whether a runner has started one of its containers that run now.
     pub(crate) fn is_under_runner(&self) -> anyhow::Result<bool> {
-        let containers = self.containers(&self.name(self, &self.read()?))?;
+        let containers = self.containers(&self.name_here()?)?;
         Ok(containers.iter().any(|container| container.state.running && container.label(LABEL).is_some()))
     }
 
     /// Starts the project as its file has it.
     pub(crate) fn resume_alone(&self) -> anyhow::Result<()> {
-        let name = self.name(self, &self.read()?);
+        let name = self.name_here()?;
         let is_as_before =
             |container: &Container| container.state.running && container.label(LABEL).is_none();
         let is_untouched = self.containers(&name)?.iter().any(is_as_before);
 
         let up = self.tool(&self.files).with(["up", "--detach"]);
-        up.with((!is_untouched).then_some("--force-recreate")).output_without_timeout().map(drop)
+        let up = up.with((!is_untouched).then_some("--force-recreate")).with(&self.selection.services);
+        up.output_in(&self.environment(), LONGEST_START).map(drop)
     }
 
     /// Makes sure that none of its containers runs, now or after a boot.
     pub(crate) fn retire(&self) -> anyhow::Result<()> {
-        self.stop_strays(&self.name(self, &self.read()?)).map(drop)
-    }
-
-    fn image_id(&self, image: &str) -> anyhow::Result<String> {
-        Ok(self.docker.with(["image", "inspect", "--format", "{{.Id}}", image]).output()?.trim().to_owned())
-    }
-
-    /// A failover should not wait for a download, or depend on a registry.
-    pub(crate) fn check_images(&self, definition: &Definition) -> anyhow::Result<()> {
-        for image in definition.images() {
-            self.image_id(image)
-                .map_err(|_| anyhow!("the image {image} is missing: run `docker pull {image}`"))?;
-        }
-        Ok(())
+        self.stop_strays(&self.name_here()?).map(drop)
     }
 }
 
-/// Whether `compose run` has started it, as for a migration.
-pub(super) fn is_one_off(container: &Container) -> bool {
-    container.label("com.docker.compose.oneoff") == Some("True")
+/// Whichever of the two tools this machine has.
+pub(super) fn installed_compose(docker: &Tool) -> anyhow::Result<Tool> {
+    let tools = [docker.with(["compose"]), Tool::new("docker-compose")];
+    let compose = tools.into_iter().find(|tool| tool.with(["version"]).output().is_ok());
+    compose.context("neither `docker compose` nor `docker-compose` is installed: install one")
 }
 
 /// A name as the compose tools make it.

@@ -1,0 +1,188 @@
+//! Reads from the containers of a project what it uses.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use anyhow::bail;
+
+use super::definition::Definition;
+use super::project::Project;
+use super::storage::{HostPath, Treatment};
+use crate::description::{Description, pids_in_cgroup};
+use crate::docker::{self, Container, Mount};
+use crate::engine::{self, Backing};
+use crate::open_files::OpenFiles;
+use crate::places::is_volatile;
+use crate::slice::cgroup_of;
+
+const MOST_DESCRIPTORS: usize = 100_000;
+
+/// A project, while it is being described.
+struct Survey<'a> {
+    project: &'a Project,
+    definition: &'a Definition,
+    data_root: PathBuf,
+    backings: BTreeMap<String, Backing>,
+    description: Description,
+    /// Files that a container writes, and whose directories cannot be mirrored.
+    lone_files: Vec<(PathBuf, String)>,
+}
+
+/// Looks at the containers that no runner has started.
+fn survey<'a>(project: &'a Project, definition: &'a Definition, name: &str) -> anyhow::Result<Survey<'a>> {
+    let mut containers = project.strays(name)?;
+    containers.retain(|container| definition.has_service(container.service()));
+
+    let images = engine::images(&project.docker, &definition.all_images(name));
+    let id_of = |image: String| (image.clone(), images.get(&image).map(|found| found.id.clone()));
+    let description = Description {
+        name: name.to_owned(),
+        images: definition.all_images(name).into_iter().map(id_of).collect(),
+        settings: project.defining_files(definition),
+        ..Description::default()
+    };
+
+    let mut survey = Survey {
+        project,
+        definition,
+        data_root: docker::data_root(&project.docker)?,
+        backings: docker::backings_of(&project.docker, &containers)?,
+        description,
+        lone_files: Vec::new(),
+    };
+    for container in &containers {
+        container.mounts.iter().for_each(|mount| survey.add_mount(container, mount));
+        survey.add_ports(container);
+        survey.add_processes(container);
+    }
+    survey.add_neighbours(&containers);
+    Ok(survey)
+}
+
+/// What the containers use that no runner has started.
+pub(super) fn describe(
+    project: &Project,
+    definition: &Definition,
+    name: &str,
+) -> anyhow::Result<Description> {
+    Ok(survey(project, definition, name)?.description)
+}
+
+/// Fails if a container writes a file that no mirrored directory could cover.
+pub(super) fn check_can_be_mirrored(
+    project: &Project,
+    definition: &Definition,
+    name: &str,
+) -> anyhow::Result<()> {
+    let Survey { description, lone_files, .. } = survey(project, definition, name)?;
+    let is_covered =
+        |file: &Path| description.directories.iter().any(|directory| file.starts_with(directory));
+
+    if let Some((file, container)) = lone_files.iter().find(|(file, _)| !is_covered(file)) {
+        bail!(
+            "{container} may write to {}, and only a directory of the service's own can be mirrored: move the file \
+             into one, or mount it with `:ro` if it is only read",
+            file.display()
+        );
+    }
+    Ok(())
+}
+
+impl Survey<'_> {
+    fn add_mount(&mut self, container: &Container, mount: &Mount) {
+        let place = format!("{} in {}", mount.destination.display(), container.name());
+        let is_pinned = self.project.selection.volumes.iter().any(|volume| volume.name == mount.name);
+        if mount.is_anonymous() && !is_pinned {
+            if !is_volatile(&mount.destination) {
+                self.note(format!("{place}, whose volume has no name: give it one in the compose file"));
+            }
+            return;
+        }
+
+        match mount.backing(&self.backings) {
+            Backing::Memory => {}
+            Backing::Elsewhere(kind) => {
+                self.note(format!("{place}, whose volume is of the type {kind}: let every machine reach it"));
+            }
+            Backing::Directory(path) => self.add_path(container, HostPath::look_at(&path, mount.is_writable)),
+        }
+    }
+
+    fn add_path(&mut self, container: &Container, found: HostPath) {
+        match found.treatment(&self.data_root) {
+            Treatment::Mirror(directory) => drop(self.description.directories.insert(directory)),
+            Treatment::Copy => {
+                self.description.settings.extend(found.path.canonicalize());
+                self.description.settings.insert(found.path);
+            }
+            Treatment::Leave => {}
+            Treatment::NotCovered(reason) => self.note(format!("{}, {reason}", found.path.display())),
+            Treatment::Impossible => self.lone_files.push((found.path, container.name().to_owned())),
+        }
+    }
+
+    fn add_ports(&mut self, container: &Container) {
+        let fixed = self.definition.published_ports();
+        for (address, is_tcp) in container.published() {
+            let port = address.port();
+            if !is_tcp {
+                self.note(format!("UDP port {port}, which will work only on the primary"));
+            } else if fixed.contains(&port) {
+                self.description.ports.insert(address);
+            } else {
+                self.note(format!(
+                    "port {port} of {}, which the compose file does not name",
+                    container.name()
+                ));
+            }
+        }
+    }
+
+    fn add_processes(&mut self, container: &Container) {
+        let cgroup = cgroup_of(container.state.pid).filter(|_| container.state.running);
+        let pids = cgroup.map(|cgroup| pids_in_cgroup(&cgroup)).unwrap_or_default();
+
+        if let Some(file) = written_outside_volumes(container, &pids) {
+            self.note(format!(
+                "{} in {}, which is in no volume, and is lost when the runner replaces the container",
+                file.display(),
+                container.name()
+            ));
+        }
+        // Docker does not know the ports of such a container, so its sockets have to tell.
+        if container.is_on_host_network() {
+            self.description.pids.extend(pids);
+        }
+    }
+
+    /// Such as a reverse proxy of another project, which finds this one by name.
+    fn add_neighbours(&mut self, containers: &[Container]) {
+        let own: BTreeSet<&str> = containers.iter().map(Container::name).collect();
+        let external = self.definition.external_networks();
+
+        // A missing network is reported where it matters: by `join`, and by each runner.
+        for network in engine::networks(&self.project.docker, external.keys()).unwrap_or_default() {
+            for other in network.container_names().filter(|name| !own.contains(name)) {
+                self.note(format!(
+                    "the container {other} in the network {}, which belongs to another project and does not move",
+                    network.name
+                ));
+            }
+        }
+    }
+
+    fn note(&mut self, not_covered: String) {
+        if !self.description.not_covered.contains(&not_covered) {
+            self.description.not_covered.push(not_covered);
+        }
+    }
+}
+
+fn written_outside_volumes(container: &Container, pids: &[i32]) -> Option<PathBuf> {
+    let is_mounted = |file: &Path| container.mounts.iter().any(|mount| file.starts_with(&mount.destination));
+    let exists =
+        |file: &Path| Path::new(&format!("/proc/{}/root{}", container.state.pid, file.display())).is_file();
+
+    let mut written = OpenFiles::of(pids, MOST_DESCRIPTORS).written.into_values().flatten();
+    written.find(|file| !is_volatile(file) && !is_mounted(file) && exists(file))
+}
