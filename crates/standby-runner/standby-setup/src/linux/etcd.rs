@@ -3,8 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use etcd_gateway::{EtcdUrl, Limits, Seat};
+use managed_service::Tool;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
@@ -13,6 +14,8 @@ use crate::host::Etcd;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const LARGEST_RESPONSE: usize = 1 << 20;
+/// The first with learners, and with `/v3` in its gateway.
+const FIRST_VERSION: (u32, u32) = (3, 4);
 
 pub(super) struct Gateway(pub(super) Handle);
 
@@ -24,9 +27,20 @@ fn client(url: &str, timeout: Duration) -> anyhow::Result<etcd_gateway::Etcd> {
 impl Etcd for Gateway {
     fn program(&self) -> anyhow::Result<PathBuf> {
         let mut candidates = ["/usr/local/bin/etcd", "/usr/bin/etcd"].into_iter().map(PathBuf::from);
-        candidates
+        let program = candidates
             .find(|path| path.is_file())
-            .context("etcd is not installed: run `apt install etcd-server`, or the like")
+            .context("etcd is not installed: run `apt install etcd-server`, or the like")?;
+
+        // One that does not tell, as on an architecture that it does not support, gets its chance.
+        let printed = Tool::new(&program.to_string_lossy()).with(["--version"]).output().unwrap_or_default();
+        if let Some((major, minor)) = version_in(&printed) {
+            ensure!(
+                (major, minor) >= FIRST_VERSION,
+                "{} is etcd {major}.{minor}: install 3.4 or later, for example as /usr/local/bin/etcd",
+                program.display()
+            );
+        }
+        Ok(program)
     }
 
     fn first_working(&self, urls: &[String]) -> Option<String> {
@@ -59,5 +73,25 @@ impl Etcd for Gateway {
 
     fn remove_seat(&self, url: &str, seat: u64) -> anyhow::Result<()> {
         self.0.block_on(async { Ok(client(url, REQUEST_TIMEOUT)?.remove_member(seat).await?) })
+    }
+}
+
+fn version_in(printed: &str) -> Option<(u32, u32)> {
+    let mut numbers = printed.lines().find_map(|line| line.strip_prefix("etcd Version: "))?.split('.');
+    Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_version_is_that_of_etcd_and_not_of_go() {
+        assert_eq!(
+            version_in("etcd Version: 3.3.25\nGit SHA: Not provided\nGo Version: go1.18.1\n"),
+            Some((3, 3))
+        );
+        assert_eq!(version_in("a warning\netcd Version: 3.10.0-rc.1\n"), Some((3, 10)));
+        assert_eq!(version_in("Go Version: go1.18.1\n"), None);
     }
 }
