@@ -1,23 +1,54 @@
-//! The interface by which `join` finds out whether a machine fits the service.
+//! The interface by which `join` finds out whether a machine fits the service, and makes it fit.
 
 use std::net::IpAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::requirements::Requirements;
 use crate::settings::Settings;
+use crate::single_file::SingleFile;
 
 pub(crate) trait Fitting: Send + Sync {
     /// `top` is the directory below which this machine has the service's data.
     fn requirements(&self, settings: &Settings, top: &Path) -> anyhow::Result<Requirements>;
 
-    /// Fails if this machine could not run the service. Otherwise it returns the differences that may be intended.
-    fn compare(
+    /// The file that has this number in the requirements.
+    fn file(&self, settings: &Settings, index: usize) -> anyhow::Result<SingleFile>;
+
+    /// Fails if [`Self::adapt`] could not make this machine run the service. It changes nothing.
+    fn compare(&self, candidate: &Candidate<'_>) -> anyhow::Result<Comparison>;
+
+    /// Makes the changes that [`Self::compare`] has named, and returns what the operator should know of them. `fetch`
+    /// gets a file by its number. It can be interrupted and repeated.
+    fn adapt(
         &self,
-        settings: &Settings,
-        wanted: &Requirements,
-        inviter: IpAddr,
+        candidate: &Candidate<'_>,
+        fetch: &dyn Fn(usize) -> anyhow::Result<SingleFile>,
     ) -> anyhow::Result<Vec<String>>;
 
     /// One of the service's ports at which something listens, although the service is stopped.
     fn taken_port(&self, settings: &Settings) -> anyhow::Result<Option<u16>>;
+}
+
+/// A machine that is about to join.
+pub(crate) struct Candidate<'a> {
+    pub(crate) settings: &'a Settings,
+    /// The settings of the other groups that it is in.
+    pub(crate) other_groups: Vec<Settings>,
+    pub(crate) wanted: &'a Requirements,
+    pub(crate) inviter: IpAddr,
+}
+
+/// How a machine differs from the inviting one.
+#[derive(Debug, Default)]
+pub(crate) struct Comparison {
+    /// The files that will be copied.
+    pub(crate) files: Vec<PathBuf>,
+    /// The changes of users and groups.
+    pub(crate) accounts: Vec<String>,
+    /// The units that pause for those.
+    pub(crate) restarted_units: Vec<String>,
+    /// What will be created for Docker.
+    pub(crate) additions: Vec<String>,
+    /// What stays different, and may be intended.
+    pub(crate) differences: Vec<String>,
 }

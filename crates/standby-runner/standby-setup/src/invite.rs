@@ -258,6 +258,11 @@ impl Desk for Invitations {
                 tracing::info!(%machine, "a machine has used the token, and gets the group's secrets");
                 Ok(to_value(self.secrets()?)?)
             }
+            Step::File { index } => {
+                ensure!(invitation.admitted.contains(&machine), "{machine} has not been admitted");
+                drop(changing);
+                Ok(to_value(self.home.host.fitting.file(&self.settings()?, index)?)?)
+            }
             Step::Joined { is_witness } => {
                 ensure!(invitation.admitted.contains(&machine), "{machine} has not been admitted");
                 self.note_joined(machine, is_witness)?;

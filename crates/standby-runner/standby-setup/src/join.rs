@@ -6,12 +6,14 @@ use anyhow::{Context, bail, ensure};
 
 use crate::arrival::Arrival;
 use crate::earlier::Earlier;
+use crate::fitting::{Candidate, Comparison};
 use crate::home::{API_TOKEN, Home, NOTES, Role, SECRET};
 use crate::host::Host;
 use crate::inviter::Inviter;
 use crate::place;
 use crate::protocol::{Offer, Secrets, Step};
 use crate::settings::{Choices, Settings};
+use crate::single_file::REPLACED_FILES;
 use crate::state_dir::StateDir;
 use crate::store::Member;
 use crate::terminal::spinner;
@@ -30,7 +32,7 @@ pub struct JoinOptions {
     pub choices: Choices,
 }
 
-/// Checks that this machine could run the service, asks, and joins.
+/// Checks that this machine could run the service, asks, gives it what it lacks, and joins.
 ///
 /// # Errors
 /// What is missing or has failed. This can be repeated.
@@ -54,8 +56,8 @@ pub fn join(host: &Host, token: &str, options: &JoinOptions) -> anyhow::Result<(
 
     let joining = Joining { home: &home, settings, earlier, inviter, offer, options };
     joining.check_place()?;
-    let differences = joining.check_service()?;
-    joining.show_plan(&differences);
+    let comparison = joining.check_service()?;
+    joining.show_plan(&comparison);
     host.operator.confirm()?;
 
     joining.install()?;
@@ -144,17 +146,26 @@ impl Joining<'_> {
         Ok(())
     }
 
-    fn check_service(&self) -> anyhow::Result<Vec<String>> {
+    fn candidate(&self) -> anyhow::Result<Candidate<'_>> {
+        Ok(Candidate {
+            settings: &self.settings,
+            other_groups: self.home.other_groups()?,
+            wanted: &self.offer.requirements,
+            inviter: self.inviter.ip(),
+        })
+    }
+
+    fn check_service(&self) -> anyhow::Result<Comparison> {
         let Self { home, settings, .. } = self;
         let Host { service, fitting, .. } = &home.host;
         if self.options.is_witness {
-            return Ok(Vec::new());
+            return Ok(Comparison::default());
         }
 
         place::check_directories(home, settings)?;
         place::check_tls_files(&home.host, settings)?;
         service.check_kernel(settings)?;
-        let differences = fitting.compare(settings, &self.offer.requirements, self.inviter.ip())?;
+        let comparison = fitting.compare(&self.candidate()?)?;
 
         // The runner of an earlier membership may have the ports.
         if self.earlier.is_none()
@@ -162,10 +173,10 @@ impl Joining<'_> {
         {
             bail!("another program listens on port {port}, which is the service's: stop it");
         }
-        Ok(differences)
+        Ok(comparison)
     }
 
-    fn show_plan(&self, differences: &[String]) {
+    fn show_plan(&self, comparison: &Comparison) {
         let host = &self.home.host;
         let place = self.options.replaced.map(|replaced| format!(", in place of the earlier {replaced}"));
         host.say(format!(
@@ -183,8 +194,26 @@ impl Joining<'_> {
             host.say("Its earlier membership ends. A copy of this same group catches up, and any other is kept aside.");
         }
         host.say(
-            "The service is stopped here, and from then on runs only on the group's data. This machine's own files stay where they are.\n",
+            "The service is stopped here, and from then on runs only on the group's data. This machine's own data stays where it is.\n",
         );
+        self.show_changes(comparison);
+    }
+
+    fn show_changes(&self, comparison: &Comparison) {
+        let Comparison { files, accounts, restarted_units, additions, differences } = comparison;
+        let host = &self.home.host;
+        let inviter = self.inviter.ip();
+
+        host.say_list(
+            &format!("These files are copied from {inviter}. What they replace is kept in {REPLACED_FILES}:"),
+            files.iter().map(|file| file.display()),
+        );
+        host.say_list(&format!("The owners of the service's files must be as on {inviter}, so:"), accounts);
+        host.say_list(
+            "These units run as one of those accounts, and are stopped meanwhile:",
+            restarted_units,
+        );
+        host.say_list("These are created:", additions);
         host.say_list(
             "These are not mirrored, so the service would change with them in a failover:",
             differences,
@@ -200,6 +229,13 @@ impl Joining<'_> {
             (None, _) => home.delete(&NOTES)?,
             (Some(earlier), None) => earlier.check_is_same_group(&secrets)?,
             (Some(earlier), Some(_)) => earlier.end(&self.settings, &secrets, &self.offer)?,
+        }
+
+        if !options.is_witness {
+            progress.set_message("preparing the service");
+            let fetch = |index| inviter.ask_patiently(Step::File { index });
+            let remarks = home.host.fitting.adapt(&self.candidate()?, &fetch)?;
+            progress.suspend(|| remarks.iter().for_each(|remark| home.host.say(remark)));
         }
 
         home.set_role(self.role())?;

@@ -14,7 +14,7 @@
 //! | `recover`, `dismiss` | goes on with one machine; stops the ones that were left behind |
 //! | `state_dir`, `aside` | the only places that delete data, or move it out of the way |
 //! | `survey`, `requirements`, `accounts`, `place` | what the service uses; whether a machine has that |
-//! | `single_file` | copies a file that cannot be mirrored |
+//! | `single_file`, `offered_files` | copies a file that cannot be mirrored; those that `join` copies |
 //! | `home`, `settings`, `amended`, `units` | a group's files on one machine |
 //! | `store`, `certificates` | its etcd |
 //! | `runner`, `installed` | what it asks of the runner's commands; what they ask of it |
@@ -41,6 +41,7 @@ mod inviter;
 mod join;
 mod leave;
 mod linux;
+mod offered_files;
 mod place;
 mod plan;
 mod probation;

@@ -6,13 +6,13 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::bail;
-use managed_service::{Description, Service, Tool};
+use managed_service::{Description, EngineNeeds, Service, Tool};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::accounts::{self, Account, Kind};
+use crate::accounts::{Account, Kind};
+use crate::offered_files::{self, OfferedFile};
 use crate::settings::Settings;
-use crate::terminal::{list, say};
 
 /// Beyond these, the size of the data and its owners are only an estimate.
 pub(crate) const MOST_FILES: usize = 2_000_000;
@@ -40,24 +40,28 @@ const SHARED_IN_ETC: [&str; 12] = [
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Requirements {
     pub(crate) data_bytes: u64,
-    accounts: Vec<Account>,
+    pub(crate) accounts: Vec<Account>,
     /// The version of each package that has one of the units.
     packages: BTreeMap<String, String>,
+    /// The id of each image. Version 0.4 goes by these, and has no `engine`.
     images: BTreeMap<String, Option<String>>,
     /// A checksum for each file of settings that is not mirrored.
     settings: BTreeMap<PathBuf, String>,
+    #[serde(default)]
+    pub(crate) files: Vec<OfferedFile>,
+    #[serde(default)]
+    pub(crate) engine: Option<EngineNeeds>,
 }
 
 /// The size and the owners of some directories.
 #[derive(Default)]
-struct Usage {
+pub(crate) struct Usage {
     bytes: u64,
-    uids: BTreeSet<u32>,
-    gids: BTreeSet<u32>,
+    pub(crate) owners: BTreeSet<(Kind, u32)>,
 }
 
 impl Usage {
-    fn of(directories: &[PathBuf]) -> Self {
+    pub(crate) fn of(directories: &[PathBuf]) -> Self {
         let mut usage = Self::default();
         let mut linked = BTreeSet::new();
         for (_, file) in walk(directories).take(MOST_FILES) {
@@ -67,8 +71,7 @@ impl Usage {
             }
 
             usage.bytes += file.blocks() * 512;
-            usage.uids.insert(file.uid());
-            usage.gids.insert(file.gid());
+            usage.owners.extend([(Kind::User, file.uid()), (Kind::Group, file.gid())]);
         }
         usage
     }
@@ -97,7 +100,8 @@ pub(crate) fn walk(tops: &[PathBuf]) -> impl Iterator<Item = (PathBuf, fs::Metad
 impl Requirements {
     /// This machine has the service's directories below `top`. It blocks.
     pub(crate) fn of_this_machine(settings: &Settings, top: &Path) -> anyhow::Result<Self> {
-        let description = settings.plan()?.describe()?;
+        let plan = settings.plan()?;
+        let description = plan.describe()?;
         let below_top = |directory: &PathBuf| top.join(directory.strip_prefix("/").unwrap_or(directory));
         let usage = Usage::of(&settings.directories().iter().map(below_top).collect::<Vec<_>>());
 
@@ -112,20 +116,38 @@ impl Requirements {
             packages: packages(&description),
             settings: checksums(&description, settings.directories()),
             images: description.images,
+            files: offered_files::list(settings)?,
+            engine: plan.engine_needs()?,
         })
     }
 
     /// Fails if this machine could not run the service. Otherwise it returns the differences that may be intended.
-    pub(crate) fn check(&self, settings: &Settings, inviter: &str) -> anyhow::Result<Vec<String>> {
+    /// With `awaits_files`, the service may be incomplete here until those are copied.
+    pub(crate) fn check(
+        &self,
+        settings: &Settings,
+        inviter: &str,
+        awaits_files: bool,
+    ) -> anyhow::Result<Vec<String>> {
         let missing: Vec<&str> =
             self.packages.keys().filter(|name| version_of(name).is_none()).map(String::as_str).collect();
+        let awaits_copy = self.engine.is_some() && has_mirrored_project(settings);
+
         let description = match settings.plan().and_then(|plan| plan.describe()) {
             Err(error) if !missing.is_empty() => {
                 bail!("{error:#}; on {inviter} it comes with `apt install {}`", missing.join(" "))
             }
+            Err(_) if awaits_files || awaits_copy => return Ok(self.other_versions(inviter)),
             description => description?,
         };
 
+        if self.engine.is_none() {
+            self.check_image_ids(&description, inviter)?;
+        }
+        Ok([self.other_versions(inviter), self.other_settings(&description, settings, inviter)].concat())
+    }
+
+    fn check_image_ids(&self, description: &Description, inviter: &str) -> anyhow::Result<()> {
         for (image, id) in self.images.iter().filter(|(_, id)| id.is_some()) {
             match description.images.get(image) {
                 Some(None) => bail!("the image {image} is missing: run `docker pull {image}`"),
@@ -135,36 +157,25 @@ impl Requirements {
                 _ => {}
             }
         }
-        self.check_accounts(settings, inviter)?;
-        Ok(self.differences(&description, settings, inviter))
+        Ok(())
     }
 
-    fn check_accounts(&self, settings: &Settings, inviter: &str) -> anyhow::Result<()> {
-        let fixes = accounts::fixes(&self.accounts);
-        let Service::Units(units) = settings.service() else { return Ok(()) };
-        if fixes.is_empty() {
-            return Ok(());
-        }
-
-        let stop = format!("systemctl stop {}", units.join(" "));
-        let heading = format!(
-            "The service's files have owners with other ids than on {inviter}. These commands change that. Another account \
-             that they move must have no running process, and its service needs a restart."
-        );
-        say(list(&heading, std::iter::once(stop).chain(fixes)).unwrap_or_default());
-        bail!("nothing was changed: give the users and groups the same ids, and run this again")
-    }
-
-    fn differences(&self, description: &Description, settings: &Settings, inviter: &str) -> Vec<String> {
+    fn other_versions(&self, inviter: &str) -> Vec<String> {
         let mut differences = Vec::new();
         for (name, version) in &self.packages {
             if let Some(own) = version_of(name).filter(|own| own != version) {
                 differences.push(format!("{name} has version {own} here, and {version} on {inviter}"));
             }
         }
+        differences
+    }
 
+    fn other_settings(&self, description: &Description, settings: &Settings, inviter: &str) -> Vec<String> {
+        let mut differences = Vec::new();
         let own = checksums(description, settings.directories());
-        let paths: BTreeSet<&PathBuf> = own.keys().chain(self.settings.keys()).collect();
+        let is_copied = |path: &&PathBuf| self.files.iter().any(|file| file.summary.path == **path);
+        let paths: BTreeSet<&PathBuf> =
+            own.keys().chain(self.settings.keys()).filter(|path| !is_copied(path)).collect();
         let differing: Vec<_> =
             paths.into_iter().filter(|path| own.get(*path) != self.settings.get(*path)).collect();
         differences.extend(
@@ -180,14 +191,22 @@ impl Requirements {
     }
 }
 
-fn accounts(usage: &Usage, description: &Description) -> Vec<Account> {
-    let users =
-        description.users.iter().filter_map(|name| Kind::User.id_of(name)).chain(usage.uids.iter().copied());
-    let users = users.collect::<BTreeSet<_>>().into_iter().map(|id| (Kind::User, id));
-    let groups = usage.gids.iter().map(|id| (Kind::Group, *id));
+fn has_mirrored_project(settings: &Settings) -> bool {
+    let Service::Compose(project) = settings.service() else { return false };
+    settings.directories().iter().any(|directory| project.file.starts_with(directory))
+}
 
-    let fixed = users.chain(groups).filter(|(_, id)| !DYNAMIC_IDS.contains(id));
-    fixed.filter_map(|(kind, id)| Some(Account { kind, name: kind.name_of(id)?, id })).collect()
+/// Those that own the service's files, or will own the files that it creates.
+fn accounts(usage: &Usage, description: &Description) -> Vec<Account> {
+    let mut ids = usage.owners.clone();
+    ids.extend(description.users.iter().filter_map(|name| Some((Kind::User, Kind::User.id_of(name)?))));
+
+    let profiles = ids.iter().filter_map(|(kind, id)| Account::of(*kind, *id)?.profile);
+    let primary_groups: Vec<u32> = profiles.filter_map(|profile| Kind::Group.id_of(&profile.group)).collect();
+    ids.extend(primary_groups.into_iter().map(|id| (Kind::Group, id)));
+
+    ids.retain(|(_, id)| !DYNAMIC_IDS.contains(id));
+    ids.into_iter().filter_map(|(kind, id)| Account::of(kind, id)).collect()
 }
 
 /// Empty where there is no dpkg.
@@ -264,6 +283,19 @@ fn checksums(description: &Description, mirrored: &[PathBuf]) -> BTreeMap<PathBu
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_requirements_of_version_0_4_can_be_read() {
+        let sent = r#"{"data_bytes": 1, "accounts": [{"kind": "User", "name": "wiki", "id": 101}], "packages": {},
+                       "images": {}, "settings": {}}"#;
+        let read: Requirements = serde_json::from_str(sent).unwrap();
+
+        assert_eq!(
+            read.accounts,
+            [Account { kind: Kind::User, name: "wiki".into(), id: 101, profile: None }]
+        );
+        assert!(read.files.is_empty() && read.engine.is_none());
+    }
 
     #[test]
     fn a_file_of_a_package_leads_to_the_settings_of_its_service() {

@@ -11,6 +11,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use managed_service::sync_file_system;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 
 use crate::accounts::Kind;
 
@@ -29,6 +30,15 @@ pub struct SingleFile {
     content: Content,
     access: Access,
     /// Those of the directories above it, beginning with its own, for a machine that lacks them.
+    parents: Vec<Access>,
+}
+
+/// All of a [`SingleFile`] but its content, which may be secret.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Summary {
+    pub(crate) path: PathBuf,
+    checksum: String,
+    access: Access,
     parents: Vec<Access>,
 }
 
@@ -53,7 +63,7 @@ enum Owner {
 }
 
 impl Owner {
-    fn of(kind: Kind, id: u32) -> Self {
+    fn by_name(kind: Kind, id: u32) -> Self {
         kind.name_of(id).map_or(Self::Id(id), Self::Name)
     }
 
@@ -68,12 +78,26 @@ impl Owner {
 }
 
 impl Access {
-    fn of(file: &fs::Metadata) -> Self {
+    fn of(file: &fs::Metadata, owner: fn(Kind, u32) -> Owner) -> Self {
         Self {
             mode: file.mode() & 0o7777,
-            user: Owner::of(Kind::User, file.uid()),
-            group: Owner::of(Kind::Group, file.gid()),
+            user: owner(Kind::User, file.uid()),
+            group: owner(Kind::Group, file.gid()),
         }
+    }
+
+    /// `None` if this machine lacks an owner.
+    fn as_numbers(&self) -> Option<[u32; 3]> {
+        Some([self.mode, self.user.id(Kind::User).ok()?, self.group.id(Kind::Group).ok()?])
+    }
+
+    fn names(&self) -> impl Iterator<Item = (Kind, String)> {
+        [(Kind::User, &self.user), (Kind::Group, &self.group)].into_iter().filter_map(|(kind, owner)| {
+            match owner {
+                Owner::Name(name) => Some((kind, name.clone())),
+                Owner::Id(_) => None,
+            }
+        })
     }
 
     fn give_to(&self, path: &Path) -> anyhow::Result<()> {
@@ -85,23 +109,49 @@ impl Access {
     }
 }
 
+impl Summary {
+    /// Whether this machine has the file already, with the same content, mode and owners. It blocks.
+    pub(crate) fn is_here(&self) -> anyhow::Result<bool> {
+        let own = SingleFile::read_with_ids(&self.path)?.map(|own| own.summary());
+        Ok(own.is_some_and(|own| {
+            own.checksum == self.checksum && own.access.as_numbers() == self.access.as_numbers()
+        }))
+    }
+
+    /// The accounts that this machine needs for the file, and for the directories that it lacks.
+    pub(crate) fn owners(&self) -> Vec<(Kind, String)> {
+        let parents = self.path.ancestors().skip(1).zip(&self.parents);
+        let missing = parents.take_while(|(parent, _)| !parent.exists()).map(|(_, access)| access);
+        missing.chain([&self.access]).flat_map(Access::names).collect()
+    }
+}
+
 impl SingleFile {
     /// `None` if there is nothing at this path. It blocks.
     ///
     /// # Errors
     /// If it cannot be read, is too large, or is neither a file nor a link.
     pub fn read(path: &Path) -> anyhow::Result<Option<Self>> {
+        Self::read_with(path, Owner::by_name)
+    }
+
+    /// Like [`Self::read`], but its owners keep their numbers on another machine.
+    pub(crate) fn read_with_ids(path: &Path) -> anyhow::Result<Option<Self>> {
+        Self::read_with(path, |_, id| Owner::Id(id))
+    }
+
+    fn read_with(path: &Path, owner: fn(Kind, u32) -> Owner) -> anyhow::Result<Option<Self>> {
         let file = match path.symlink_metadata() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             file => file.map_err(anyhow::Error::from),
         };
 
         let read = |file: fs::Metadata| {
-            let parents = path.ancestors().skip(1).map(|parent| Ok(Access::of(&parent.metadata()?)));
+            let parents = path.ancestors().skip(1).map(|parent| Ok(Access::of(&parent.metadata()?, owner)));
             Ok(Self {
                 path: path.to_owned(),
                 content: read_content(path, &file)?,
-                access: Access::of(&file),
+                access: Access::of(&file, owner),
                 parents: parents.collect::<io::Result<_>>()?,
             })
         };
@@ -113,8 +163,23 @@ impl SingleFile {
     /// # Errors
     /// If this machine's file cannot be read.
     pub fn is_here(&self) -> anyhow::Result<bool> {
-        let own = Self::read(&self.path)?;
-        Ok(own.is_some_and(|own| own.content == self.content && own.access == self.access))
+        self.summary().is_here()
+    }
+
+    pub(crate) fn summary(&self) -> Summary {
+        let digest = match &self.content {
+            Content::Base64(text) => Sha256::new_with_prefix("file ").chain_update(text),
+            Content::Link(target) => {
+                Sha256::new_with_prefix("link ").chain_update(target.as_os_str().as_encoded_bytes())
+            }
+        };
+        let checksum = BASE64_STANDARD.encode(digest.finalize());
+        Summary {
+            path: self.path.clone(),
+            checksum,
+            access: self.access.clone(),
+            parents: self.parents.clone(),
+        }
     }
 
     /// Puts it in its place, durably. A file that is there and differs is first kept below `replaced`, and the path of

@@ -1,13 +1,16 @@
-//! Compares this machine with the one that invites it.
+//! Compares this machine with the one that invites it, and makes it equal.
 
-use std::net::IpAddr;
 use std::path::Path;
 
-use managed_service::sockets;
+use anyhow::ensure;
+use managed_service::{Service, Tool, sockets};
 
-use crate::fitting::Fitting;
+use super::accounts::Corrections;
+use crate::fitting::{Candidate, Comparison, Fitting};
+use crate::offered_files::{self, OfferedFile};
 use crate::requirements::Requirements;
 use crate::settings::Settings;
+use crate::single_file::{REPLACED_FILES, SingleFile};
 
 pub(super) struct ThisMachine;
 
@@ -16,20 +19,90 @@ impl Fitting for ThisMachine {
         Requirements::of_this_machine(settings, top)
     }
 
-    fn compare(
+    fn file(&self, settings: &Settings, index: usize) -> anyhow::Result<SingleFile> {
+        offered_files::read(settings, index)
+    }
+
+    fn compare(&self, candidate: &Candidate<'_>) -> anyhow::Result<Comparison> {
+        let Candidate { settings, wanted, .. } = candidate;
+        let inviter = candidate.inviter.to_string();
+
+        let files = needed_files(wanted)?;
+        let additions = wanted.engine.as_ref().map(|needs| needs.check(&inviter)).transpose()?;
+        let awaits_files = files.iter().any(|file| file.may_define(&settings.service()));
+        let differences = wanted.check(settings, &inviter, awaits_files)?;
+        let corrections = corrections(candidate, &files)?;
+
+        Ok(Comparison {
+            files: files.iter().map(|file| file.summary.path.clone()).collect(),
+            accounts: corrections.changes.iter().map(ToString::to_string).collect(),
+            restarted_units: corrections.units.into_iter().collect(),
+            additions: additions.unwrap_or_default(),
+            differences,
+        })
+    }
+
+    fn adapt(
         &self,
-        settings: &Settings,
-        wanted: &Requirements,
-        inviter: IpAddr,
+        candidate: &Candidate<'_>,
+        fetch: &dyn Fn(usize) -> anyhow::Result<SingleFile>,
     ) -> anyhow::Result<Vec<String>> {
-        wanted.check(settings, &inviter.to_string())
+        let Candidate { settings, wanted, .. } = candidate;
+
+        // The files need their owners.
+        let files = needed_files(wanted)?;
+        let mut remarks = Vec::from_iter(corrections(candidate, &files)?.apply()?);
+
+        for offered in files {
+            let path = offered.summary.path.display();
+            let file = fetch(offered.index)?;
+            ensure!(
+                file.summary() == offered.summary,
+                "{path} has just changed on the inviting machine: run this again"
+            );
+
+            if let Some(kept) = file.install(Path::new(REPLACED_FILES))? {
+                remarks.push(format!("This machine's own {path} is now {}.", kept.display()));
+            }
+        }
+
+        // Also if no file was needed, since an earlier run may have ended just before this.
+        if !wanted.files.is_empty() && matches!(settings.service(), Service::Units(_)) {
+            Tool::new("systemctl").with(["daemon-reload"]).output()?;
+        }
+
+        // Only now can it be told whether the copied files make a service.
+        let plan = settings.plan()?;
+        if let Some(needs) = &wanted.engine {
+            needs.provide()?;
+            // If this fails, the runner stops the containers, with a warning that somebody has started them.
+            let _ = plan.retire();
+        }
+        Ok(remarks)
     }
 
     fn taken_port(&self, settings: &Settings) -> anyhow::Result<Option<u16>> {
-        if !settings.plan()?.running_parts()?.is_empty() {
+        // Units whose files have yet to be copied do not run.
+        let running = settings.plan().and_then(|plan| plan.running_parts()).unwrap_or_default();
+        if !running.is_empty() {
             return Ok(None);
         }
         let listeners = sockets::listeners();
         Ok(settings.port_numbers().find(|port| listeners.iter().any(|socket| socket.port == *port)))
     }
+}
+
+fn needed_files(wanted: &Requirements) -> anyhow::Result<Vec<&OfferedFile>> {
+    let mut needed = Vec::new();
+    for file in &wanted.files {
+        if file.is_needed_here()? {
+            needed.push(file);
+        }
+    }
+    Ok(needed)
+}
+
+fn corrections(candidate: &Candidate<'_>, files: &[&OfferedFile]) -> anyhow::Result<Corrections> {
+    let owners = files.iter().flat_map(|file| file.summary.owners()).collect();
+    Corrections::plan(&candidate.wanted.accounts, &owners, candidate.settings, &candidate.other_groups)
 }

@@ -1,10 +1,13 @@
 //! The real machine behind the interfaces of `host`.
 
+mod accounts;
 mod compare;
 mod disk;
 mod etcd;
 mod fitting;
 mod network;
+mod owned_files;
+mod running_as;
 mod service;
 mod uncovered;
 

@@ -18,6 +18,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::host::{Desk, MOMENT, Network};
 use crate::protocol::{NoResponse, OTHER_VERSION, Request};
+use crate::single_file::LARGEST_SINGLE_FILE;
 use crate::token::Token;
 
 /// An address for documentation, which only the default route covers.
@@ -26,7 +27,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Describing a service reads its whole directory tree.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
-const LONGEST_LINE: u64 = 4 << 20;
+const LONGEST_REQUEST: u64 = 4 << 20;
+/// Base64 makes a file a third longer.
+const LONGEST_RESPONSE: u64 = LARGEST_SINGLE_FILE / 3 * 4 + LONGEST_REQUEST;
 const MOST_CONNECTIONS: usize = 64;
 
 pub(super) struct Tcp {
@@ -94,7 +97,7 @@ async fn ask(token: &Token, keys: &SharedKeys, request: &Request) -> anyhow::Res
 
     let exchange = async {
         send(&mut stream, request).await?;
-        timeout(RESPONSE_TIMEOUT, receive::<Result<Value, String>>(&mut stream)).await?
+        timeout(RESPONSE_TIMEOUT, receive::<Result<Value, String>>(&mut stream, LONGEST_RESPONSE)).await?
     };
     let response = exchange.await.context(NoResponse(format!("{} does not respond", token.address.ip())))?;
     response.map_err(anyhow::Error::msg)
@@ -140,7 +143,7 @@ async fn respond(socket: TcpStream, keys: Arc<LastKeys>, desk: Arc<dyn Desk>) ->
     let token = desk.token()?;
     let keys = keys.of(&token)?;
     let mut stream = timeout(HANDSHAKE_TIMEOUT, keys.accept(socket)).await??;
-    let request = timeout(HANDSHAKE_TIMEOUT, receive(&mut stream)).await??;
+    let request = timeout(HANDSHAKE_TIMEOUT, receive(&mut stream, LONGEST_REQUEST)).await??;
 
     let response = threads::blocking(move || desk.respond(&token, &request)).await;
     timeout(RESPONSE_TIMEOUT, send(&mut stream, &response.map_err(|error| format!("{error:#}")))).await?
@@ -151,8 +154,11 @@ async fn send(stream: &mut (impl AsyncWrite + Unpin), message: &impl Serialize) 
     Ok(stream.flush().await?)
 }
 
-async fn receive<T: DeserializeOwned>(stream: &mut (impl AsyncRead + Unpin)) -> anyhow::Result<T> {
+async fn receive<T: DeserializeOwned>(
+    stream: &mut (impl AsyncRead + Unpin),
+    longest: u64,
+) -> anyhow::Result<T> {
     let mut line = String::new();
-    BufReader::new(stream.take(LONGEST_LINE)).read_line(&mut line).await?;
+    BufReader::new(stream.take(longest)).read_line(&mut line).await?;
     serde_json::from_str(&line).context(OTHER_VERSION)
 }

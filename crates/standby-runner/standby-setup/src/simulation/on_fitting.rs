@@ -1,23 +1,32 @@
 //! Every simulated machine fits the service.
 
-use std::net::IpAddr;
 use std::path::Path;
 
+use anyhow::bail;
+
 use super::trial::Process;
-use crate::fitting::Fitting;
+use crate::fitting::{Candidate, Comparison, Fitting};
 use crate::requirements::Requirements;
 use crate::settings::Settings;
+use crate::single_file::SingleFile;
 
 impl Fitting for Process {
     fn requirements(&self, _settings: &Settings, _top: &Path) -> anyhow::Result<Requirements> {
         Ok(Requirements::default())
     }
 
-    fn compare(
+    fn file(&self, _settings: &Settings, index: usize) -> anyhow::Result<SingleFile> {
+        bail!("no file {index} was offered")
+    }
+
+    fn compare(&self, _candidate: &Candidate<'_>) -> anyhow::Result<Comparison> {
+        Ok(Comparison::default())
+    }
+
+    fn adapt(
         &self,
-        _settings: &Settings,
-        _wanted: &Requirements,
-        _inviter: IpAddr,
+        _candidate: &Candidate<'_>,
+        _fetch: &dyn Fn(usize) -> anyhow::Result<SingleFile>,
     ) -> anyhow::Result<Vec<String>> {
         Ok(Vec::new())
     }

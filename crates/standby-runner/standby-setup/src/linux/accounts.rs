@@ -1,0 +1,237 @@
+//! Changes this machine's users and groups.
+//!
+//! An account's files get the new id before the account does, and a note says which id that is. So a run that was
+//! interrupted finds the account unchanged, and goes on with the same id.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, ensure};
+use managed_service::{Service, Tool, sync_file_system};
+use serde::{Deserialize, Serialize};
+
+use super::LocalDisk;
+use super::owned_files::{OwnedFiles, SpecialMode};
+use super::running_as;
+use crate::accounts::{Account, Change, Kind, Renumbering, Table};
+use crate::disk::Disk;
+use crate::requirements::Usage;
+use crate::settings::Settings;
+
+const NOTE: &str = "/var/lib/standby-runner/renumbering.json";
+const LARGEST_ACCOUNT_FILE: u64 = 16 << 20;
+
+/// What a run that is interrupted leaves to the next.
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+struct Note {
+    begun: Option<Renumbering>,
+    /// A change of owner clears the set-id bits, which some programs need.
+    modes: Vec<SpecialMode>,
+    stopped_units: BTreeSet<String>,
+}
+
+/// What has to change on this machine.
+pub(super) struct Corrections {
+    pub(super) changes: Vec<Change>,
+    /// They run as an account whose id changes.
+    pub(super) units: BTreeSet<String>,
+    note: Note,
+    /// The copies of groups have those groups' ids, whatever this machine calls them.
+    state_dirs: Vec<PathBuf>,
+}
+
+impl Corrections {
+    /// It changes nothing, and fails if a change could not be made safely.
+    pub(super) fn plan(
+        wanted: &[Account],
+        owners: &BTreeSet<(Kind, String)>,
+        settings: &Settings,
+        other_groups: &[Settings],
+    ) -> anyhow::Result<Self> {
+        let note = Note::read()?;
+        let begun = note.begun.as_ref().filter(|begun| begun.kind.id_of(&begun.name) == Some(begun.old));
+        let changes = Table::of_this_machine(wanted, owners).plan(wanted, owners, begun)?;
+
+        let mut units = BTreeSet::new();
+        for renumbering in renumberings_from_present_ids(&changes) {
+            check_is_local(renumbering)?;
+            check_other_groups(renumbering, other_groups)?;
+            units.extend(running_as::units(renumbering)?);
+        }
+
+        let state_dirs =
+            other_groups.iter().chain([settings]).map(|group| group.state_dir().clone()).collect();
+        Ok(Self { changes, units, note, state_dirs })
+    }
+
+    /// Returns a warning if a unit has not started again.
+    pub(super) fn apply(mut self) -> anyhow::Result<Option<String>> {
+        if self.changes.is_empty() && self.note == Note::default() {
+            return Ok(None);
+        }
+
+        self.note.restore_modes()?;
+        self.stop_units()?;
+        for change in std::mem::take(&mut self.changes) {
+            self.make(&change).with_context(|| self.note.unfinished(&change))?;
+        }
+
+        let warning =
+            running_as::start(&self.note.stopped_units).err().map(|error| format!("Warning: {error:#}"));
+        LocalDisk.remove(Path::new(NOTE))?;
+        LocalDisk.sync(Path::new(NOTE))?;
+        Ok(warning)
+    }
+
+    fn stop_units(&mut self) -> anyhow::Result<()> {
+        if self.units.is_empty() {
+            return Ok(());
+        }
+
+        let were_active = running_as::active_units()?;
+        let units = running_as::with_triggers(&self.units, &were_active)?;
+        self.note.stopped_units.extend(units.clone());
+        self.note.write()?;
+        running_as::stop(&units)?;
+
+        // systemd also stops those that require them.
+        self.note.stopped_units.extend(were_active.difference(&running_as::active_units()?).cloned());
+        self.note.write()
+    }
+
+    fn make(&mut self, change: &Change) -> anyhow::Result<()> {
+        if let Change::Renumber(renumbering) = change {
+            let files = OwnedFiles::new(renumbering.kind, renumbering.old, &self.state_dirs)?;
+            self.note.begun = Some(renumbering.clone());
+            self.note.modes = files.special_modes()?;
+            self.note.write()?;
+
+            files.give_to(renumbering.new)?;
+            self.note.restore_modes()?;
+            files.sync()?;
+        }
+
+        command(change).output()?;
+        sync_file_system(Path::new("/etc"))
+    }
+}
+
+impl Note {
+    fn read() -> anyhow::Result<Self> {
+        let Some(text) = LocalDisk.read(Path::new(NOTE))? else { return Ok(Self::default()) };
+        serde_json::from_str(&text).with_context(|| format!("cannot read {NOTE}"))
+    }
+
+    fn write(&self) -> anyhow::Result<()> {
+        LocalDisk.write(Path::new(NOTE), &serde_json::to_string(self)?, 0o600)
+    }
+
+    fn restore_modes(&self) -> anyhow::Result<()> {
+        self.modes.iter().try_for_each(SpecialMode::restore)
+    }
+
+    fn unfinished(&self, change: &Change) -> String {
+        let units: Vec<&str> = self.stopped_units.iter().map(String::as_str).collect();
+        let stopped = match units[..] {
+            [] => String::new(),
+            _ => format!(", which also starts {} again", units.join(" ")),
+        };
+        format!("run this again{stopped}, since it has failed at the step \"{change}\"")
+    }
+}
+
+/// An account that is moved twice has no files and no processes yet under the id in between.
+fn renumberings_from_present_ids(changes: &[Change]) -> impl Iterator<Item = &Renumbering> {
+    changes.iter().filter_map(|change| match change {
+        Change::Renumber(one) if one.kind.id_of(&one.name) == Some(one.old) => Some(one),
+        _ => None,
+    })
+}
+
+/// `usermod` would refuse an account from a directory service, but only after its files were changed.
+fn check_is_local(Renumbering { kind, name, old, .. }: &Renumbering) -> anyhow::Result<()> {
+    let file = if *kind == Kind::User { "/etc/passwd" } else { "/etc/group" };
+    let text = text_file::read(Path::new(file), LARGEST_ACCOUNT_FILE)
+        .with_context(|| format!("cannot read {file}"))?;
+
+    ensure!(
+        text.lines().any(|line| line.split(':').next() == Some(name)),
+        "the {kind} {name} needs another id than {old}, but is not in {file}: change it where it is kept"
+    );
+    Ok(())
+}
+
+fn check_other_groups(
+    Renumbering { kind, name, old, .. }: &Renumbering,
+    others: &[Settings],
+) -> anyhow::Result<()> {
+    for other in others.iter().filter(|other| matches!(other.service(), Service::Units(_))) {
+        ensure!(
+            !Usage::of(std::slice::from_ref(other.state_dir())).owners.contains(&(*kind, *old)),
+            "the {kind} {name} needs another id than {old}, but has files in the group {}: change the ids on the \
+             inviting machine instead",
+            other.id()
+        );
+    }
+    Ok(())
+}
+
+fn command(change: &Change) -> Tool {
+    match change {
+        Change::Renumber(Renumbering { kind: Kind::User, name, new, .. }) => {
+            Tool::new("usermod").with([&format!("--uid={new}"), "--", name])
+        }
+        Change::Renumber(Renumbering { kind: Kind::Group, name, new, .. }) => {
+            Tool::new("groupmod").with([&format!("--gid={new}"), "--", name])
+        }
+        Change::Create(account) => creation(account),
+        Change::CreateWithAnyId(Kind::User, name) => Tool::new("useradd").with([
+            "--system",
+            "--no-user-group",
+            "--shell=/usr/sbin/nologin",
+            "--",
+            name,
+        ]),
+        Change::CreateWithAnyId(Kind::Group, name) => Tool::new("groupadd").with(["--system", "--", name]),
+        Change::AddToGroup { user, group } => {
+            Tool::new("usermod").with(["--append", &format!("--groups={group}"), "--", user])
+        }
+    }
+}
+
+fn creation(account: &Account) -> Tool {
+    let Account { kind, name, id, profile } = account;
+    let mut options = match kind {
+        Kind::Group => vec![format!("--gid={id}")],
+        Kind::User => vec![format!("--uid={id}"), "--no-user-group".into(), "--no-create-home".into()],
+    };
+    options.extend((!account.is_login()).then(|| "--system".to_owned()));
+
+    if let Some(profile) = profile {
+        options.push(format!("--gid={}", profile.group));
+        options.push(format!("--home-dir={}", profile.home.display()));
+        options.push(format!("--shell={}", profile.shell.display()));
+    }
+    Tool::new(if *kind == Kind::User { "useradd" } else { "groupadd" }).with(options).with(["--", name])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::accounts::Profile;
+
+    #[test]
+    fn a_user_is_created_as_the_inviting_machine_has_it() {
+        let profile = Profile {
+            home: "/srv/git".into(),
+            shell: "/bin/sh".into(),
+            group: "repos".into(),
+            further_groups: BTreeSet::new(),
+        };
+        let account = Account { kind: Kind::User, name: "git".into(), id: 120, profile: Some(profile) };
+
+        let expected = "--uid=120 --no-user-group --no-create-home --system --gid=repos --home-dir=/srv/git \
+                        --shell=/bin/sh -- git";
+        assert_eq!(command(&Change::Create(account)), Tool::new("useradd").with(expected.split(' ')));
+    }
+}
