@@ -55,12 +55,12 @@ impl Definition {
     }
 
     fn active(&self, profiles: &[String], named: &[String]) -> BTreeSet<String> {
-        let mut pending = named.to_vec();
-        if named.is_empty() {
-            let enabled = self.services.iter().filter(|(_, service)| is_enabled(service, profiles));
-            pending.extend(enabled.map(|(name, _)| name.clone()));
-        }
+        let enabled = self.services.iter().filter(|(_, service)| is_enabled(service, profiles));
+        let by_default = || enabled.map(|(name, _)| name.clone()).collect();
+        self.with_dependencies(if named.is_empty() { by_default() } else { named.to_vec() })
+    }
 
+    pub(super) fn with_dependencies(&self, mut pending: Vec<String>) -> BTreeSet<String> {
         let mut active = BTreeSet::new();
         while let Some(name) = pending.pop() {
             if let Some(service) = self.services.get(&name).filter(|_| active.insert(name.clone())) {

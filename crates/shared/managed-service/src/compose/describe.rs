@@ -56,6 +56,13 @@ fn survey<'a>(project: &'a Project, definition: &'a Definition, name: &str) -> a
         survey.add_processes(container);
     }
     survey.add_neighbours(&containers);
+
+    if !project.selection.services.is_empty() {
+        let started = project.selection.services.join(", ");
+        survey.note(format!(
+            "the project's services other than {started}, which do not run now, and stay stopped"
+        ));
+    }
     Ok(survey)
 }
 

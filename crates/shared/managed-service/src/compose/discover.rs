@@ -25,12 +25,12 @@ pub(crate) fn as_running(given: &ComposeProject) -> anyhow::Result<ComposeProjec
     let Some(invocation) = choose(&containers, given)? else { return Ok(given.clone()) };
     containers.retain(|container| container.label(labels::PROJECT) == Some(&invocation.name));
     ensure!(
-        containers.iter().all(|container| container.label(LABEL).is_none()),
+        containers.iter().all(|container| container.label(LABEL).is_none() || !container.state.running),
         "a runner has started the project {} already: see `standby-runner status`",
         invocation.name
     );
 
-    containers.retain(is_part_of_project);
+    containers.retain(|container| container.label(LABEL).is_none() && is_part_of_project(container));
     if let Some(failing) = containers.iter().find(|container| container.state.restarting) {
         bail!("the container {} keeps exiting: repair it, or stop it with `docker stop`", failing.name());
     }
@@ -90,9 +90,10 @@ fn reproduce(invocation: Invocation, containers: &[Container]) -> anyhow::Result
     let mut found = ComposeProject { file, selection };
     let mut project = Project::of_settings(&found)?;
     let used = project.used_variables();
+    let in_env_files = project.variables_in_env_files();
 
     let mut first_error = None;
-    for variables in likely_variables(&used, &directory, containers) {
+    for variables in likely_variables(&used, &in_env_files, &directory, containers) {
         project.selection = Selection { variables, ..found.selection.clone() };
 
         match complete(&mut project, &name, containers) {
@@ -115,8 +116,13 @@ fn explain(error: anyhow::Error, used_variables: &BTreeSet<String>) -> anyhow::E
 }
 
 /// No label has the variables of the shell that ran `compose up`. So these are tried: those of this process, none,
-/// and those that the containers have under the same names.
-fn likely_variables(used: &BTreeSet<String>, directory: &Path, containers: &[Container]) -> Vec<Variables> {
+/// and those that the containers have under the same names. One from an env file must stay there, to be edited.
+fn likely_variables(
+    used: &BTreeSet<String>,
+    in_env_files: &BTreeSet<String>,
+    directory: &Path,
+    containers: &[Container],
+) -> Vec<Variables> {
     let with_values = |value_of: &dyn Fn(&str) -> Option<String>| -> Variables {
         used.iter().filter_map(|name| Some((name.clone(), value_of(name)?))).collect()
     };
@@ -130,7 +136,9 @@ fn likely_variables(used: &BTreeSet<String>, directory: &Path, containers: &[Con
     let mut candidates = vec![
         with_values(&of_shell),
         Variables::new(),
-        with_values(&|name| of_shell(name).or_else(|| of_containers(name))),
+        with_values(&|name| {
+            of_shell(name).or_else(|| of_containers(name).filter(|_| !in_env_files.contains(name)))
+        }),
     ];
     candidates.dedup();
     candidates
@@ -226,10 +234,12 @@ mod tests {
 
     #[test]
     fn variables_are_taken_from_the_containers_only_as_a_last_resort() {
-        let used = ["PWD", "NOTES_PASSWORD", "NOTES_UNSET"].map(str::to_owned).into();
-        let containers = [container(json!({"Config": {"Env": ["NOTES_PASSWORD=a", "OTHER=b"]}}))];
+        let used = ["PWD", "NOTES_PASSWORD", "NOTES_UNSET", "NOTES_FILED"].map(str::to_owned).into();
+        let containers =
+            [container(json!({"Config": {"Env": ["NOTES_PASSWORD=a", "NOTES_FILED=b", "OTHER=c"]}}))];
 
-        let candidates = likely_variables(&used, Path::new("/srv/notes"), &containers);
+        let candidates =
+            likely_variables(&used, &["NOTES_FILED".to_owned()].into(), Path::new("/srv/notes"), &containers);
         assert_eq!(
             json!(candidates),
             json!([{"PWD": "/srv/notes"}, {}, {"PWD": "/srv/notes", "NOTES_PASSWORD": "a"}])

@@ -174,14 +174,24 @@ impl Project {
         self.scan().variables
     }
 
+    /// The names of the variables that `.env`, or the files in its place, have.
+    pub(super) fn variables_in_env_files(&self) -> BTreeSet<String> {
+        let name_in =
+            |line: &str| Some(line.split_once('=')?.0.trim_start_matches("export ").trim().to_owned());
+        let texts = self.env_files().into_iter().flat_map(|file| text_file::read(&file, LARGEST_ENV_FILE));
+        texts.flat_map(|text| text.lines().filter_map(name_in).collect::<Vec<_>>()).collect()
+    }
+
+    fn env_files(&self) -> Vec<PathBuf> {
+        match &self.selection.env_files[..] {
+            [] => vec![self.directory.join(".env")],
+            chosen => chosen.to_vec(),
+        }
+    }
+
     /// The files that decide what [`Self::read`] returns, as far as they are known. Some may not exist.
     pub(crate) fn sources(&self) -> BTreeSet<PathBuf> {
-        let mut files = self.scan().files;
-        match &self.selection.env_files[..] {
-            [] => files.extend([self.directory.join(".env")]),
-            chosen => files.extend(chosen.iter().cloned()),
-        }
-        files
+        self.scan().files.into_iter().chain(self.env_files()).collect()
     }
 
     /// The files that another machine needs to read it, with those that their links lead to.

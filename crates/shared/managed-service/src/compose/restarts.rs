@@ -33,6 +33,8 @@ pub(super) enum Reaction {
 #[derive(Debug)]
 pub(super) struct Restarts {
     policy: Policy,
+    /// Clients cannot be served without it.
+    is_vital: bool,
     count: u64,
     last_start: Instant,
     next_delay: Duration,
@@ -65,9 +67,10 @@ impl Policy {
 }
 
 impl Restarts {
-    pub(super) fn new(policy: Policy, now: Instant) -> Self {
+    pub(super) fn new(policy: Policy, is_vital: bool, now: Instant) -> Self {
         Self {
             policy,
+            is_vital,
             count: 0,
             last_start: now,
             next_delay: FIRST_DELAY,
@@ -99,7 +102,7 @@ impl Restarts {
         if has_worked {
             self.next_delay = FIRST_DELAY;
         }
-        if has_worked || code == 0 {
+        if has_worked || code == 0 || !self.is_vital {
             self.failing_since = None;
         } else if now - *self.failing_since.get_or_insert(now) >= LONGEST_CRASH_LOOP {
             return Reaction::EndProject;
@@ -139,7 +142,8 @@ mod tests {
     /// Lets a container exit after each `run`, for an hour at most. Returns the delays, and how it ended.
     fn delays(service: &Value, code: i32, run: Duration) -> (Vec<u128>, Option<Reaction>) {
         let began = Instant::now();
-        let mut restarts = Restarts::new(Policy::of(service.as_object().unwrap()), began);
+        let mut restarts =
+            Restarts::new(Policy::of(service.as_object().unwrap()), service["ports"].is_array(), began);
         let mut now = began;
         let mut delays = Vec::new();
 
@@ -173,8 +177,9 @@ mod tests {
     }
 
     #[test]
-    fn only_a_container_that_never_stays_up_ends_the_project() {
-        let always = json!({"restart": "always"});
+    fn only_a_vital_container_that_never_stays_up_ends_the_project() {
+        assert_eq!(delays(&json!({"restart": "always"}), 1, Duration::ZERO).1, None);
+        let always = json!({"restart": "always", "ports": []});
 
         let (waited, end) = delays(&always, 1, Duration::ZERO);
         assert_eq!(waited[..8], [100, 200, 400, 800, 1600, 3200, 5000, 5000]);

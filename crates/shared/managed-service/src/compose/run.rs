@@ -28,6 +28,8 @@ pub(crate) struct RunningProject {
     /// Otherwise the end of one container is that of all.
     restarts_singly: bool,
     ports: Vec<TakenPort>,
+    /// The services behind those ports, and those that they depend on.
+    vital: BTreeSet<String>,
     /// For each container that has been seen, by its name.
     restarts: BTreeMap<String, Restarts>,
     /// The main processes at the first look.
@@ -65,6 +67,9 @@ impl RunningProject {
             docker,
             compose: deployment.tool_for(slice, changed)?,
             label: format!("{LABEL}={}", slice.name()),
+            vital: reading
+                .definition
+                .with_dependencies(ports.iter().map(|port| port.service.clone()).collect()),
             definition: reading.definition,
             restarts_singly: deployment.has_standbys,
             ports,
@@ -85,8 +90,11 @@ impl RunningProject {
         for container in containers {
             let now = Instant::now();
             let policy = self.definition.services.get(container.service()).map_or(Policy::Never, Policy::of);
-            let restarts =
-                self.restarts.entry(container.name().to_owned()).or_insert(Restarts::new(policy, now));
+            let restarts = self.restarts.entry(container.name().to_owned()).or_insert(Restarts::new(
+                policy,
+                self.vital.contains(container.service()),
+                now,
+            ));
             if container.state.running {
                 restarts.runs();
                 continue;
