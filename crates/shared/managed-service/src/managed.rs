@@ -1,6 +1,6 @@
 //! A service that is ready to be started on this machine, any number of times.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -85,6 +85,8 @@ pub struct Findings {
     pub users: BTreeMap<String, u32>,
     /// For each image of its project, a checksum that is equal on machines with equal images.
     pub images: BTreeMap<String, String>,
+    /// The single files that its project reads, which must be equal on all machines.
+    pub files: BTreeSet<PathBuf>,
     /// Containers of the project that someone had started beside the runner. They have been stopped.
     pub stopped_strays: Vec<String>,
 }
@@ -130,6 +132,7 @@ impl Inspector {
         }
 
         let reading = reading?;
+        findings.files = deployment.single_files(reading);
         findings.images = deployment.fingerprints(reading);
         deployment.check_images(reading, &findings.images)?;
         if deployment.has_standbys { deployment.check_surroundings(reading) } else { Ok(()) }

@@ -63,7 +63,7 @@ impl Node {
             Service::Units(units) => {
                 sorted(units.iter().map(|unit| unit.trim_end_matches(".service").to_owned()).collect())
             }
-            Service::Compose(_) => "a compose project".to_owned(),
+            Service::Compose(project) => format!("the compose project {project}"),
             Service::Command(_) => "a command".to_owned(),
         };
         let check = if self.health.borrow().check.is_some() { "one" } else { "none" };
@@ -94,6 +94,7 @@ impl Node {
             .cloned()
             .collect();
         compared_files.extend(self.touched.lock().only_read(&coverage).cloned());
+        compared_files.extend(installed.files.into_iter().filter(|file| coverage.leaves_out(file)));
 
         ServiceDetails {
             state: self.term().map(|term| term.service_state()).unwrap_or_default(),

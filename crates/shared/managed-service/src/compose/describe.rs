@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use anyhow::bail;
+use jiff::Timestamp;
 
 use super::definition::Definition;
 use super::project::Project;
@@ -24,8 +25,15 @@ struct Survey<'a> {
     data_root: PathBuf,
     backings: BTreeMap<String, Backing>,
     description: Description,
-    /// Files that a container writes, and whose directories cannot be mirrored.
-    lone_files: Vec<(PathBuf, String)>,
+    lone_files: Vec<LoneFile>,
+}
+
+/// A file that a container may write to, and whose directory cannot be mirrored.
+struct LoneFile {
+    path: PathBuf,
+    container: String,
+    /// Otherwise it probably has settings, and was only mounted without `:ro`.
+    is_written: bool,
 }
 
 /// Looks at the containers that no runner has started.
@@ -51,10 +59,20 @@ fn survey<'a>(project: &'a Project, definition: &'a Definition, name: &str) -> a
         lone_files: Vec::new(),
     };
     for container in &containers {
-        container.mounts.iter().for_each(|mount| survey.add_mount(container, mount));
+        let cgroup = cgroup_of(container.state.pid).filter(|_| container.state.running);
+        let pids = cgroup.map(|cgroup| pids_in_cgroup(&cgroup)).unwrap_or_default();
+        let written = OpenFiles::of(&pids, MOST_DESCRIPTORS).written.into_values().flatten().collect();
+
+        container.mounts.iter().for_each(|mount| survey.add_mount(container, mount, &written));
         survey.add_ports(container);
-        survey.add_processes(container);
+        survey.add_own_files(container, &written);
+
+        // Docker does not know the ports of such a container, so its sockets have to tell.
+        if container.is_on_host_network() {
+            survey.description.pids.extend(pids);
+        }
     }
+    survey.add_lone_files();
     survey.add_neighbours(&containers);
 
     if !project.selection.services.is_empty() {
@@ -81,22 +99,21 @@ pub(super) fn check_can_be_mirrored(
     definition: &Definition,
     name: &str,
 ) -> anyhow::Result<()> {
-    let Survey { description, lone_files, .. } = survey(project, definition, name)?;
-    let is_covered =
-        |file: &Path| description.directories.iter().any(|directory| file.starts_with(directory));
+    let lone_files = survey(project, definition, name)?.lone_files;
 
-    if let Some((file, container)) = lone_files.iter().find(|(file, _)| !is_covered(file)) {
+    if let Some(LoneFile { path, container, .. }) = lone_files.iter().find(|file| file.is_written) {
         bail!(
-            "{container} may write to {}, and only a directory of the service's own can be mirrored: move the file \
-             into one, or mount it with `:ro` if it is only read",
-            file.display()
+            "{container} seems to write to {}, and only a directory of the service's own can be mirrored: move the \
+             file into one, or mount it with `:ro` if it is only read",
+            path.display()
         );
     }
     Ok(())
 }
 
 impl Survey<'_> {
-    fn add_mount(&mut self, container: &Container, mount: &Mount) {
+    /// `written` are the files that the container has open for writing, by their paths inside it.
+    fn add_mount(&mut self, container: &Container, mount: &Mount, written: &BTreeSet<PathBuf>) {
         let place = format!("{} in {}", mount.destination.display(), container.name());
         let is_pinned = self.project.selection.volumes.iter().any(|volume| volume.name == mount.name);
         if mount.is_anonymous() && !is_pinned {
@@ -111,11 +128,15 @@ impl Survey<'_> {
             Backing::Elsewhere(kind) => {
                 self.note(format!("{place}, whose volume is of the type {kind}: let every machine reach it"));
             }
-            Backing::Directory(path) => self.add_path(container, HostPath::look_at(&path, mount.is_writable)),
+            Backing::Directory(path) => self.add_path(
+                container,
+                HostPath::look_at(&path, mount.is_writable),
+                written.contains(&mount.destination),
+            ),
         }
     }
 
-    fn add_path(&mut self, container: &Container, found: HostPath) {
+    fn add_path(&mut self, container: &Container, found: HostPath, is_open: bool) {
         match found.treatment(&self.data_root) {
             Treatment::Mirror(directory) => drop(self.description.directories.insert(directory)),
             Treatment::Copy => {
@@ -124,7 +145,23 @@ impl Survey<'_> {
             }
             Treatment::Leave => {}
             Treatment::NotCovered(reason) => self.note(format!("{}, {reason}", found.path.display())),
-            Treatment::Impossible => self.lone_files.push((found.path, container.name().to_owned())),
+            Treatment::Impossible => self.lone_files.push(LoneFile {
+                is_written: is_open || has_changed_since(&found.path, &container.created),
+                path: found.path,
+                container: container.name().to_owned(),
+            }),
+        }
+    }
+
+    /// Keeps those that no mirrored directory covers. They are copied, so `status` fails when one is written.
+    fn add_lone_files(&mut self) {
+        let mirrored = &self.description.directories;
+        self.lone_files.retain(|file| !mirrored.iter().any(|directory| file.path.starts_with(directory)));
+
+        for LoneFile { path, container, .. } in &self.lone_files {
+            let note = format!("what {container} may write to {}, which is only copied", path.display());
+            self.description.not_covered.push(note);
+            self.description.settings.insert(path.clone());
         }
     }
 
@@ -145,20 +182,13 @@ impl Survey<'_> {
         }
     }
 
-    fn add_processes(&mut self, container: &Container) {
-        let cgroup = cgroup_of(container.state.pid).filter(|_| container.state.running);
-        let pids = cgroup.map(|cgroup| pids_in_cgroup(&cgroup)).unwrap_or_default();
-
-        if let Some(file) = written_outside_volumes(container, &pids) {
+    fn add_own_files(&mut self, container: &Container, written: &BTreeSet<PathBuf>) {
+        if let Some(file) = written.iter().find(|file| is_outside_volumes(container, file)) {
             self.note(format!(
                 "{} in {}, which is in no volume, and is lost when the runner replaces the container",
                 file.display(),
                 container.name()
             ));
-        }
-        // Docker does not know the ports of such a container, so its sockets have to tell.
-        if container.is_on_host_network() {
-            self.description.pids.extend(pids);
         }
     }
 
@@ -185,11 +215,30 @@ impl Survey<'_> {
     }
 }
 
-fn written_outside_volumes(container: &Container, pids: &[i32]) -> Option<PathBuf> {
-    let is_mounted = |file: &Path| container.mounts.iter().any(|mount| file.starts_with(&mount.destination));
-    let exists =
-        |file: &Path| Path::new(&format!("/proc/{}/root{}", container.state.pid, file.display())).is_file();
+fn is_outside_volumes(container: &Container, file: &Path) -> bool {
+    let is_mounted = container.mounts.iter().any(|mount| file.starts_with(&mount.destination));
+    let from_host = format!("/proc/{}/root{}", container.state.pid, file.display());
+    !is_volatile(file) && !is_mounted && Path::new(&from_host).is_file()
+}
 
-    let mut written = OpenFiles::of(pids, MOST_DESCRIPTORS).written.into_values().flatten();
-    written.find(|file| !is_volatile(file) && !is_mounted(file) && exists(file))
+/// True if that cannot be told. `time` is as Docker prints it.
+fn has_changed_since(file: &Path, time: &str) -> bool {
+    let modified = file.metadata().and_then(|file| file.modified()).ok();
+    let modified = modified.and_then(|modified| Timestamp::try_from(modified).ok());
+    modified.zip(time.parse::<Timestamp>().ok()).is_none_or(|(modified, since)| modified > since)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_counts_as_written_unless_it_is_older_than_its_container() {
+        let top = testkit::TempDir::new();
+        let file = top.write("notes.db", "");
+
+        assert!(has_changed_since(&file, "2001-01-01T00:00:00.123456789Z"));
+        assert!(!has_changed_since(&file, "2999-01-01T00:00:00.123456789Z"));
+        assert!(has_changed_since(&file, ""));
+    }
 }

@@ -1,6 +1,6 @@
 //! Finds out whether a project could start on this machine, without a registry and on the group's data.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use anyhow::{bail, ensure};
@@ -9,13 +9,22 @@ use super::Deployment;
 use super::definition::Definition;
 use super::needs::{VolumeLink, mirrored_volumes};
 use super::project::Reading;
-use crate::engine;
+use super::storage::is_of_each_machine;
+use crate::{engine, places};
 
 impl Deployment {
     /// The fingerprint of each image of the project. The caller must know that the engine responds.
     pub(crate) fn fingerprints(&self, reading: &Reading) -> BTreeMap<String, String> {
         let images = engine::images(&self.project.docker, &reading.definition.all_images(&reading.name));
         images.into_iter().map(|(name, image)| (name, image.fingerprint())).collect()
+    }
+
+    /// The files that the project names now, which may be more than when its group was set up.
+    pub(crate) fn single_files(&self, reading: &Reading) -> BTreeSet<PathBuf> {
+        let mut files = self.project.sources();
+        files.extend(reading.host_files());
+        files.retain(|file| file.is_file() && !is_of_each_machine(file) && !places::is_installed(file));
+        files
     }
 
     /// A failover should not wait for a download or a build, or depend on a registry. Only the copy of a service's

@@ -1,6 +1,7 @@
 //! What selects a compose project besides its first file: the setting `compose-with`. No I/O.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -76,6 +77,17 @@ impl ComposeProject {
     }
 }
 
+/// Without the values of its variables.
+impl fmt::Display for ComposeProject {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut hidden = self.clone();
+        hidden.selection.variables.values_mut().for_each(|value| *value = "(hidden)".to_owned());
+
+        write!(out, "{}", self.file.display())?;
+        hidden.entries().iter().try_for_each(|entry| write!(out, " {entry}"))
+    }
+}
+
 impl From<PathBuf> for ComposeProject {
     fn from(file: PathBuf) -> Self {
         Self { file, selection: Selection::default() }
@@ -141,6 +153,7 @@ mod tests {
         assert_eq!(project.entries().join(" "), all);
         assert_eq!(project.selection.variables["PASSWORD"], "a=b");
         assert!(!serde_json::to_string(&project.selection).unwrap().contains("PASSWORD"));
+        assert!(project.to_string().ends_with(" volume=db:0f:/data variable=PASSWORD=(hidden)"));
     }
 
     #[test]
