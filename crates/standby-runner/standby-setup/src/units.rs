@@ -15,6 +15,13 @@ fn path_of(unit: &str) -> PathBuf {
     Path::new(DIRECTORY).join(unit)
 }
 
+/// A primary needs the store to hand over when its machine shuts down. Without the disk of its state directory, a runner
+/// would take itself for a new machine, and fill the disk below with another copy.
+fn dependencies(store_unit: &str, state_dir: &Path) -> String {
+    let path = state_dir.display().to_string().replace('\\', "\\\\").replace('"', "\\\"").replace('%', "%%");
+    format!("[Unit]\nAfter={store_unit}\nRequiresMountsFor=\"{path}\"\n")
+}
+
 impl Home {
     pub(crate) fn runner_unit(&self) -> String {
         format!("standby-runner@{}.service", self.name)
@@ -44,8 +51,11 @@ impl Home {
             self.write_unit(&unit, &self.runner_unit_without_package()?)?;
         }
 
-        // A primary needs the store to hand over when its machine shuts down.
-        self.write_unit(&format!("{unit}.d/store.conf"), &format!("[Unit]\nAfter={}\n", self.store_unit()))?;
+        let settings = self.settings()?.context("this machine has left the group")?;
+        self.write_unit(
+            &format!("{unit}.d/store.conf"),
+            &dependencies(&self.store_unit(), settings.state_dir()),
+        )?;
         self.enable_and_start(&unit)
     }
 
@@ -173,5 +183,16 @@ impl Home {
 
     fn systemctl(&self, arguments: &[&str]) -> anyhow::Result<()> {
         self.host.systemd.systemctl(arguments)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_runner_waits_for_the_disk_of_its_copy() {
+        let text = dependencies("store.service", Path::new("/mnt/100% full/copy"));
+        assert!(text.ends_with("RequiresMountsFor=\"/mnt/100%% full/copy\"\n"), "{text}");
     }
 }
