@@ -54,10 +54,6 @@ impl OwnedFiles {
             WITH_OTHER_IDS.iter().map(PathBuf::from).chain(docker_data_root()).chain(state_dirs.to_vec());
         let mut skipped: Vec<PathBuf> = elsewhere.map(|path| path.canonicalize().unwrap_or(path)).collect();
 
-        let is_local = |mount: &MountInfo| {
-            mount.path == Path::new("/")
-                || !mount.is_read_only && LOCAL_FILE_SYSTEMS.contains(&mount.kind.as_str())
-        };
         let (local, foreign): (Vec<_>, Vec<_>) = mirror::mounts_of("self")?.into_iter().partition(is_local);
         // An automatic mount lies on top of its trigger.
         let is_covered =
@@ -128,6 +124,13 @@ impl SpecialMode {
         file.set_permissions(Permissions::from_mode(self.mode))
             .with_context(|| format!("cannot give {} its mode {:o} again", self.path.display(), self.mode))
     }
+}
+
+fn is_local(mount: &MountInfo) -> bool {
+    // Deeper in the tree, an overlay is a container's.
+    let is_overlay_of_system = mount.kind == "overlay" && mount.path.parent() == Some(Path::new("/"));
+    let is_own_kind = is_overlay_of_system || LOCAL_FILE_SYSTEMS.contains(&mount.kind.as_str());
+    mount.path == Path::new("/") || is_own_kind && !mount.is_read_only
 }
 
 fn docker_data_root() -> Option<PathBuf> {
