@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use tokio::net::TcpListener;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::peer::within;
 use crate::run::host::entrances::Entrance;
@@ -73,9 +73,15 @@ pub(super) async fn until_listening(service: &Service) {
 pub(super) async fn watch(node: &Node, service: &Service) -> Infallible {
     service.until_started().await;
     let readiness = &service.readiness;
-    let began = Instant::now();
+    let mut entrances = service.entrances.subscribe();
+    let mut began = Instant::now();
     loop {
-        sleep(began.elapsed().clamp(FIRST_LOOK, LOOK_EVERY)).await;
+        let pause = began.elapsed().clamp(FIRST_LOOK, LOOK_EVERY);
+        if timeout(pause, entrances.changed()).await.is_ok() {
+            // A container was restarted, and gets its time to listen again.
+            began = Instant::now();
+            continue;
+        }
         let silent = silent(&service.until_started().await).await;
 
         // A recovery can take minutes, in which the service need not listen.
