@@ -11,13 +11,14 @@ use super::mentions::has_word;
 
 /// Deeper down, a host's name is a part of unique names, as those of mails.
 const DEEPEST_LEVEL: usize = 2;
+const LONGEST_COMMON_WORD: usize = 4;
 const LONGEST_SEARCH: Duration = Duration::from_secs(2);
 
 pub(super) struct HostName<'a> {
     /// Without its domain.
     name: &'a str,
-    /// A host is often named after its service, so that a database of the same name is no sign.
-    is_also_a_word_of_the_service: bool,
+    /// A host is often called `db`, or named after its service. A file with such a name is no sign.
+    is_common_word: bool,
     /// The mirrored directories.
     directories: &'a [PathBuf],
     /// The owner has vouched for these with `--dir`.
@@ -33,10 +34,11 @@ impl<'a> HostName<'a> {
         chosen: &'a [PathBuf],
     ) -> Self {
         let name = host.split('.').next().unwrap_or(host);
-        let is_also_a_word_of_the_service = name == "localhost"
+        let is_common_word = name == "localhost"
+            || is_plain_word(name) && name.len() <= LONGEST_COMMON_WORD
             || units.iter().any(|unit| unit.contains(name))
             || directories.iter().any(|directory| directory.to_string_lossy().contains(name));
-        Self { name, is_also_a_word_of_the_service, directories, chosen }
+        Self { name, is_common_word, directories, chosen }
     }
 
     /// Fails if one of these paths is such data, or lies in it.
@@ -65,6 +67,10 @@ impl<'a> HostName<'a> {
         let has_data =
             |directory: &&PathBuf| !directory.starts_with("/etc") && !directory.starts_with("/home");
         let mut found = BTreeMap::new();
+        // Among so many names, a word such as `debian` is a coincidence.
+        if is_plain_word(self.name) {
+            return found;
+        }
 
         for directory in self.directories.iter().filter(has_data) {
             files.walk(directory, LONGEST_SEARCH, &mut |path, entry| {
@@ -79,10 +85,14 @@ impl<'a> HostName<'a> {
     fn is_in(&self, path: &Path) -> bool {
         let last = path.file_name().unwrap_or_default().to_string_lossy();
         let names_a_node = self.name != "localhost" && last.ends_with(&format!("@{}", self.name));
-        let has_name = names_a_node || !self.is_also_a_word_of_the_service && has_word(&last, self.name);
+        let has_name = names_a_node || !self.is_common_word && has_word(&last, self.name);
 
         has_name && self.directories.iter().any(|directory| path.starts_with(directory))
     }
+}
+
+fn is_plain_word(name: &str) -> bool {
+    name.chars().all(char::is_alphabetic)
 }
 
 #[cfg(test)]
@@ -107,8 +117,9 @@ mod tests {
     }
 
     #[test]
-    fn a_host_that_is_named_after_its_service_counts_only_in_the_name_of_a_node() {
+    fn a_common_word_counts_only_in_the_name_of_a_node() {
         assert_eq!(refusal("queue", "/var/lib/queue/queue.db", &[]), None);
+        assert_eq!(refusal("db", "/var/lib/queue/jobs.db", &[]), None);
         assert!(refusal("queue", "/var/lib/queue/node@queue/log", &[]).is_some());
     }
 }
