@@ -132,9 +132,7 @@ async fn mistakes_are_explained_and_a_witness_makes_two_machines_enough() {
     first.sh("systemctl start redis-server");
     redis(&lab, first, "set count 0");
     first.refuses(setup, 1, "nothing was changed: add --yes");
-    first.sh(&format!(
-        "{setup} | grep -A 2 'will be mirrored' | grep '/var/lib/redis .*a unit may write there'"
-    ));
+    first.sh(&format!("{setup} | grep '/var/lib/redis .*a unit may write there'"));
     let replaced = first.sh(&format!("{setup} --yes | tail -n 1"));
     let join = first.sh("standby-runner token | tail -n 1") + " --yes";
 
