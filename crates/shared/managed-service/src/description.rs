@@ -30,6 +30,8 @@ pub struct Description {
     pub users: BTreeSet<String>,
     /// The TCP ports that Docker publishes, or at which systemd listens for it.
     pub ports: BTreeSet<SocketAddr>,
+    /// The UDP ports that Docker publishes.
+    pub udp_ports: BTreeSet<u16>,
     /// The id of each image that it needs, by name. `None` if the image is missing.
     pub images: BTreeMap<String, Option<String>>,
     /// What a runner would not protect, each as the end of a sentence.

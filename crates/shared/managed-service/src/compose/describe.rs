@@ -170,7 +170,7 @@ impl Survey<'_> {
         for (address, is_tcp) in container.published() {
             let port = address.port();
             if !is_tcp {
-                self.note(format!("UDP port {port}, which will work only on the primary"));
+                self.description.udp_ports.insert(port);
             } else if fixed.contains(&port) {
                 self.description.ports.insert(address);
             } else {

@@ -47,7 +47,10 @@ impl Sockets {
 
         let mut sockets = Self {
             listeners: own(sockets::listeners()).chain(usage.description.ports.iter().copied()).collect(),
-            udp: udp.map(|address| address.port()).collect(),
+            udp: udp
+                .map(|address| address.port())
+                .chain(usage.description.udp_ports.iter().copied())
+                .collect(),
             unix: unix.map(|(_, path)| path).collect(),
             ..Self::default()
         };
