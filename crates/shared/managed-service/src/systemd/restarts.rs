@@ -23,8 +23,8 @@ pub(super) struct Policy {
 impl Policy {
     /// `text` has the unit's file and its drop-ins, in their order.
     pub(super) fn parse(text: &str) -> Self {
-        let options = text.lines().filter_map(|line| line.split_once('='));
-        let last = options.filter(|(key, _)| key.trim() == "Restart").next_back();
+        let mut options = text.lines().filter_map(|line| line.split_once('='));
+        let last = options.rfind(|(key, _)| key.trim() == "Restart");
         let value = last.map_or("no", |(_, value)| value.trim());
 
         Self {
