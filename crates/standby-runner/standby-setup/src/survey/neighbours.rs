@@ -88,6 +88,12 @@ impl Kin<'_> {
         // Another instance of the same template is another service.
         let is_sibling = !neighbour.unit.contains('@') && !neighbour.usage.description.pids.is_empty();
         let shared = families.intersection(self.families).next().filter(|_| is_sibling);
-        shared.map(|family| Tie::Unclear(format!("of the package {family}")))
+        shared.map(|family| {
+            // On a standby it would work on that machine's old version of the package's directories.
+            let is_its_own =
+                |directory: &PathBuf| packages.families_of(directory).any(|owner| owner == family);
+            let tie = if directories.iter().any(is_its_own) { Tie::Likely } else { Tie::Unclear };
+            tie(format!("of the package {family}"))
+        })
     }
 }

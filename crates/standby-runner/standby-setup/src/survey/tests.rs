@@ -313,8 +313,11 @@ fn units_that_use_the_data_move_with_it_if_no_machine_needs_its_own() {
     example.neighbour("unrelated.service", None, "/srv/dumps");
 
     let belongings = example.survey();
-    assert_eq!(keys(&belongings.further_units), "clean.timer dump.timer queue.service worker.service");
-    assert_eq!(keys(&belongings.undecided_units), "monitor.service sibling.service");
+    assert_eq!(
+        keys(&belongings.further_units),
+        "clean.timer dump.timer queue.service sibling.service worker.service"
+    );
+    assert_eq!(keys(&belongings.undecided_units), "monitor.service");
     assert_eq!(belongings.cron_jobs, [("/etc/cron.d/index".into(), "names /var/lib/wiki".to_owned())]);
     assert_eq!(keys(&belongings.findings.mirrored), "/opt/worker /var/lib/wiki");
     assert!(belongings.findings.copied.contains_key(Path::new("/usr/local/bin/dump")));
