@@ -151,11 +151,11 @@ async fn mistakes_are_explained_and_a_witness_makes_two_machines_enough() {
     second.refuses(&join, 1, "cannot reach 10.0.0.1:7164");
     lab.set_connected(first, true);
 
-    // Another package has got Redis's id here. The commands that `join` prints correct that.
+    // Another package has got Redis's id here. `join` corrects that.
     second.sh("id=$(id -u redis); usermod --uid 777 redis; chown -R redis /var/lib/redis /var/log/redis /etc/redis; useradd --uid $id other");
-    second.until(&format!("{join} >/run/output || grep usermod /run/output")).await;
-    second.sh("! test -e /etc/standby-runner && grep '^  ' /run/output | sh -e");
-    second.sh(&join);
+    second.until(&join).await;
+    assert_eq!(second.sh("id -u redis"), first.sh("id -u redis"));
+    assert_eq!(second.sh("stat -c %U /var/lib/redis"), "redis");
 
     witness.sh(&format!("rm /lib/systemd/system/redis-server.service && {join} --witness"));
     late.refuses(&join, 1, "was used by 10.0.0.2 and 10.0.0.3");

@@ -171,7 +171,10 @@ async fn a_project_keeps_its_data_through_all_faults() {
     first.sh(&format!("docker stop {db} && {RUNNER} init"));
     lab.start_runners(UNIT);
 
-    assert!(until_whole(&lab).await.contains("may write to the volume /beats,"));
+    first.until(&format!("{RUNNER} status | grep 'may write to the volume /beats,'")).await;
+    first.refuses(&format!("{RUNNER} status"), 1, "");
+    first.sh(&format!("{RUNNER} ignore /beats"));
+    assert!(until_whole(&lab).await.contains("there is nothing to do"));
     assert_sees_clients(&lab);
     let primary = lab.holder().await;
     let local = primary.sh(&redis_line("127.0.0.1", "client info"));
