@@ -341,7 +341,10 @@ impl Leaving<'_> {
         let released = match departure.outcome {
             Outcome::Untouched => Ok(()),
             Outcome::Retired => self.host.service.retire(&self.settings),
-            Outcome::Restored => self.host.service.resume_alone(&self.settings),
+            Outcome::Restored => {
+                self.restore(&departure.aside).discard_sources(&departure.redundant)?;
+                self.host.service.resume_alone(&self.settings)
+            }
         };
 
         // It may have been uninstalled, which must not keep the machine in the group.

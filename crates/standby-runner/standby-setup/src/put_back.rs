@@ -90,6 +90,7 @@ impl PutBack {
                 Step::ReleaseService => {
                     // From here on, `leave` must not take this machine for one whose service stays stopped.
                     home.set_role(Role::Founder)?;
+                    restore.discard_sources(&redundant)?;
                     self.trouble =
                         host.service.resume_alone(settings).err().map(|error| format!("{error:#}"));
                     state_dir.clear(&redundant)?;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail, ensure};
 use indicatif::HumanBytes;
 
-use crate::aside::{UNFINISHED, content, discard, ensure_equal, set_aside};
+use crate::aside::{UNFINISHED, content, discard, ensure_equal, parent, set_aside};
 use crate::disk::{Disk, Kind};
 
 /// The same files may take a little more room on another file system.
@@ -88,6 +88,12 @@ impl Restore<'_> {
             Ok(source)
         };
         self.directories.iter().map(put_back).collect()
+    }
+
+    /// Deletes what [`Self::put_data_back`] has just returned. The data may be hard links to it, and some services
+    /// refuse a file that has a second name, so this comes before the service starts.
+    pub(crate) fn discard_sources(&self, sources: &[PathBuf]) -> anyhow::Result<()> {
+        sources.iter().try_for_each(|source| discard(self.disk, source, parent(&self.data)))
     }
 
     /// The first is for this machine's own files, and the others for what appears between two attempts.
