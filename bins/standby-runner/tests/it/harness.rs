@@ -200,18 +200,23 @@ impl Group {
         said
     }
 
-    /// Waits until `status` says this.
+    /// Waits until `status` says this, in its advice or about a machine.
     pub(crate) async fn status(&self, text: &str) -> (i32, String) {
+        self.status_with(text, |said| said.split(r#""checks":"#).next().unwrap_or(said)).await
+    }
+
+    async fn status_with(&self, text: &str, part: fn(&str) -> &str) -> (i32, String) {
         eventually(format!("status to say: {text}"), SOON, async || {
             tokio::time::sleep(Duration::from_millis(200)).await;
-            Some(self.call("status --json").await).filter(|(_, said)| said.contains(text))
+            Some(self.call("status --json").await).filter(|(_, said)| part(said).contains(text))
         })
         .await
     }
 
     /// Waits until this check of `status` fails, and returns its findings.
     pub(crate) async fn failing(&self, code: &str) -> String {
-        let (exit, said) = self.status(&format!(r#"{{"code":"{code}","result":"failed""#)).await;
+        let (exit, said) =
+            self.status_with(&format!(r#"{{"code":"{code}","result":"failed""#), |all| all).await;
         assert_eq!(exit, 1);
 
         let status: Value = serde_json::from_str(&said).unwrap();

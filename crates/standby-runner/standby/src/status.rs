@@ -45,7 +45,7 @@ pub struct Check {
     pub code: String,
     /// Any that has failed makes `status` exit with 1.
     pub result: Outcome,
-    /// One sentence for each thing that it has found, with what to do.
+    /// Each thing that it has found, with what to do.
     pub findings: Vec<String>,
 }
 

@@ -1,6 +1,6 @@
 //! The checks of the copies and their disks.
 
-use super::{Facts, still};
+use super::Facts;
 use crate::commands::group::Survey;
 use crate::protocol::Details;
 
@@ -51,7 +51,7 @@ pub(super) fn are_all_ready(facts: &Facts<'_>) -> Vec<String> {
     if !have_a_spare(facts).is_empty() {
         return Vec::new();
     }
-    hindrances(facts.survey).iter().map(|step| still(step)).collect()
+    hindrances(facts.survey)
 }
 
 fn next_step(survey: &Survey) -> String {

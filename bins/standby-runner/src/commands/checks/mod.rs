@@ -29,7 +29,8 @@ pub(super) struct Facts<'a> {
     files: &'a ComparedFiles,
 }
 
-/// A code, what a finding means, and the function that returns a sentence for each finding.
+/// A code, what a finding means, and the function that returns the findings: a sentence for each failure, and
+/// what to do for each warning.
 type Row = (&'static str, Outcome, fn(&Facts<'_>) -> Vec<String>);
 
 /// The most urgent comes first, since its first sentence is the advice.
@@ -67,11 +68,22 @@ pub(super) fn run(survey: &Survey, store: &StoreMembers, files: &ComparedFiles) 
     };
 
     let facts = Facts { survey, primary, store, files };
-    let others = CHECKS.iter().map(|(code, with_findings, function)| {
-        let findings = function(&facts);
-        check(code, if findings.is_empty() { Outcome::Passed } else { *with_findings }, findings)
-    });
-    std::iter::once(check(HAS_PRIMARY, Outcome::Passed, Vec::new())).chain(others).collect()
+    let mut checks = vec![check(HAS_PRIMARY, Outcome::Passed, Vec::new())];
+    for (code, with_findings, function) in CHECKS {
+        let mut findings = function(&facts);
+        if checks.iter().any(|earlier| earlier.result == Outcome::Failed) {
+            findings = findings.into_iter().map(without_reassurance).collect();
+        }
+        checks.push(check(code, if findings.is_empty() { Outcome::Passed } else { with_findings }, findings));
+    }
+    checks
+}
+
+/// A finding may say that the service runs only if all the checks before it have passed.
+fn without_reassurance(finding: String) -> String {
+    let Some(rest) = finding.strip_prefix("The service runs, but ") else { return finding };
+    let subject = if rest.starts_with("could not") { "the service " } else { "" };
+    format!("Also, {subject}{rest}")
 }
 
 /// `Ok` if the service works, and would work as it does now after the loss of any one machine.
@@ -82,23 +94,18 @@ pub(super) fn advice(checks: &[Check]) -> Result<String, String> {
 
     match (first(Outcome::Failed), first(Outcome::Warning)) {
         (Some(sentence), _) => Err(sentence.clone()),
-        (None, Some(sentence)) => Ok(sentence.clone()),
+        (None, Some(step)) => Ok(format!("Any one machine can be lost now; still, {step}.")),
         (None, None) => Ok(ALL_IS_WELL.to_owned()),
     }
 }
 
-/// The sentence of a warning.
-fn still(step: &str) -> String {
-    format!("Any one machine can be lost now; still, {step}.")
-}
-
 fn no_problems(facts: &Facts<'_>) -> Vec<String> {
     let troubled = facts.survey.answering().filter(|machine| !machine.problems.is_empty());
-    troubled.map(|machine| still(&format!("fix the problem that {} reports", machine.address))).collect()
+    troubled.map(|machine| format!("fix the problem that {} reports", machine.address)).collect()
 }
 
 fn no_warnings(facts: &Facts<'_>) -> Vec<String> {
     let warning =
         facts.survey.answering().filter(|machine| machine.warnings().len() > machine.findings().len());
-    warning.map(|machine| still(&format!("read the warnings of {}", machine.address))).collect()
+    warning.map(|machine| format!("read the warnings of {}", machine.address)).collect()
 }

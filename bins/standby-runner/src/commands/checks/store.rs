@@ -1,6 +1,6 @@
 //! The checks of the store.
 
-use super::{Facts, still};
+use super::Facts;
 
 pub(super) fn is_redundant(facts: &Facts<'_>) -> Vec<String> {
     let sentence =
@@ -20,11 +20,5 @@ pub(super) fn is_reached(&Facts { primary, .. }: &Facts<'_>) -> Vec<String> {
 
 /// With more than three members, one can be down while the store could still lose another.
 pub(super) fn has_healthy_members(facts: &Facts<'_>) -> Vec<String> {
-    facts
-        .store
-        .repair()
-        .filter(|_| is_redundant(facts).is_empty())
-        .map(|step| still(&step))
-        .into_iter()
-        .collect()
+    facts.store.repair().filter(|_| is_redundant(facts).is_empty()).into_iter().collect()
 }

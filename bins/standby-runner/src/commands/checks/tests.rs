@@ -139,3 +139,18 @@ fn the_reference_has_every_code() {
         assert!(page.contains(&format!("| `{code}` |")), "{code}");
     }
 }
+
+#[test]
+fn no_finding_vouches_for_what_another_has_refuted() {
+    let change = |all: &mut [Details; 3]| {
+        service(&mut all[0]).state = ServiceState::Stopped;
+        service(&mut all[1]).obstacle = Some("its program is missing".to_owned());
+        all[2].reaches_store = false;
+        all[2].problems.push("cannot reach the store".to_owned());
+    };
+    let checks = checks_after(change, &ComparedFiles::default());
+
+    let findings: Vec<&String> = checks.iter().flat_map(|check| &check.findings).collect();
+    assert_eq!(findings.len(), 4, "{findings:?}");
+    assert!(findings.iter().all(|text| !text.contains("service runs") && !text.contains("Any one machine")));
+}
