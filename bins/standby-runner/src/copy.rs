@@ -26,9 +26,11 @@ pub(crate) const OUTVOTED: &str = "outvoted";
 /// Holds versions of files that no other copy had when a refill replaced them.
 pub(crate) const RESCUED: &str = "rescued";
 const TRAIL: &str = "trail";
+/// Lists the files that the service has used on this machine outside the mirror.
+pub(crate) const TOUCHED: &str = "touched.json";
 /// The runner's own entries in the state directory. Any other may have data of the service.
 pub(crate) const BOOKKEEPING: [&str; 6] =
-    [MARKS, TRAIL, crate::run::TOUCHED, last_record::FILE_NAME, reached::FILE_NAME, reserve::FILE_NAME];
+    [MARKS, TRAIL, TOUCHED, last_record::FILE_NAME, reached::FILE_NAME, reserve::FILE_NAME];
 /// How long a start looks for files that were changed after the last stop.
 const LONGEST_CHECK: Duration = Duration::from_secs(10);
 

@@ -283,6 +283,11 @@ components:
               description: The settings in which all machines must agree, as text.
               additionalProperties:
                 type: string
+            images:
+              type: object
+              description: For a compose project, a fingerprint of each of its images on this machine, by name.
+              additionalProperties:
+                type: string
             awaits_restart:
               type: boolean
               description: The runner is going to restart, for a port or a unit that was added to the group.

@@ -5,66 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use daemon::Failure;
-use standby::{Amendments, Record};
+use standby::Record;
 use tokio::time::sleep;
 
 use super::state::node::Node;
 use crate::commands::Survey;
-use crate::config::RunConfig;
 use crate::last_record;
 use crate::protocol::{Details, ServiceState};
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// `EX_TEMPFAIL`, which the runner's unit takes for a reason to start it again.
 const START_AGAIN: u8 = 75;
-
-/// What a runner has started with.
-pub(crate) struct Beginning {
-    /// This machine's own settings.
-    pub(crate) own: RunConfig,
-    /// Those that its state directory remembered.
-    pub(crate) amendments: Amendments,
-    /// Why it runs without their ports and units.
-    pub(crate) failure: Option<String>,
-}
-
-impl Node {
-    pub(crate) fn awaits_restart(&self) -> bool {
-        is_started_by_systemd() && self.would_start_differently()
-    }
-
-    /// Whether a start would try other ports or units than the last one did.
-    fn would_start_differently(&self) -> bool {
-        let Beginning { own, amendments: tried, failure } = &self.beginning;
-        let wanted = own.amended(&self.amendments());
-        let has_failed = failure.is_some() && wanted.has_same_ports_and_service(&own.amended(tried));
-
-        !wanted.has_same_ports_and_service(&self.run) && !has_failed
-    }
-
-    /// Why this runner has other ports or units than the group wants, and what to do.
-    pub(crate) fn unapplied_amendments(&self) -> Option<String> {
-        if self.beginning.own.amended(&self.amendments()).has_same_ports_and_service(&self.run) {
-            return None;
-        }
-
-        Some(match &self.beginning.failure {
-            Some(why) if !self.would_start_differently() => format!(
-                "the runner lacks the ports and units of `protect` ({why}): correct that and restart the runner, or take \
-                 them back with `standby-runner protect --undo`"
-            ),
-            _ if is_started_by_systemd() => {
-                "the runner restarts for the ports and units of `protect` when all machines are in sync: wait for that".to_owned()
-            }
-            _ => "the runner lacks the ports and units of `protect`: restart the runners one at a time".to_owned(),
-        })
-    }
-}
-
-/// A runner that nothing would start again must not exit.
-fn is_started_by_systemd() -> bool {
-    std::env::var("SYSTEMD_EXEC_PID").is_ok_and(|pid| pid == std::process::id().to_string())
-}
 
 pub(super) async fn restart_in_turn(node: Arc<Node>) {
     loop {

@@ -34,7 +34,6 @@ use crate::copy::LocalCopy;
 use crate::store::Store;
 use checks::{kept, owners, preflight, probe, unprotected, upkeep};
 use clients::gate;
-pub(crate) use host::touched::FILE_NAME as TOUCHED;
 use preparation::{Prepared, prepare_with_amendments};
 use primary::service;
 use state::node::Node;

@@ -9,8 +9,8 @@ use socket2::{Domain, Socket, Type};
 use standby::Amendments;
 use tokio::net::TcpListener;
 
-use super::amendments::Beginning;
 use super::host::installation::{self, Installation};
+use super::state::node::Beginning;
 use crate::config::{Config, RunConfig};
 use crate::last_record;
 use crate::port::Port;

@@ -49,16 +49,6 @@ pub struct OtherService {
     pub description: Description,
 }
 
-impl OtherService {
-    /// All that systemd has. It blocks.
-    ///
-    /// # Errors
-    /// If systemd does not tell.
-    pub fn all() -> anyhow::Result<Vec<Self>> {
-        crate::systemd::services_in_use()
-    }
-}
-
 /// The processes in and below a cgroup. It may block.
 pub fn pids_in_cgroup(top: &Path) -> Vec<i32> {
     let mut pids = Vec::new();

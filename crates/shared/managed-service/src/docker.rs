@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use anyhow::{Context, ensure};
 use serde::{Deserialize, Serialize};
 
-use crate::engine::{self, Backing};
+use crate::engine::{self, Backing, value_of};
 use crate::report::PublishedPort;
 use crate::slice::Slice;
 use crate::tool::Tool;
@@ -87,11 +87,6 @@ pub(crate) fn backings_of(
     let mounts = containers.iter().flat_map(|container| &container.mounts);
     let names: BTreeSet<&String> = mounts.map(|mount| &mount.name).filter(|name| !name.is_empty()).collect();
     engine::backings(docker, names)
-}
-
-/// The value of a variable among entries like `NAME=value`.
-pub(crate) fn value_of<'a>(name: &str, mut entries: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    entries.find_map(|entry| entry.strip_prefix(name)?.strip_prefix('='))
 }
 
 /// The options of `docker run` that put the container into the slice, and make it need the permit.

@@ -9,7 +9,6 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use crate::docker::value_of;
 use crate::tool::Tool;
 
 /// The settings of an image that decide what a container does. Engines disagree about which others they print.
@@ -104,6 +103,11 @@ impl Network {
     pub(crate) fn container_names(&self) -> impl Iterator<Item = &str> {
         self.containers.iter().flat_map(BTreeMap::values).filter_map(|container| container["Name"].as_str())
     }
+}
+
+/// The value of a variable among entries like `NAME=value`.
+pub(crate) fn value_of<'a>(name: &str, mut entries: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    entries.find_map(|entry| entry.strip_prefix(name)?.strip_prefix('='))
 }
 
 /// Where an engine with this data directory keeps the files of a plain volume.

@@ -10,7 +10,7 @@
 //!
 //! | module | what it does |
 //! | --- | --- |
-//! | `plan`, `managed` | chooses how a service is fenced; keeps it ready to start |
+//! | `plan`, `options`, `managed` | chooses how a service is fenced; keeps it ready to start |
 //! | `recognise` | finds `docker` and `systemctl` in a command |
 //! | `slice`, `requirements` | the slice and its permit; what they need of the machine |
 //! | `aftermath` | stops a service without a slice after its runner was killed |
@@ -30,6 +30,7 @@ mod engine;
 mod managed;
 mod manager;
 mod open_files;
+mod options;
 pub mod places;
 mod plan;
 mod recognise;
@@ -45,7 +46,8 @@ pub use compose::{ComposeProject, EngineNeeds};
 pub use description::{Description, OtherService, pids_in_cgroup};
 pub use managed::{Findings, Inspector, Launch, Managed};
 pub use open_files::OpenFiles;
-pub use plan::{Options, Plan, Service, job_launch};
+pub use options::Options;
+pub use plan::{Plan, Service, job_launch};
 pub use report::{ContainerPort, PublishedPort, Report, Started};
 pub use sync::sync_file_system;
 pub use tool::Tool;

@@ -16,6 +16,7 @@ use crate::description::Description;
 use crate::docker::{self, CgroupDriver, LABEL};
 use crate::driver::Task;
 use crate::managed::{Launch, Managed, Parts};
+use crate::options::Options;
 use crate::recognise::{HiddenCall, Recognised, hidden_call, named_services, recognise};
 use crate::requirements;
 use crate::slice::Slice;
@@ -74,23 +75,6 @@ fn read_script(path: &Path) -> Option<String> {
     // Reading a pipe or a device could block.
     let text = path.is_file().then(|| text_file::read(path, LARGEST_SCRIPT).ok())??;
     (text.starts_with("#!") || path.extension().is_some_and(|extension| extension == "sh")).then_some(text)
-}
-
-/// What a plan needs to know about the runner.
-#[derive(Debug, Default)]
-pub struct Options<'a> {
-    /// One word for the daemon, such as `standby`.
-    pub owner: &'a str,
-    /// The id of the group or the job.
-    pub id: &'a str,
-    /// The ports at which the runner listens in place of the service.
-    pub kept_ports: Vec<u16>,
-    /// A command is to run as another user than the runner.
-    pub changes_user: bool,
-    /// The directories that this machine may get only from other machines.
-    pub mirrored: Vec<PathBuf>,
-    /// Where a standby has those directories, under their whole paths.
-    pub copy: Option<PathBuf>,
 }
 
 /// How a service will be run. Making a plan changes nothing.

@@ -11,6 +11,8 @@ use managed_service::{ComposeProject, Options, Plan, STANDBY, Service};
 use serde::Deserialize;
 use toml_edit::{Array, DocumentMut, Value, table, value};
 
+/// The entry of a state directory that has the service's files.
+pub(crate) const DATA: &str = "data";
 const FIRST_PORT: u16 = 7160;
 const PORTS_OF_A_GROUP: u16 = 10;
 const MOST_GROUPS: u16 = 50;
@@ -253,7 +255,7 @@ impl Settings {
             owner: STANDBY,
             id: self.id(),
             mirrored: self.directories().to_vec(),
-            copy: Some(self.state_dir().join(crate::state_dir::DATA)),
+            copy: Some(self.state_dir().join(DATA)),
             ..Options::default()
         };
         Plan::new(&self.service, &options)

@@ -8,10 +8,7 @@ use indicatif::HumanBytes;
 use crate::aside::{UNFINISHED, content, discard, parent, set_aside};
 use crate::disk::{Disk, Kind};
 use crate::host::Host;
-use crate::settings::Settings;
-
-/// The entry of a state directory that has the service's files.
-pub(crate) const DATA: &str = "data";
+use crate::settings::{DATA, Settings};
 
 /// For the store, and for the runner's own files.
 const SPARE_BYTES: u64 = 256 << 20;

@@ -11,9 +11,8 @@ use std::{fs, io};
 use managed_service::places;
 use serde::{Deserialize, Serialize};
 
+use crate::copy::TOUCHED;
 use crate::coverage::Coverage;
-
-pub(crate) const FILE_NAME: &str = "touched.json";
 
 /// A few files stand for the rest of their directory, so that a busy one hides no other.
 const MOST_OF_A_DIRECTORY: usize = 200;
@@ -29,7 +28,7 @@ pub(crate) struct Touched {
 impl Touched {
     /// It blocks.
     pub(crate) fn load(state_dir: &Path) -> io::Result<Self> {
-        match fs::read(state_dir.join(FILE_NAME)) {
+        match fs::read(state_dir.join(TOUCHED)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
             bytes => Ok(serde_json::from_slice(&bytes?)?),
         }
@@ -37,7 +36,7 @@ impl Touched {
 
     /// It blocks.
     pub(crate) fn save(&self, state_dir: &Path) -> io::Result<()> {
-        daemon::durable::write(&state_dir.join(FILE_NAME), &serde_json::to_vec(self)?, 0o600)
+        daemon::durable::write(&state_dir.join(TOUCHED), &serde_json::to_vec(self)?, 0o600)
     }
 
     pub(crate) fn note_write(&mut self, file: &Path) {

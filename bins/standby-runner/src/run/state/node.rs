@@ -21,7 +21,6 @@ use crate::coverage::{Coverage, Declared};
 use crate::layout::Layout;
 use crate::peer::{Keys, within};
 use crate::protocol::{Finding, Setup};
-use crate::run::amendments::Beginning;
 use crate::run::host::fingerprints::Fingerprints;
 use crate::run::host::installation::Installation;
 use crate::run::host::touched::Touched;
@@ -63,6 +62,16 @@ pub(crate) struct Counters {
 pub(crate) struct Findings {
     pub(crate) obstacle: Option<String>,
     pub(crate) taken_addresses: Vec<String>,
+}
+
+/// What a runner has started with.
+pub(crate) struct Beginning {
+    /// This machine's own settings.
+    pub(crate) own: RunConfig,
+    /// Those that its state directory remembered.
+    pub(crate) amendments: Amendments,
+    /// Why it runs without their ports and units.
+    pub(crate) failure: Option<String>,
 }
 
 pub(crate) struct Node {

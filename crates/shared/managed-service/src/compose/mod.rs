@@ -32,7 +32,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::description::Description;
 use crate::docker::{self, CgroupDriver};
-use crate::plan::Options;
+use crate::options::Options;
 use crate::slice::Slice;
 use crate::tool::Tool;
 use definition::{Definition, Placement};

@@ -48,11 +48,17 @@ fn show_properties(properties: &str, units: &[String]) -> anyhow::Result<Vec<Uni
     Ok(Unit::parse_all(&systemctl(&["show", "--property", properties], units).output()?))
 }
 
-pub(crate) fn services_in_use() -> anyhow::Result<Vec<OtherService>> {
-    let patterns = ["*.service", "*.timer", "*.socket", "*.path"].map(String::from);
-    // Without `--all`, a pattern misses the service that waits for its timer.
-    let shown = systemctl(&["show", "--all", "--property", describe::PROPERTIES], &patterns).output()?;
-    Ok(describe::services_in_use(&Unit::parse_all(&shown)))
+impl OtherService {
+    /// All that systemd has. It blocks.
+    ///
+    /// # Errors
+    /// If systemd does not tell.
+    pub fn all() -> anyhow::Result<Vec<Self>> {
+        let patterns = ["*.service", "*.timer", "*.socket", "*.path"].map(String::from);
+        // Without `--all`, a pattern misses the service that waits for its timer.
+        let shown = systemctl(&["show", "--all", "--property", describe::PROPERTIES], &patterns).output()?;
+        Ok(describe::services_in_use(&Unit::parse_all(&shown)))
+    }
 }
 
 /// The units that an operator has named, and all that belong to them.
