@@ -36,7 +36,7 @@ pub(crate) struct Term {
     pub(crate) service: Mutex<Option<Arc<Service>>>,
     /// The service has exited for a pause.
     pub(crate) is_paused: Mutex<bool>,
-    /// Locked while the service runs, and by whoever keeps it stopped for a moment.
+    /// Held while the service runs. A task that needs the service stopped takes this lock.
     pub(crate) turn: tokio::sync::Mutex<()>,
     /// Someone waits for the `turn`, so the service is to stop.
     pub(crate) is_turn_wanted: watch::Sender<bool>,
