@@ -62,6 +62,14 @@ impl Tool {
         self.run(None)
     }
 
+    /// Like [`Self::output`], for a program that prints more than most.
+    ///
+    /// # Errors
+    /// If it fails, or takes more than a minute.
+    pub fn output_up_to(&self, most_bytes: u64) -> anyhow::Result<String> {
+        self.run_as(self.command(), Some(TIMEOUT), most_bytes)
+    }
+
     /// Runs it with these variables in place of this process's.
     pub(crate) fn output_in(
         &self,
@@ -70,14 +78,19 @@ impl Tool {
     ) -> anyhow::Result<String> {
         let mut command = self.command();
         command.env_clear().envs(environment);
-        self.run_as(command, Some(timeout))
+        self.run_as(command, Some(timeout), LARGEST_OUTPUT)
     }
 
     fn run(&self, timeout: Option<Duration>) -> anyhow::Result<String> {
-        self.run_as(self.command(), timeout)
+        self.run_as(self.command(), timeout, LARGEST_OUTPUT)
     }
 
-    fn run_as(&self, mut command: Command, timeout: Option<Duration>) -> anyhow::Result<String> {
+    fn run_as(
+        &self,
+        mut command: Command,
+        timeout: Option<Duration>,
+        most_bytes: u64,
+    ) -> anyhow::Result<String> {
         // Files, because a pipe that nobody reads would block the program.
         let stdout = File::from(memfd_create("stdout", MemfdFlags::CLOEXEC)?);
         let stderr = File::from(memfd_create("stderr", MemfdFlags::CLOEXEC)?);
@@ -91,9 +104,9 @@ impl Tool {
         let line = self.0.join(" ");
         let status = wait(child, timeout).with_context(|| format!("`{line}` has not finished"))?;
         if !status.success() {
-            bail!("`{line}` failed: {}", last_lines(&read(stderr)?));
+            bail!("`{line}` failed: {}", last_lines(&read(stderr, LARGEST_OUTPUT)?));
         }
-        Ok(read(stdout)?)
+        Ok(read(stdout, most_bytes)?)
     }
 }
 
@@ -113,10 +126,10 @@ fn wait(mut child: Child, timeout: Option<Duration>) -> io::Result<ExitStatus> {
     Err(io::ErrorKind::TimedOut.into())
 }
 
-fn read(mut file: File) -> io::Result<String> {
+fn read(mut file: File, most_bytes: u64) -> io::Result<String> {
     let mut bytes = Vec::new();
     file.rewind()?;
-    file.take(LARGEST_OUTPUT).read_to_end(&mut bytes)?;
+    file.take(most_bytes).read_to_end(&mut bytes)?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 

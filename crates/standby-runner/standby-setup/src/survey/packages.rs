@@ -1,14 +1,18 @@
 //! Which of Debian's packages has which path.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::fs;
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
+use managed_service::Tool;
 use managed_service::places::is_installed;
 
-const DATABASE: &str = "/var/lib/dpkg";
+const QUERY: &str = "/usr/bin/dpkg-query";
+/// A stanza for each package. The lines of its two lists begin with a space.
+const FORMAT: &str = "--showformat=Package: ${Package}\nSource: ${Source}\nPriority: ${Priority}\n\
+                      Conffiles:\n${Conffiles}\nFiles:\n${db-fsys:Files}\nEnd\n";
+/// The paths of all packages of a desktop machine.
+const LARGEST_LISTING: u64 = 256 << 20;
 
 /// The packages that are built from one source, by the name of that.
 pub(super) type Family = String;
@@ -27,28 +31,27 @@ pub(super) struct Packages {
 
 impl Packages {
     pub(super) fn read() -> anyhow::Result<Self> {
-        let database = Path::new(DATABASE);
-        let status = read_if_present(&database.join("status"))?.unwrap_or_default();
-
         let mut packages = Self::default();
-        for stanza in status.split("\n\n") {
-            let name = field(stanza, "Package");
-            let names = [format!("{name}.list"), format!("{name}:{}.list", field(stanza, "Architecture"))];
-            for list in names {
-                let Some(list) = read_if_present(&database.join("info").join(list))? else { continue };
-                packages.add(stanza, &list);
+        if !Path::new(QUERY).exists() {
+            return Ok(packages);
+        }
+
+        let listing = Tool::new(QUERY).with(["--show", FORMAT]).output_up_to(LARGEST_LISTING);
+        for package in listing.context("cannot list the installed packages")?.split("\nEnd\n") {
+            if let Some((stanza, list)) = package.split_once("\nFiles:\n") {
+                packages.add(stanza, list);
             }
         }
         Ok(packages)
     }
 
-    /// `stanza` is the package's part of dpkg's status file, and `list` has its paths.
+    /// `stanza` has the package's fields, and `list` has its paths.
     pub(super) fn add(&mut self, stanza: &str, list: &str) {
         let source = field(stanza, "Source").split(' ').next().filter(|source| !source.is_empty());
         let family = source.unwrap_or(field(stanza, "Package"));
         let is_base = matches!(field(stanza, "Priority"), "required" | "important");
 
-        for path in list.lines().map(|line| merged(Path::new(line))) {
+        for path in list.lines().map(|line| merged(Path::new(line.trim_start()))) {
             if is_base {
                 self.of_base_system.insert(path.clone());
             }
@@ -117,16 +120,6 @@ impl Packages {
     }
 }
 
-fn read_if_present(file: &Path) -> anyhow::Result<Option<String>> {
-    match fs::read(file) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        read => {
-            let bytes = read.with_context(|| format!("cannot read {}", file.display()))?;
-            Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
-        }
-    }
-}
-
 fn field<'a>(stanza: &'a str, name: &str) -> &'a str {
     stanza.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": ")).unwrap_or_default()
 }
@@ -137,5 +130,20 @@ fn merged(path: &Path) -> PathBuf {
     match path.strip_prefix("/") {
         Ok(rest) if is_old => Path::new("/usr").join(rest),
         _ => path.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dpkg_is_among_the_packages_of_a_machine_that_has_it() {
+        let packages = Packages::read().unwrap();
+        let query = Path::new(QUERY);
+
+        assert_eq!(packages.families_of(query).eq(["dpkg"]), query.exists());
+        assert_eq!(packages.is_of_base_system(query), query.exists());
+        assert_eq!(packages.shipped_md5(Path::new("/etc/dpkg/dpkg.cfg")).is_some(), query.exists());
     }
 }
