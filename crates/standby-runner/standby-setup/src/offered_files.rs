@@ -2,8 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use managed_service::Service;
+use managed_service::places::is_shared;
 use serde::{Deserialize, Serialize};
 
 use crate::settings::Settings;
@@ -11,6 +12,7 @@ use crate::single_file::{SingleFile, Summary};
 
 /// Links from here lead to the files of units.
 const UNITS: &str = "/etc/systemd";
+const MOST_RENAMED: usize = 100;
 
 /// A file of the inviting machine, without its content.
 #[derive(Debug, Serialize, Deserialize)]
@@ -32,7 +34,41 @@ impl OfferedFile {
 
     /// It blocks.
     pub(crate) fn is_needed_here(&self) -> anyhow::Result<bool> {
-        if self.is_stand_in { Ok(!self.summary.path.exists()) } else { Ok(!self.summary.is_here()?) }
+        let path = &self.summary.path;
+        if self.is_stand_in {
+            return Ok(!path.exists());
+        }
+        if !self.meets_directory() {
+            return Ok(!self.summary.is_here()?);
+        }
+
+        ensure!(
+            !is_shared(path) || path.read_dir()?.next().is_none(),
+            "{} is a link on the inviting machine, but here a directory that other programs may use: move its \
+             content, and make the same link",
+            path.display()
+        );
+        Ok(true)
+    }
+
+    /// Whether this machine has a directory in its place. A package leaves one where the inviting machine has a link
+    /// to another disk, and Docker where a mounted file is missing.
+    pub(crate) fn meets_directory(&self) -> bool {
+        self.summary.path.symlink_metadata().is_ok_and(|found| found.is_dir())
+    }
+
+    /// Gives that directory another name, and returns it. It may be large, so it stays on its disk.
+    pub(crate) fn rename_directory(&self) -> anyhow::Result<PathBuf> {
+        let path = &self.summary.path;
+        let mut names =
+            (1..=MOST_RENAMED).map(|number| path.with_added_extension(format!("replaced.{number}")));
+        let unused = names.find(|name| name.symlink_metadata().is_err());
+
+        let failure =
+            || format!("the directory {} is in the way of a link or a file: move it", path.display());
+        let kept = unused.with_context(failure)?;
+        std::fs::rename(path, &kept).with_context(failure)?;
+        Ok(kept)
     }
 }
 
@@ -96,6 +132,25 @@ mod tests {
     use testkit::TempDir;
 
     use super::*;
+
+    #[test]
+    fn a_directory_in_the_place_of_a_link_is_kept() {
+        let top = TempDir::new();
+        let path = top.join("mysql");
+        std::os::unix::fs::symlink("/data/mysql", &path).unwrap();
+        let link = SingleFile::read(&path).unwrap().unwrap();
+        let offered = OfferedFile { index: 0, summary: link.summary(), is_stand_in: false };
+
+        std::fs::remove_file(&path).unwrap();
+        std::fs::create_dir(&path).unwrap();
+        top.write("mysql/table", "our own");
+        assert!(offered.is_needed_here().unwrap() && offered.meets_directory());
+
+        let kept = offered.rename_directory().unwrap();
+        link.install(&top.join("replaced")).unwrap();
+        assert_eq!(std::fs::read(kept.join("table")).unwrap(), b"our own");
+        assert!(!offered.is_needed_here().unwrap());
+    }
 
     #[test]
     fn only_the_files_of_the_setting_are_offered_and_only_those_that_differ_are_needed() {

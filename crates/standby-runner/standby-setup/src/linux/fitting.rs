@@ -61,6 +61,14 @@ impl Fitting for ThisMachine {
                 "{path} has just changed on the inviting machine: run this again"
             );
 
+            if offered.meets_directory() {
+                // The service may be at work in it. One whose definition has yet to be copied is not.
+                settings.plan().map_or(Ok(()), |plan| plan.retire())?;
+                remarks.push(format!(
+                    "This machine's own {path} is now {}.",
+                    offered.rename_directory()?.display()
+                ));
+            }
             if let Some(kept) = file.install(Path::new(REPLACED_FILES))? {
                 remarks.push(format!("This machine's own {path} is now {}.", kept.display()));
             }
