@@ -11,6 +11,7 @@ use runner::api::ApiConfig;
 use standby_setup::{Choices, JoinOptions, SetupOptions};
 
 use crate::copy::real_path;
+use crate::coverage::Subject;
 use crate::own_program::this_machine;
 use crate::peer::Keys;
 
@@ -111,10 +112,21 @@ fn setup_options(config: &Config, values: &Values) -> anyhow::Result<SetupOption
         service,
         name: values.opt_text(key!("id")),
         directories: values.texts(key!("directories")).into_iter().map(PathBuf::from).collect(),
+        ignored: ignored_paths(values)?,
         address: config.address.or(advertised.map(|address| address.ip())),
         first_port: advertised.map(|address| address.port()),
         choices,
     })
+}
+
+fn ignored_paths(values: &Values) -> Result<Vec<PathBuf>, Failure> {
+    let path_in = |text: String| match text.parse() {
+        Ok(Subject::Path(path)) => Ok(path),
+        _ => Err(Failure::usage(format!(
+            "--ignore {text} is not an absolute path: write one, as in /srv/cache"
+        ))),
+    };
+    values.texts(key!("ignore")).into_iter().map(path_in).collect()
 }
 
 fn advertised_address(config: &Config, values: &Values) -> anyhow::Result<Option<SocketAddr>> {

@@ -102,12 +102,11 @@ static SETTINGS: &[Setting] = &[
         .at_start(),
 ];
 
-const DIRECTORIES: Setting =
-    Setting::new("directories", Kind::Texts, "The directories of the service, in place of one --mount")
-        .flag("dir")
-        .value_name("DIR")
-        .group(GROUP)
-        .at_start();
+const DIRECTORIES: Setting = directories("The directories of the service, in place of one --mount");
+
+const fn directories(help: &'static str) -> Setting {
+    Setting::new("directories", Kind::Texts, help).flag("dir").value_name("DIR").group(GROUP).at_start()
+}
 
 const USER: Setting = setting("user", Kind::Text, CHILD, "Run the command as this user, without privileges")
     .value_name("USER[:GROUP]")
@@ -244,7 +243,15 @@ const ADDRESS: Setting =
 const SETUP: Subcommand = Subcommand {
     uses: Uses::only(&[GROUP_FLAGS, &["state-dir", "advertise"], runner::api::FLAGS])
         .refusing_the_rest(EDIT_AFTERWARDS),
-    settings: &[service::UNIT, service::COMPOSE, DIRECTORIES, ADDRESS, YES],
+    settings: &[
+        service::UNIT,
+        service::COMPOSE,
+        directories("Mirror this directory beside those that are found, even if it is named after the host"),
+        option("ignore", Kind::Texts, "Leave this path with each machine, or let a container lose it")
+            .value_name("PATH"),
+        ADDRESS,
+        option("yes", Kind::Switch, "Ask nothing, and mirror what is in doubt where that is safe"),
+    ],
     ..subcommand(
         "setup",
         "Begin a group on the machine on which the service runs, and print the line to join with",

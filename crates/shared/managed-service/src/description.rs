@@ -14,6 +14,8 @@ pub struct Description {
     pub name: String,
     /// The processes of its units.
     pub pids: Vec<i32>,
+    /// The processes of each of its containers, by its name.
+    pub containers: BTreeMap<String, Vec<i32>>,
     /// Directories that it is set up to write to.
     pub directories: BTreeSet<PathBuf>,
     /// Files and directories that may have its settings.

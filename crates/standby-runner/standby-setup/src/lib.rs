@@ -14,6 +14,7 @@
 //! | `recover`, `dismiss` | goes on with one machine; stops the ones that were left behind |
 //! | `state_dir`, `aside` | the only places that delete data, or move it out of the way |
 //! | `survey`, `requirements`, `accounts`, `place` | what the service uses; whether a machine has that |
+//! | `container_files` | what a container has written outside its volumes |
 //! | `single_file`, `offered_files` | copies a file that cannot be mirrored; those that `join` copies |
 //! | `home`, `settings`, `amended`, `units` | a group's files on one machine |
 //! | `store`, `certificates` | its etcd |
@@ -28,6 +29,7 @@ mod amended;
 mod arrival;
 mod aside;
 mod certificates;
+mod container_files;
 mod departure;
 mod disk;
 mod dismiss;
@@ -64,6 +66,7 @@ mod terminal;
 mod token;
 mod units;
 
+pub use container_files::ContainerFiles;
 pub use dismiss::dismiss;
 pub use host::{CopyState, Host, Runner};
 pub use indicatif::{HumanBytes, ProgressBar};

@@ -26,6 +26,8 @@ pub struct SetupOptions {
     pub name: Option<String>,
     /// Directories to mirror beside those that are found.
     pub directories: Vec<PathBuf>,
+    /// Absolute paths that stay with each machine or container.
+    pub ignored: Vec<PathBuf>,
     /// This machine's address, if it is not that of the default route.
     pub address: Option<IpAddr>,
     /// The first of the group's ports, if it is not to be the first that is free.
@@ -48,6 +50,7 @@ pub fn setup(host: &Host, options: &SetupOptions) -> anyhow::Result<()> {
     let survey = host.service.survey(&Subject {
         service: &options.service,
         chosen: &options.directories,
+        ignored: &options.ignored,
         reserved: reserved_directories(&home, options)?,
         own_ip: addresses.ip(),
         ask: &|question| host.operator.ask(question),

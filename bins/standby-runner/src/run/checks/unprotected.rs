@@ -1,6 +1,6 @@
 //! Looks for [gaps](Gap) in what the service has open, and keeps this machine's findings up to date.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use managed_service::sockets::{self, Socket};
 use managed_service::{OpenFiles, places};
+use standby_setup::ContainerFiles;
 use tokio::time::{Instant, sleep};
 
 use super::used_files::note_written;
@@ -24,6 +25,9 @@ const FIRST_LOOK: Duration = Duration::from_secs(1);
 const LOOK_EVERY: Duration = Duration::from_secs(15);
 const LOOK_AT_MAPPINGS_EVERY: Duration = Duration::from_secs(60);
 const REVIEW_EVERY: Duration = Duration::from_secs(1);
+/// The pause after a search of the containers is this many times as long as the search.
+const REST_FACTOR: u32 = 200;
+const LONGEST_REST: Duration = Duration::from_secs(10 * 60);
 const MOST_LINKS: usize = 10_000;
 const MOST_MAPPINGS: usize = 20;
 const LONGEST_SEARCH_FOR_LINKS: Duration = Duration::from_secs(10);
@@ -35,6 +39,7 @@ pub(crate) async fn watch(node: &Arc<Node>, service: &Service) -> Infallible {
     tokio::select! {
         never = keep_looking(node, service) => never,
         never = search_links(node, service) => never,
+        never = keep_searching_containers(node, service) => never,
         never = log_mappings(node) => never,
     }
 }
@@ -85,23 +90,51 @@ async fn keep_looking(node: &Arc<Node>, service: &Service) -> Infallible {
 
 fn look(node: &Node, processes: &Processes) -> BTreeSet<Gap> {
     let open = OpenFiles::of(&processes.list(), MOST_DESCRIPTORS);
-    let mut gaps = of_ports(node, &open);
 
     for (pid, files) in &open.written {
         let Some(view) = View::of(*pid) else { continue };
         let mut on_host = Vec::new();
         for file in files.iter().filter(|file| may_be_data(file)) {
-            match view.locate(file) {
-                Location::Host(file) => on_host.push(file),
-                Location::Container => {
-                    gaps.extend(file.parent().map(|directory| Gap::InContainer(directory.to_owned())))
-                }
-                Location::Mirrored | Location::Private => {}
+            if let Location::Host(file) = view.locate(file) {
+                on_host.push(file);
             }
         }
         note_written(node, &on_host);
     }
-    gaps
+    of_ports(node, &open)
+}
+
+async fn keep_searching_containers(node: &Arc<Node>, service: &Service) -> Infallible {
+    let began = Instant::now();
+    let mut rest = Duration::ZERO;
+    loop {
+        sleep(began.elapsed().clamp(FIRST_LOOK, LOOK_EVERY).max(rest)).await;
+
+        let searcher = node.clone();
+        let processes = service.processes.clone();
+        let search_began = Instant::now();
+        let gaps = threads::blocking(move || of_containers(&searcher, &processes)).await;
+
+        *service.container_gaps.lock() = gaps;
+        rest = (search_began.elapsed() * REST_FACTOR).min(LONGEST_REST);
+    }
+}
+
+fn of_containers(node: &Node, processes: &Processes) -> BTreeSet<Gap> {
+    let mut by_namespace: BTreeMap<PathBuf, Vec<i32>> = BTreeMap::new();
+    for pid in processes.list() {
+        if let Ok(namespace) = fs::read_link(format!("/proc/{pid}/ns/mnt")) {
+            by_namespace.entry(namespace).or_default().push(pid);
+        }
+    }
+    by_namespace
+        .retain(|_, pids| pids.iter().copied().find_map(View::of).is_some_and(|view| view.is_container()));
+
+    let coverage = node.coverage();
+    let found = by_namespace
+        .values()
+        .filter_map(|pids| ContainerFiles::of(pids, &|path| coverage.ignores_path(path)));
+    found.flat_map(|files| files.places).map(|(place, file)| Gap::InContainer { place, file }).collect()
 }
 
 /// Tested on the path that the service uses, since a container's `/var/log` may be any volume.

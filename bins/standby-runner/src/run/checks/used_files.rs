@@ -145,8 +145,7 @@ impl Follower {
     }
 }
 
-/// `None` unless it is a regular file that still has its name. A container's own files do not count here, because many
-/// images write their settings anew at each start.
+/// `None` unless it is a regular file that still has its name. A container's own files have a search of their own.
 fn file_on_host(event: &FileEvent, view: &View) -> Option<PathBuf> {
     let Location::Host(path) = view.locate(&event.path()?) else { return None };
     let used = event.metadata().filter(|file| file.is_file())?;

@@ -21,8 +21,11 @@ pub(crate) enum Gap {
     },
     /// A container may write to this directory or file of the host.
     Volume(PathBuf),
-    /// A container has a file open for writing in this directory of its own.
-    InContainer(PathBuf),
+    /// A container has written to this file outside its volumes. `place` could become one.
+    InContainer {
+        place: PathBuf,
+        file: PathBuf,
+    },
     /// A link among the mirrored files leads to this directory.
     Link {
         target: PathBuf,
@@ -48,7 +51,7 @@ impl Gap {
         match self {
             Self::Written { place: path, .. }
             | Self::Volume(path)
-            | Self::InContainer(path)
+            | Self::InContainer { place: path, .. }
             | Self::Link { target: path, .. } => Subject::Path(path.clone()),
             Self::OpenPort(number) | Self::OtherPort(number) => Subject::Port(*number),
             Self::Udp(number) => Subject::UdpPort(*number),
@@ -59,6 +62,7 @@ impl Gap {
         match self {
             Self::Volume(path) => coverage.leaves_out(path),
             Self::Link { target, link } => coverage.leaves_out(target) && !coverage.ignores_path(link),
+            Self::InContainer { file, .. } => !coverage.ignores_path(file),
             _ => !coverage.ignores(&self.subject()),
         }
     }
@@ -89,9 +93,13 @@ impl Gap {
                 format!("a container may write to the volume {}, which no standby gets", path.display()),
                 mirror(path),
             ),
-            Self::InContainer(path) => (
-                format!("a container writes in its own {}, which is lost at each start", path.display()),
-                "make that a volume".to_owned(),
+            Self::InContainer { place, file } => (
+                format!(
+                    "a container writes in its own {}, which is lost at each start (such as to {})",
+                    place.display(),
+                    file.display()
+                ),
+                "save that with `docker cp` and make it a volume".to_owned(),
             ),
             Self::Link { target, link } => (
                 format!("the link {} leads to {}, which no standby gets", link.display(), target.display()),

@@ -65,7 +65,7 @@ fn survey<'a>(project: &'a Project, definition: &'a Definition, name: &str) -> a
 
         container.mounts.iter().for_each(|mount| survey.add_mount(container, mount, &written));
         survey.add_ports(container);
-        survey.add_own_files(container, &written);
+        survey.description.containers.insert(container.name().to_owned(), pids.clone());
 
         // Docker does not know the ports of such a container, so its sockets have to tell.
         if container.is_on_host_network() {
@@ -182,16 +182,6 @@ impl Survey<'_> {
         }
     }
 
-    fn add_own_files(&mut self, container: &Container, written: &BTreeSet<PathBuf>) {
-        if let Some(file) = written.iter().find(|file| is_outside_volumes(container, file)) {
-            self.note(format!(
-                "{} in {}, which is in no volume, and is lost when the runner replaces the container",
-                file.display(),
-                container.name()
-            ));
-        }
-    }
-
     /// Such as a reverse proxy of another project, which finds this one by name.
     fn add_neighbours(&mut self, containers: &[Container]) {
         let own: BTreeSet<&str> = containers.iter().map(Container::name).collect();
@@ -213,12 +203,6 @@ impl Survey<'_> {
             self.description.not_covered.push(not_covered);
         }
     }
-}
-
-fn is_outside_volumes(container: &Container, file: &Path) -> bool {
-    let is_mounted = container.mounts.iter().any(|mount| file.starts_with(&mount.destination));
-    let from_host = format!("/proc/{}/root{}", container.state.pid, file.display());
-    !is_volatile(file) && !is_mounted && Path::new(&from_host).is_file()
 }
 
 /// True if that cannot be told. `time` is as Docker prints it.

@@ -220,6 +220,7 @@ impl Lab {
 
 pub(super) fn setup_options(choices: &Choices) -> SetupOptions {
     SetupOptions {
+        ignored: Vec::new(),
         service: Service::Units(vec![SERVICE.to_owned()]),
         name: None,
         directories: Vec::new(),

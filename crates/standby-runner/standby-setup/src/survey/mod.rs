@@ -10,8 +10,9 @@
 //! | `neighbours`, `cron` | the other units and the cron jobs of a service |
 //! | `units`, `project` | puts that together for units; for a compose project |
 //! | `ports` | keeps each port as open as it was |
-//! | `greeting`, `host_name` | refuses what cannot work in a group |
+//! | `greeting`, `host_name`, `containers` | refuses what cannot work in a group |
 
+mod containers;
 mod cron;
 mod files;
 mod greeting;
@@ -64,6 +65,8 @@ pub(crate) struct Subject<'a> {
     pub(crate) service: &'a Service,
     /// The operator's directories.
     pub(crate) chosen: &'a [PathBuf],
+    /// The paths that the operator leaves with each machine or container.
+    pub(crate) ignored: &'a [PathBuf],
     /// The directories of other groups, and the state directories of all.
     pub(crate) reserved: Vec<PathBuf>,
     /// The machine's address in the group.
@@ -119,14 +122,17 @@ impl Survey {
         let (findings, usage) = match subject.service {
             Service::Units(named) => {
                 let belongings = belongings_of_units(machine, &usage, &chosen, subject.ask, describe)?;
-                let findings = survey.add_units(belongings, named);
+                let findings = survey.add_units(belongings, named).without(subject.ignored)?;
 
                 let all = Service::Units([&named[..], &survey.further_units].concat());
                 let usage = Usage::observe(describe(&all)?);
                 check_host_name(&files, &usage, &findings.directories(), &chosen)?;
                 (findings, usage)
             }
-            _ => (project::findings(&machine, &usage.description, &chosen), usage),
+            _ => {
+                containers::check(&usage.description, subject, &mut survey)?;
+                (project::findings(&machine, &usage.description, &chosen).without(subject.ignored)?, usage)
+            }
         };
 
         survey.not_covered.extend(usage.description.not_covered.iter().cloned());
@@ -171,7 +177,7 @@ impl Survey {
     fn add_files(&mut self, findings: Findings) {
         self.directories = findings.directories();
         self.equal_files = findings.copied.keys().cloned().collect();
-        self.cut_short = findings.cut_short.into_iter().collect();
+        self.cut_short.extend(findings.cut_short);
 
         let with_reasons = findings.mirrored.into_iter().chain(findings.copied);
         self.reasons.extend(with_reasons.map(|(path, reason)| (text_of(&path), reason)));

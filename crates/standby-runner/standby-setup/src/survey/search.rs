@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use anyhow::bail;
 use managed_service::places::{belongs_to_machine, is_installed, is_shared, is_volatile};
 
 use super::Ask;
@@ -41,6 +42,23 @@ pub(super) struct Findings {
 impl Findings {
     pub(super) fn directories(&self) -> Vec<PathBuf> {
         self.mirrored.keys().cloned().collect()
+    }
+
+    /// Leaves these paths with each machine.
+    pub(super) fn without(mut self, ignored: &[PathBuf]) -> anyhow::Result<Self> {
+        for found in [&mut self.mirrored, &mut self.copied, &mut self.undecided] {
+            found.retain(|path, _| !ignored.iter().any(|top| path.starts_with(top)));
+        }
+
+        // One that this machine lacks may be a container's.
+        if let Some(path) = ignored.iter().find(|path| self.is_mirrored(path) && path.exists()) {
+            bail!(
+                "--ignore {} is inside a directory that can only be mirrored as a whole: move it out of that",
+                path.display()
+            );
+        }
+        self.declined.extend(ignored.iter().cloned());
+        Ok(self)
     }
 
     fn is_mirrored(&self, path: &Path) -> bool {

@@ -341,3 +341,19 @@ fn a_project_has_its_volumes_as_they_are_and_its_other_files_are_copied() {
     assert_eq!(keys(&findings.copied), "/srv/a/compose.yml");
     assert_eq!(keys(&findings.undecided), "/etc");
 }
+
+#[test]
+fn an_ignored_path_stays_with_each_machine_unless_it_is_part_of_a_mirrored_directory() {
+    let data = testkit::TempDir::new();
+    let found = || super::Findings {
+        mirrored: [data.to_path_buf(), "/home/ann".into()].map(|path| (path, String::new())).into(),
+        undecided: [("/home/admin".into(), String::new())].into(),
+        ..Default::default()
+    };
+
+    let left = found().without(&["/home".into()]).unwrap();
+    assert_eq!(left.directories(), [data.to_path_buf()]);
+    assert!(left.undecided.is_empty() && left.declined.contains(Path::new("/home")));
+
+    assert!(found().without(&[data.write("inside", "")]).is_err());
+}

@@ -10,6 +10,7 @@ mod one_machine;
 mod setup;
 mod standby;
 mod ways_out;
+mod whole_service;
 
 /// Redis as Debian installs it, open to the network, and a second unit that depends on it.
 const INSTALL_UNITS: &str = "

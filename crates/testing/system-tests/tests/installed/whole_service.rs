@@ -1,0 +1,63 @@
+//! `setup` and `join` with services whose data is not where one would expect it.
+
+use crate::machines::Lab;
+use crate::setup::{count, until_whole, without_kills};
+use crate::standby::redis_line;
+use crate::{INSTALL_PROJECT, INSTALL_UNITS};
+
+/// Writes a file in the database's container, outside its volume.
+fn write_in_container(directory: &str) -> String {
+    format!(
+        "root=/proc/$(pgrep --oldest redis-server)/root; mkdir -p $root{directory}; date >$root{directory}/file"
+    )
+}
+
+#[tokio::test]
+async fn data_in_no_volume_stops_setup_and_fails_status_until_it_is_accepted() {
+    let lab = Lab::new(3).await;
+    let [first, second, third] = &lab.machines[..] else { unreachable!() };
+    lab.on_each(&format!("{INSTALL_PROJECT}\ncd /srv/notes && sed -i '/^  beat:/,/beats:/d' compose.yml"));
+    first.sh("docker save programs >/beats/image; cd /srv/notes && docker-compose up --detach");
+    lab.on_each("docker load </beats/image");
+
+    // The first seconds of a container do not count.
+    first.sh(&format!("sleep 11; {}", write_in_container("/app/cache")));
+    let setup = "standby-runner setup --compose /srv/notes --address $HERE --yes";
+    first.refuses(setup, 1, "add `--ignore /app/cache`");
+
+    let join = without_kills(first, &format!("{setup} --ignore /app/cache"));
+    for machine in [second, third] {
+        machine.sh(&format!("{join} --yes"));
+    }
+    until_whole(first).await;
+
+    let writes = ["/app/cache", "/app/uploads"].map(write_in_container).join("; ");
+    first
+        .until(&format!("{writes}; standby-runner status | grep 'standby-runner ignore /app/uploads'"))
+        .await;
+    second.refuses("standby-runner status", 1, "lost at each start");
+
+    second.sh("standby-runner ignore /app/uploads");
+    until_whole(third).await;
+}
+
+#[tokio::test]
+async fn data_behind_a_link_reaches_machines_that_have_a_directory_there() {
+    let lab = Lab::new(3).await;
+    let [first, second, third] = &lab.machines[..] else { unreachable!() };
+    lab.on_each(&format!("{INSTALL_UNITS}\nsystemctl disable beat"));
+    first.sh("mv /var/lib/redis /srv/redis && ln -s /srv/redis /var/lib/redis");
+    lab.on_each("systemctl start redis-server");
+    lab.client.until(&redis_line(&first.ipv4(), "set count 0")).await;
+
+    let join = without_kills(first, "standby-runner setup --unit redis-server --address $HERE --yes");
+    for machine in [second, third] {
+        machine.sh(&format!("{join} --yes; test -d /var/lib/redis.replaced.1/appendonlydir"));
+    }
+    until_whole(second).await;
+
+    let mut expected = 0;
+    count(&lab, first, &mut expected).await;
+    lab.cut_power(first);
+    count(&lab, second, &mut expected).await;
+}
