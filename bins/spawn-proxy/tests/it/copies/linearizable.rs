@@ -148,6 +148,9 @@ impl History {
                 copy.kill().await;
                 proxy.healthy(copy.addr, false).await;
                 if kind == 6 {
+                    if redis.is_some() {
+                        until_leader_misses(proxy, copy).await;
+                    }
                     copy.set_data(Data::default());
                 }
                 copy.resume();
@@ -164,6 +167,17 @@ impl History {
         }
         self.goes_on().await;
     }
+}
+
+/// A proxy's metrics show its own checks, of which the leader hears through Redis. A primary that is back before that
+/// has lost its data unseen, which no promise covers.
+async fn until_leader_misses(proxy: &Proxy, copy: &Service) {
+    eventually("the leader to know that the node is away", SOON, async || {
+        let status = proxy.api("/status").await;
+        let mut parts = status["data"]["parts"].as_array()?.iter();
+        parts.any(|part| part["name"] == copy.addr.to_string() && part["state"] == "down").then_some(())
+    })
+    .await;
 }
 
 /// Waits for the verdicts, and clones the nodes that are out of sync.
