@@ -62,7 +62,7 @@ NEEDS_MORE = any_of(
     tests_of("gone-runner", "irc::"),
     tests_of("reception-agent", "templates::", "a_file_that_nginx"),
     tests_of("spawn-proxy", "(panel|auth::directory|shared_log::balanced)::"),
-    tests_of("system-tests", "(alerts|package|pages|recipes)::", "units::systemd_finds", ".*from_the_sources"),
+    tests_of("system-tests", "(alerts|package|pages|recipes)::", "units::systemd_finds"),
 )
 
 # Anyone could run them, but not within ten minutes.
@@ -76,6 +76,9 @@ CONTAINERS = "binary(/^(composed|installed|systemd)$/) - test(among_plain_proces
 
 # Of the stories on whole machines, --all has one for a unit and one for a compose project.
 LONG_STORIES = "binary(installed) - test(/^setup::a_(unit|project)_goes_to_three_machines_and_back$/)"
+
+# It compiles the tree once more, on a bare machine.
+FRESH_BUILD = "binary(outside) & test(from_the_sources)"
 
 # What --quick leaves out of `scripts/test`: faults, waits for leases, and load.
 NOT_QUICK = "kind(test) & " + any_of(
@@ -107,7 +110,10 @@ FOR_CI = [
     Stage("stores-and-services", f"{any_of(NEEDS_MORE, SLOW)} - {COMPUTES}", offers="everything"),
     Stage("containers", CONTAINERS, offers="everything"),
 ]
-FOR_SOAKS = [Stage("long-stories", LONG_STORIES, offers="everything")]
+FOR_SOAKS = [
+    Stage("long-stories", LONG_STORIES, offers="everything"),
+    Stage("fresh-build", FRESH_BUILD, offers="everything", computes=True),
+]
 
 LEVELS = {
     "quick": [stage for stage in FOR_EVERYONE if stage.offers == "nothing"],
