@@ -28,8 +28,9 @@ fn check_is_recorded(node: &Node, path: &Path) -> anyhow::Result<()> {
 pub(super) async fn send(node: &Node, path: PathBuf, sender: &mut Sender) -> io::Result<()> {
     let read = async {
         check_is_recorded(node, &path)?;
+        let service = node.run.service.clone();
         threads::blocking(move || {
-            let file = SingleFile::read(&path)?.context("the file is gone")?;
+            let file = SingleFile::read_for(&service, &path)?.context("the file is gone")?;
             anyhow::Ok(serde_json::to_vec(&file)?)
         })
         .await

@@ -78,7 +78,7 @@ pub(crate) fn list(settings: &Settings) -> anyhow::Result<Vec<OfferedFile>> {
 
     let mut offered = Vec::new();
     for (index, path) in paths.enumerate() {
-        if let Some(file) = read_path(settings, &path)? {
+        if let Some(file) = SingleFile::read_for(&settings.service(), &path)? {
             let is_stand_in = index >= settings.equal_files().len();
             offered.push(OfferedFile { index, summary: file.summary(), is_stand_in });
         }
@@ -93,16 +93,8 @@ pub(crate) fn read(settings: &Settings, index: usize) -> anyhow::Result<SingleFi
         Some(among_stand_ins) => stand_ins(settings).into_iter().nth(among_stand_ins),
     };
 
-    let file = path.map(|path| read_path(settings, &path)).transpose()?.flatten();
+    let file = path.map(|path| SingleFile::read_for(&settings.service(), &path)).transpose()?.flatten();
     file.context("a file of the service has just gone from the inviting machine: run this again")
-}
-
-fn read_path(settings: &Settings, path: &Path) -> anyhow::Result<Option<SingleFile>> {
-    match settings.service() {
-        // A container knows owners by their numbers, whatever the host calls them.
-        Service::Compose(_) => SingleFile::read_with_ids(path),
-        Service::Units(_) | Service::Command(_) => SingleFile::read(path),
-    }
 }
 
 /// The files in mirrored directories that define the service.

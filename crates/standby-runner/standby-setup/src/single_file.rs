@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail, ensure};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use managed_service::sync_file_system;
+use managed_service::{Service, sync_file_system};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -135,8 +135,20 @@ impl SingleFile {
         Self::read_with(path, Owner::by_name)
     }
 
+    /// Like [`Self::read`], with its owners as this service knows them.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn read_for(service: &Service, path: &Path) -> anyhow::Result<Option<Self>> {
+        match service {
+            // A container knows owners by their numbers, whatever the host calls them.
+            Service::Compose(_) => Self::read_with_ids(path),
+            Service::Units(_) | Service::Command(_) => Self::read(path),
+        }
+    }
+
     /// Like [`Self::read`], but its owners keep their numbers on another machine.
-    pub(crate) fn read_with_ids(path: &Path) -> anyhow::Result<Option<Self>> {
+    fn read_with_ids(path: &Path) -> anyhow::Result<Option<Self>> {
         Self::read_with(path, |_, id| Owner::Id(id))
     }
 
