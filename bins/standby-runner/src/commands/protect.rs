@@ -233,7 +233,7 @@ async fn take_back(group: &mut Group, unwanted: &Amendments) -> anyhow::Result<(
     rest.remove(unwanted);
     ensure!(
         rest != group.record.amendments,
-        "no `protect` or `ignore` has added that: if a machine's settings file has it, remove it there"
+        "no `protect` or `ignore` has added that: if `setup` has, remove it from the group's file in /etc/standby-runner on each machine"
     );
     amend(group, |amendments| amendments.remove(unwanted)).await
 }

@@ -43,6 +43,8 @@ pub(crate) struct Candidate<'a> {
 pub(crate) struct Comparison {
     /// The files that will be copied.
     pub(crate) files: Vec<PathBuf>,
+    /// The directories that are in the way of those.
+    pub(crate) renamed: Vec<PathBuf>,
     /// The changes of users and groups.
     pub(crate) accounts: Vec<String>,
     /// The units that pause for those.

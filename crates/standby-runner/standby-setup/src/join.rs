@@ -194,19 +194,23 @@ impl Joining<'_> {
             host.say("Its earlier membership ends. A copy of this same group catches up, and any other is kept aside.");
         }
         host.say(
-            "The service is stopped here, and from then on runs only on the group's data. This machine's own data stays where it is.\n",
+            "The service is stopped here, and from then on runs only on the group's data. This machine's own data is kept.\n",
         );
         self.show_changes(comparison);
     }
 
     fn show_changes(&self, comparison: &Comparison) {
-        let Comparison { files, accounts, restarted_units, additions, differences } = comparison;
+        let Comparison { files, renamed, accounts, restarted_units, additions, differences } = comparison;
         let host = &self.home.host;
         let inviter = self.inviter.ip();
 
         host.say_list(
             &format!("These files are copied from {inviter}. What they replace is kept in {REPLACED_FILES}:"),
             files.iter().map(|file| file.display()),
+        );
+        host.say_list(
+            "These directories are in their way, and get `.replaced` and a number added to their names:",
+            renamed.iter().map(|directory| directory.display()),
         );
         host.say_list(&format!("The owners of the service's files must be as on {inviter}, so:"), accounts);
         host.say_list(

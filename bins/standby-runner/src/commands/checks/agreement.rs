@@ -134,7 +134,11 @@ fn of_file(&Difference { file, primarys, machine, theirs }: &Difference<'_>, pri
             "copy it to the primary, or delete it everywhere".to_owned(),
         ),
         (_, Fingerprint::Absent) => (format!("is missing on {machine}"), copy),
-        _ => (format!("differs on {machine}"), copy),
+        _ => {
+            // After a failover, the version that the owner has edited is on a standby.
+            let other_way = format!("if {machine} has the right one, put that on {primary} first");
+            (format!("differs on {machine}"), format!("{copy} ({other_way})"))
+        }
     };
     format!(
         "The service's file {} {how}: {remedy}, or accept that with `standby-runner ignore {name}`.",

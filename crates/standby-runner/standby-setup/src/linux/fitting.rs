@@ -35,6 +35,11 @@ impl Fitting for ThisMachine {
 
         Ok(Comparison {
             files: files.iter().map(|file| file.summary.path.clone()).collect(),
+            renamed: files
+                .iter()
+                .filter(|file| file.meets_directory())
+                .map(|file| file.summary.path.clone())
+                .collect(),
             accounts: corrections.changes.iter().map(ToString::to_string).collect(),
             restarted_units: corrections.units.into_iter().collect(),
             additions: additions.unwrap_or_default(),
