@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use managed_service::sockets::{self, Socket};
 use managed_service::{OpenFiles, places};
+use rustix::time::{ClockId, clock_gettime};
 use standby_setup::ContainerFiles;
 use tokio::time::{Instant, sleep};
 
@@ -25,7 +26,7 @@ const FIRST_LOOK: Duration = Duration::from_secs(1);
 const LOOK_EVERY: Duration = Duration::from_secs(15);
 const LOOK_AT_MAPPINGS_EVERY: Duration = Duration::from_secs(60);
 const REVIEW_EVERY: Duration = Duration::from_secs(1);
-/// The pause after a search of the containers is this many times as long as the search.
+/// The pause after a search of the containers is this many times its processor time.
 const REST_FACTOR: u32 = 200;
 const LONGEST_REST: Duration = Duration::from_secs(10 * 60);
 const MOST_LINKS: usize = 10_000;
@@ -112,12 +113,18 @@ async fn keep_searching_containers(node: &Arc<Node>, service: &Service) -> Infal
 
         let searcher = node.clone();
         let processes = service.processes.clone();
-        let search_began = Instant::now();
-        let gaps = threads::blocking(move || of_containers(&searcher, &processes)).await;
+        let search = move || with_processor_time(|| of_containers(&searcher, &processes));
+        let (gaps, cost) = threads::blocking(search).await;
 
         *service.container_gaps.lock() = gaps;
-        rest = (search_began.elapsed() * REST_FACTOR).min(LONGEST_REST);
+        rest = (cost * REST_FACTOR).min(LONGEST_REST);
     }
+}
+
+fn with_processor_time<T>(work: impl FnOnce() -> T) -> (T, Duration) {
+    let used = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
+    let before = used();
+    (work(), used() - before)
 }
 
 fn of_containers(node: &Node, processes: &Processes) -> BTreeSet<Gap> {
