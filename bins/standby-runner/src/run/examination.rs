@@ -6,11 +6,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
-use managed_service::{Options, Plan, Service, places, sockets};
+use managed_service::{OpenFiles, Options, Plan, Service, places, sockets};
 use standby::{Amendments, OWN_HOST};
 use standby_setup::{HumanBytes, SingleFile};
 
 use super::host::mount_point;
+use super::host::processes::MOST_DESCRIPTORS;
 use super::state::node::Node;
 use crate::coverage::word;
 use crate::layout::{self, Directory};
@@ -29,6 +30,9 @@ pub(super) fn examine(node: &Node, wanted: &Amendments, bytes: u64) -> anyhow::R
     check_directories(node, &new, bytes)?;
     check_ports(node, &resolved, is_primary)?;
     check_units(node, &resolved)?;
+    if is_primary {
+        resolved.units.iter().try_for_each(|unit| check_data_follows(node, unit))?;
+    }
 
     let touched = node.touched.lock();
     let written =
@@ -160,6 +164,40 @@ fn check_ports(node: &Node, resolved: &Amendments, is_primary: bool) -> anyhow::
     Ok(())
 }
 
+fn plan_of(node: &Node, service: &Service) -> anyhow::Result<Plan> {
+    let options =
+        Options { owner: managed_service::STANDBY, id: node.config.id.as_str(), ..Options::default() };
+    Plan::new(service, &options)
+}
+
+/// Adding a unit moves the service, and a database would then start on another machine's own files. Nor can those be
+/// copied in the same step, since the runner cannot stop that unit yet.
+fn check_data_follows(node: &Node, unit: &str) -> anyhow::Result<()> {
+    if !unit.ends_with(".service") {
+        return Ok(());
+    }
+    let description = plan_of(node, &Service::Units(vec![unit.to_owned()]))?.describe()?;
+    let open = OpenFiles::of(&description.pids, MOST_DESCRIPTORS).written.into_values().flatten();
+
+    let coverage = node.coverage();
+    let declared = description.directories.iter().filter(|directory| coverage.leaves_out(directory));
+    let in_declared = declared
+        .filter_map(|directory| Some(directory.canonicalize().ok()?.read_dir().ok()?.next()?.ok()?.path()));
+    let left_behind = open.chain(in_declared).filter(|file| coverage.leaves_out(file) && file.exists());
+
+    let directories: BTreeSet<PathBuf> =
+        left_behind.filter_map(|file| coverage.directory_for(&file)).collect();
+    let flags: Vec<String> =
+        directories.iter().map(|directory| format!("--dir {}", word(directory.display()))).collect();
+    ensure!(
+        flags.is_empty(),
+        "{unit} has data that would not follow it: run `systemctl stop {unit}` there, then `standby-runner protect {}`, \
+         and then this again",
+        flags.join(" ")
+    );
+    Ok(())
+}
+
 fn check_units(node: &Node, resolved: &Amendments) -> anyhow::Result<()> {
     if resolved.units.is_empty() {
         return Ok(());
@@ -169,9 +207,7 @@ fn check_units(node: &Node, resolved: &Amendments) -> anyhow::Result<()> {
         "only a service that consists of units can get another"
     );
 
-    let options =
-        Options { owner: managed_service::STANDBY, id: node.config.id.as_str(), ..Options::default() };
-    let plan = Plan::new(&node.run.amended(resolved).service, &options);
+    let plan = plan_of(node, &node.run.amended(resolved).service);
     plan.map(drop).map_err(|error| {
         anyhow::anyhow!("{error:#}; `standby-runner protect --file` copies a unit that you have written")
     })

@@ -9,7 +9,7 @@ use crate::survey::Survey;
 use crate::terminal::list;
 
 /// A longer entry pushes only its own reason to the right.
-const WIDEST_COLUMN: usize = 44;
+const WIDEST_COLUMN: usize = 60;
 
 /// Each is a heading with a list.
 pub(crate) fn paragraphs(survey: &Survey, settings: &Settings) -> Vec<String> {
@@ -35,6 +35,10 @@ pub(crate) fn paragraphs(survey: &Survey, settings: &Settings) -> Vec<String> {
         with_reasons(
             "`status` will fail until you have settled these with `standby-runner protect` or `standby-runner ignore`:",
             &survey.undecided,
+        ),
+        list(
+            "These daemons have data that stays with this machine. If the service uses one, add it with --unit:",
+            &survey.other_stores,
         ),
         list("These searches were cut short, so check that no directory is missing:", &survey.cut_short),
     ];

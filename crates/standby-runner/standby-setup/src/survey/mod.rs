@@ -7,11 +7,12 @@
 //! | `machine` | says where a path leads, and whose directory it is in |
 //! | `leads`, `mentions` | the sources of paths; those in a text |
 //! | `search` | follows the leads, and decides what is mirrored or copied |
-//! | `neighbours`, `cron` | the other units and the cron jobs of a service |
+//! | `neighbours`, `connections`, `cron` | the other units of a service; those that it is a client of; its cron jobs |
 //! | `units`, `project` | puts that together for units; for a compose project |
 //! | `ports` | keeps each port as open as it was |
 //! | `greeting`, `host_name`, `containers` | refuses what cannot work in a group |
 
+mod connections;
 mod containers;
 mod cron;
 mod files;
@@ -40,6 +41,7 @@ use managed_service::places::is_volatile;
 use managed_service::{Description, OtherService, Service};
 
 use crate::requirements::size_of;
+use connections::Connections;
 use files::{Files, Kind, LocalFiles};
 use greeting::Server;
 use host_name::HostName;
@@ -88,6 +90,8 @@ pub(crate) struct Survey {
     pub(crate) accepted: Vec<String>,
     /// Paths and units for which `status` fails until the owner has protected or ignored them.
     pub(crate) undecided: Vec<String>,
+    /// Other daemons with data, which the service may use without a sign.
+    pub(crate) other_stores: Vec<String>,
     /// The files of cron jobs that work on the service.
     pub(crate) cron_jobs: Vec<PathBuf>,
     /// Why each of the above is there.
@@ -121,7 +125,7 @@ impl Survey {
         let mut survey = Self::default();
         let (findings, usage) = match subject.service {
             Service::Units(named) => {
-                let belongings = belongings_of_units(machine, &usage, &chosen, subject.ask, describe)?;
+                let belongings = belongings_of_units(machine, &usage, &chosen, subject, describe)?;
                 let findings = survey.add_units(belongings, named).without(subject.ignored)?;
 
                 let all = Service::Units([&named[..], &survey.further_units].concat());
@@ -163,6 +167,7 @@ impl Survey {
         belongings.further_units.retain(|unit, _| !named.contains(unit));
         self.further_units.extend(belongings.further_units.keys().cloned());
         self.reasons.extend(belongings.further_units);
+        self.other_stores = belongings.other_stores;
 
         for (unit, reason) in belongings.undecided_units {
             self.leave_undecided(unit, reason);
@@ -208,7 +213,7 @@ fn belongings_of_units(
     mut machine: Machine<'_>,
     usage: &Usage,
     chosen: &[PathBuf],
-    ask: Ask<'_>,
+    &Subject { ignored, ask, .. }: &Subject<'_>,
     describe: Describe<'_>,
 ) -> anyhow::Result<Belongings> {
     let neighbours = neighbours_of(usage)?;
@@ -219,7 +224,7 @@ fn belongings_of_units(
         let usage = Usage::observe(describe(&Service::Units(neighbour.names()))?);
         check_ports(&usage, machine.packages).map(|()| usage)
     };
-    Ok(Inquiry { machine: &machine, usage, neighbours: &neighbours, chosen, ask, inspect: &inspect }
+    Ok(Inquiry { machine: &machine, usage, neighbours: &neighbours, chosen, ignored, ask, inspect: &inspect }
         .belongings())
 }
 
@@ -232,10 +237,10 @@ fn neighbours_of(usage: &Usage) -> anyhow::Result<Vec<Neighbour>> {
             && !other.description.pids.contains(&own_pid)
     };
 
-    let observe = |OtherService { unit, triggers, description }| Neighbour {
-        unit,
-        triggers,
-        usage: Usage::observe(description),
+    let connections = Connections::of(usage);
+    let observe = |OtherService { unit, triggers, description }| {
+        let usage = Usage::observe(description);
+        Neighbour { unit, triggers, offer: connections.offer_of(&usage), usage }
     };
     Ok(OtherService::all()?.into_iter().filter(is_neighbour).map(observe).collect())
 }

@@ -3,6 +3,9 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use managed_service::places::is_volatile;
+
+use super::connections::Offer;
 use super::machine::Machine;
 use super::packages::Family;
 use super::usage::Usage;
@@ -14,6 +17,7 @@ pub(super) struct Neighbour {
     pub(super) unit: String,
     pub(super) triggers: Vec<String>,
     pub(super) usage: Usage,
+    pub(super) offer: Offer,
 }
 
 /// What is known of the service, to compare a neighbour with.
@@ -39,6 +43,12 @@ impl Neighbour {
         self.triggers.iter().any(|trigger| trigger.ends_with(".timer"))
     }
 
+    /// Whether it keeps data for its clients, as a database does.
+    pub(super) fn is_store(&self) -> bool {
+        let mut paths = self.usage.written.iter().chain(&self.usage.description.directories);
+        self.offer.listens && paths.any(|path| !is_volatile(path))
+    }
+
     /// What to add to the setting `unit`. A job that was named itself would run at each start.
     pub(super) fn names(&self) -> Vec<String> {
         let is_daemon =
@@ -60,17 +70,41 @@ impl Kin<'_> {
         families.is_empty() || !families.is_disjoint(self.families) || has_same_user
     }
 
-    /// `directories` are the mirrored ones.
-    pub(super) fn tie(&self, neighbour: &Neighbour, directories: &[PathBuf]) -> Option<Tie> {
-        let packages = self.machine.packages;
-        let unit_files = &neighbour.usage.description.unit_files;
-        let is_of_base_system = |file: &PathBuf| {
-            file.extension().is_some_and(|ending| ending == "service") && packages.is_of_base_system(file)
-        };
-        if unit_files.iter().any(is_of_base_system) {
+    pub(super) fn is_of_base_system(&self, neighbour: &Neighbour) -> bool {
+        let is_service = |file: &&PathBuf| file.extension().is_some_and(|ending| ending == "service");
+        let mut files = neighbour.usage.description.unit_files.iter().filter(is_service);
+        files.any(|file| self.machine.packages.is_of_base_system(file))
+    }
+
+    /// `directories` are the mirrored ones, and `named` are real paths that the service's settings have.
+    pub(super) fn tie(
+        &self,
+        neighbour: &Neighbour,
+        directories: &[PathBuf],
+        named: &BTreeSet<PathBuf>,
+    ) -> Option<Tie> {
+        if self.is_of_base_system(neighbour) {
             return None;
         }
+        self.tie_by_files(neighbour, directories).or_else(|| self.tie_as_server(neighbour, named))
+    }
 
+    /// It may be the service's database, but also an agent that each machine needs.
+    fn tie_as_server(&self, neighbour: &Neighbour, named: &BTreeSet<PathBuf>) -> Option<Tie> {
+        if neighbour.offer.is_taken && neighbour.is_store() {
+            return Some(Tie::Unclear("it has data, and the service is its client".to_owned()));
+        }
+
+        let mut sockets = neighbour.offer.unix_sockets.iter();
+        let socket = sockets.find(|socket| named.contains(&self.machine.resolve(socket).path))?;
+        let has_same_user = self.users.iter().any(|user| neighbour.usage.uids.contains(&user.uid));
+
+        let tie = if has_same_user { Tie::Likely } else { Tie::Unclear };
+        Some(tie(format!("the settings name its socket {}", socket.display())))
+    }
+
+    fn tie_by_files(&self, neighbour: &Neighbour, directories: &[PathBuf]) -> Option<Tie> {
+        let packages = self.machine.packages;
         if let Some(directory) = neighbour.usage.first_used(directories) {
             let reason = format!("uses {}", directory.display());
             let tie =

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use managed_service::Description;
 
+use super::connections::Offer;
 use super::files::{Entry, Files, Kind};
 use super::machine::Machine;
 use super::neighbours::Neighbour;
@@ -121,7 +122,7 @@ impl Example {
         let description =
             Description { unit_files: [file.into()].into(), commands, pids: vec![7], ..Default::default() };
         let usage = Usage { description, ..Usage::default() };
-        self.neighbours.push_mut(Neighbour { unit: unit.to_owned(), triggers: Vec::new(), usage })
+        self.neighbours.push_mut(Neighbour { unit: unit.to_owned(), usage, ..Default::default() })
     }
 
     fn machine(&self) -> Machine<'_> {
@@ -151,8 +152,16 @@ impl Example {
         };
 
         let Self { usage, neighbours, .. } = self;
-        Inquiry { machine: &self.machine(), usage, neighbours, chosen: &[], ask: &ask, inspect: &inspect }
-            .belongings()
+        Inquiry {
+            machine: &self.machine(),
+            usage,
+            neighbours,
+            chosen: &[],
+            ignored: &[],
+            ask: &ask,
+            inspect: &inspect,
+        }
+        .belongings()
     }
 }
 
@@ -356,4 +365,33 @@ fn an_ignored_path_stays_with_each_machine_unless_it_is_part_of_a_mirrored_direc
     assert!(left.undecided.is_empty() && left.declined.contains(Path::new("/home")));
 
     assert!(found().without(&[data.write("inside", "")]).is_err());
+}
+
+#[test]
+fn a_daemon_that_the_service_calls_is_left_to_the_owner_and_other_stores_are_named() {
+    let mut example = Example::new();
+    example.package("Package: wiki", &["/etc/wiki/wiki.conf"]);
+    example.file("/etc/wiki/wiki.conf", "pass unix:/run/php.sock;");
+    example.neighbour("php.service", Some("php"), "php").offer.unix_sockets.push("/run/php.sock".into());
+
+    for (name, file, is_taken) in [
+        ("db", "/var/lib/db/table", true),
+        ("queue", "/var/lib/queue/log", false),
+        ("bus", "/run/bus/pid", true),
+    ] {
+        let daemon = example.neighbour(&format!("{name}.service"), Some(name), name);
+        daemon.offer = Offer { listens: true, is_taken, ..Offer::default() };
+        daemon.usage.written.insert(file.into());
+    }
+
+    let unasked = example.survey();
+    assert_eq!(keys(&unasked.undecided_units), "db.service php.service");
+    assert_eq!(unasked.other_stores, ["queue.service"]);
+
+    example.usage.uids.insert(WWW_DATA);
+    example.neighbours[0].usage.uids.insert(WWW_DATA);
+    assert_eq!(keys(&example.survey().further_units), "php.service");
+
+    example.answer = Some(true);
+    assert_eq!(keys(&example.survey().further_units), "db.service php.service");
 }

@@ -3,8 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use managed_service::places::is_volatile;
+
 use super::leads::{self, Lead, Source};
 use super::machine::Machine;
+use super::mentions::paths_in;
 use super::neighbours::{Kin, Neighbour, Tie};
 use super::search::{Findings, Search};
 use super::usage::Usage;
@@ -18,6 +21,8 @@ pub(super) struct Belongings {
     /// The units that move with it, beside the named ones.
     pub(super) further_units: BTreeMap<String, String>,
     pub(super) undecided_units: BTreeMap<String, String>,
+    /// The daemons with data of which the service shows no sign of being a client.
+    pub(super) other_stores: Vec<String>,
     pub(super) cron_jobs: Vec<(PathBuf, String)>,
 }
 
@@ -27,6 +32,8 @@ pub(super) struct Inquiry<'a> {
     pub(super) neighbours: &'a [Neighbour],
     /// The operator's directories.
     pub(super) chosen: &'a [PathBuf],
+    /// Nobody is asked about these paths.
+    pub(super) ignored: &'a [PathBuf],
     pub(super) ask: Ask<'a>,
     /// Describes a neighbour with its timers and sockets. It fails if that could not be in a group.
     pub(super) inspect: &'a dyn Fn(&Neighbour) -> anyhow::Result<Usage>,
@@ -40,6 +47,7 @@ impl Inquiry<'_> {
         let kin = Kin { machine, families: &families, users: &users };
 
         let mut search = Search::new(machine, self.ask, self.written_by_strangers(&kin));
+        search.findings.declined.extend(self.ignored.iter().cloned());
         self.chosen.iter().for_each(|directory| search.mirror(directory, &Source::Chosen));
         self.follow_daemon(&mut search, usage);
         search.follow_owners(&users);
@@ -54,10 +62,13 @@ impl Inquiry<'_> {
 
         // A unit that moves brings directories, which may lead to further units.
         let mut unrelated: Vec<&Neighbour> = self.neighbours.iter().collect();
-        while let Some((index, tie)) = first_tie(&kin, &unrelated, &search.findings.directories()) {
+        while let Some((index, tie)) = first_tie(&kin, &unrelated, &search.findings) {
             self.take_neighbour(unrelated.remove(index), tie, &mut search, &mut belongings);
             search.settle_doubts();
         }
+
+        unrelated.retain(|other| other.is_store() && !kin.is_of_base_system(other));
+        belongings.other_stores = unrelated.iter().map(|other| other.unit.clone()).collect();
 
         belongings.cron_jobs = cron::jobs(machine, &families, &users, &search.findings.directories());
         belongings.findings = search.into_findings();
@@ -120,7 +131,12 @@ impl Inquiry<'_> {
         let usage = match (self.inspect)(neighbour) {
             Ok(usage) => usage,
             // Having the same package is too little to make that the owner's problem.
-            Err(_) if neighbour.usage.first_used(&search.findings.directories()).is_none() => return,
+            Err(_)
+                if !neighbour.offer.is_taken
+                    && neighbour.usage.first_used(&search.findings.directories()).is_none() =>
+            {
+                return;
+            }
             Err(error) => {
                 return belongings.undecided_units.extend(with_reason(&format!("{reason}, but {error:#}")));
             }
@@ -142,11 +158,16 @@ impl Inquiry<'_> {
     }
 }
 
-fn first_tie(kin: &Kin<'_>, neighbours: &[&Neighbour], directories: &[PathBuf]) -> Option<(usize, Tie)> {
+fn first_tie(kin: &Kin<'_>, neighbours: &[&Neighbour], findings: &Findings) -> Option<(usize, Tie)> {
+    let directories = findings.directories();
+    let in_places_of_sockets =
+        paths_in(&findings.settings).into_iter().filter(|mention| is_volatile(&mention.path));
+    let named = in_places_of_sockets.map(|mention| kin.machine.resolve(&mention.path).path).collect();
+
     neighbours
         .iter()
         .enumerate()
-        .find_map(|(index, neighbour)| Some((index, kin.tie(neighbour, directories)?)))
+        .find_map(|(index, neighbour)| Some((index, kin.tie(neighbour, &directories, &named)?)))
 }
 
 /// The program of each command, and its first argument, which may be a script.

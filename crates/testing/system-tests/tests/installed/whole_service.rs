@@ -61,3 +61,37 @@ async fn data_behind_a_link_reaches_machines_that_have_a_directory_there() {
     lab.cut_power(first);
     count(&lab, second, &mut expected).await;
 }
+
+/// An application that keeps a connection to the machine's Redis, which is not named to `setup`.
+const START_APPLICATION: &str = "
+printf '[Service]\\nExecStart=sh -c \"while :; do redis-cli -a secret subscribe news; sleep 1; done\"\\n' \\
+    >/etc/systemd/system/app.service
+systemctl start app";
+
+#[tokio::test]
+async fn a_local_database_fails_status_until_it_follows_with_its_data() {
+    let lab = Lab::new(3).await;
+    let [first, second, third] = &lab.machines[..] else { unreachable!() };
+    lab.on_each(&format!("{INSTALL_UNITS}\nsystemctl disable beat && systemctl start redis-server"));
+    first.sh(START_APPLICATION);
+    first.until("redis-cli -a secret publish news hello | grep -x 1").await;
+    first.sh("redis-cli -a secret set note kept");
+
+    let join = without_kills(first, "standby-runner setup --unit app --address $HERE --yes");
+    for machine in [second, third] {
+        machine.sh(&format!("{join} --yes"));
+    }
+    third.refuses("standby-runner status", 1, "protect --unit redis-server.service");
+
+    let protect = "standby-runner protect --unit redis-server --yes";
+    second.refuses(protect, 1, "protect --dir /etc/redis --dir /var/lib/redis`");
+    first.sh(
+        "systemctl stop redis-server; standby-runner protect --dir /etc/redis --dir /var/lib/redis --yes",
+    );
+    second.sh(protect);
+
+    second.until("standby-runner ignore 6379 && standby-runner status").await;
+    second
+        .until("standby-runner switchover --to $HERE:7160; redis-cli -a secret get note | grep -x kept")
+        .await;
+}
