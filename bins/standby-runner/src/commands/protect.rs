@@ -70,9 +70,7 @@ pub(crate) async fn ignore(config: &Config, values: &Values, name: &str) -> anyh
         say(format!("{subject} is no longer ignored."))?;
     } else {
         amend(&mut group, |amendments| amendments.add(&ignored)).await?;
-        say(format!(
-            "`status` accepts that {subject} stays with each machine, and does not follow a failover."
-        ))?;
+        say(format!("{subject} stays behind in a failover, and `status` now accepts that."))?;
     }
     say_what_is_left(config, &mut group).await
 }

@@ -29,6 +29,8 @@ pub struct ContainerFiles {
     pub places: BTreeMap<PathBuf, PathBuf>,
     /// There may be more.
     pub is_cut_short: bool,
+    /// A file that it has open may be one of those that it writes at each start.
+    pub is_starting: bool,
 }
 
 /// When a container was created, and when it was last started.
@@ -60,7 +62,7 @@ impl ContainerFiles {
             has_no_data(path) || is_accepted(path) || mounts.iter().any(|mount| path.starts_with(&mount.path))
         };
 
-        let mut found = Self::default();
+        let mut found = Self { is_starting: SystemTime::now() < started + START, ..Self::default() };
         for file in OpenFiles::of(pids, MOST_DESCRIPTORS).written.into_values().flatten() {
             if !is_left_out(&file) && below(&root, &file).is_file() {
                 found.add(file);

@@ -106,42 +106,44 @@ fn look(node: &Node, processes: &Processes) -> BTreeSet<Gap> {
 }
 
 async fn keep_searching_containers(node: &Arc<Node>, service: &Service) -> Infallible {
-    let began = Instant::now();
-    let mut rest = Duration::ZERO;
+    let mut cost = Duration::ZERO;
     loop {
-        sleep(began.elapsed().clamp(FIRST_LOOK, LOOK_EVERY).max(rest)).await;
+        sleep((cost * REST_FACTOR).clamp(LOOK_EVERY, LONGEST_REST)).await;
 
         let searcher = node.clone();
         let processes = service.processes.clone();
-        let search = move || with_processor_time(|| of_containers(&searcher, &processes));
-        let (gaps, cost) = threads::blocking(search).await;
-
-        *service.container_gaps.lock() = gaps;
-        rest = (cost * REST_FACTOR).min(LONGEST_REST);
+        cost = threads::blocking(move || processor_time(|| search_containers(&searcher, &processes))).await;
     }
 }
 
-fn with_processor_time<T>(work: impl FnOnce() -> T) -> (T, Duration) {
+fn processor_time(work: impl FnOnce()) -> Duration {
     let used = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
     let before = used();
-    (work(), used() - before)
+    work();
+    used() - before
 }
 
-fn of_containers(node: &Node, processes: &Processes) -> BTreeSet<Gap> {
+fn search_containers(node: &Node, processes: &Processes) {
     let mut by_namespace: BTreeMap<PathBuf, Vec<i32>> = BTreeMap::new();
     for pid in processes.list() {
         if let Ok(namespace) = fs::read_link(format!("/proc/{pid}/ns/mnt")) {
             by_namespace.entry(namespace).or_default().push(pid);
         }
     }
-    by_namespace
-        .retain(|_, pids| pids.iter().copied().find_map(View::of).is_some_and(|view| view.is_container()));
 
     let coverage = node.coverage();
-    let found = by_namespace
-        .values()
-        .filter_map(|pids| ContainerFiles::of(pids, &|path| coverage.ignores_path(path)));
-    found.flat_map(|files| files.places).map(|(place, file)| Gap::InContainer { place, file }).collect()
+    let mut views = Vec::new();
+    let mut found = BTreeMap::new();
+    for pids in by_namespace.values() {
+        let Some(view) = pids.iter().copied().find_map(View::of).filter(View::is_container) else { continue };
+        views.push(view);
+
+        let files = ContainerFiles::of(pids, &|path| coverage.ignores_path(path));
+        found.extend(files.into_iter().filter(|files| !files.is_starting).flat_map(|files| files.places));
+    }
+
+    let is_in_volume = |file: &Path| views.iter().any(|view| view.locate(file) != Location::Container);
+    node.touched.lock().note_containers(found, is_in_volume);
 }
 
 /// Tested on the path that the service uses, since a container's `/var/log` may be any volume.

@@ -99,7 +99,8 @@ impl Gap {
                     place.display(),
                     file.display()
                 ),
-                "save that with `docker cp` and make it a volume".to_owned(),
+                "save that with `docker cp`, mount the copy in the compose file, and `protect` both"
+                    .to_owned(),
             ),
             Self::Link { target, link } => (
                 format!("the link {} leads to {}, which no standby gets", link.display(), target.display()),

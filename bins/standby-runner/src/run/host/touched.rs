@@ -23,6 +23,8 @@ const MOST_FILES: usize = 2000;
 pub(crate) struct Touched {
     written: BTreeSet<PathBuf>,
     read: BTreeSet<PathBuf>,
+    /// The places in which containers have had data outside their volumes, each with one file.
+    in_containers: BTreeMap<PathBuf, PathBuf>,
 }
 
 impl Touched {
@@ -40,14 +42,31 @@ impl Touched {
     }
 
     pub(crate) fn note_write(&mut self, file: &Path) {
-        // JSON takes only text. The directory is what counts.
-        insert_if_room(&mut self.written, file.to_string_lossy().as_ref().as_ref());
+        insert_if_room(&mut self.written, &as_text(file));
     }
 
     pub(crate) fn note_read(&mut self, file: &Path) {
         if file.to_str().is_some() {
             insert_if_room(&mut self.read, file);
         }
+    }
+
+    /// A place ends when it has become a volume, and not when its container has taken the data along.
+    pub(crate) fn note_containers(
+        &mut self,
+        found: BTreeMap<PathBuf, PathBuf>,
+        is_in_volume: impl Fn(&Path) -> bool,
+    ) {
+        self.in_containers.retain(|_, file| !is_in_volume(file));
+
+        let room = MOST_FILES.saturating_sub(self.in_containers.len());
+        for (place, file) in found.into_iter().take(room) {
+            self.in_containers.entry(as_text(&place)).or_insert(as_text(&file));
+        }
+    }
+
+    pub(crate) fn places_in_containers(&self) -> BTreeMap<PathBuf, PathBuf> {
+        self.in_containers.clone()
     }
 
     pub(crate) fn has_written_in(&self, top: &Path) -> bool {
@@ -80,13 +99,22 @@ impl Touched {
             .filter(|file| !coverage.leaves_out(file) || is_gone(file) && !has_successors(file));
         let read = self.read.iter().filter(|file| coverage.layout.contains(file) || is_gone(file));
 
-        Self { written: written.cloned().collect(), read: read.cloned().collect() }
+        let mut in_containers = self.places_in_containers();
+        in_containers.retain(|_, file| coverage.ignores_path(file));
+
+        Self { written: written.cloned().collect(), read: read.cloned().collect(), in_containers }
     }
 
     pub(crate) fn forget(&mut self, obsolete: &Self) {
         self.written.retain(|file| !obsolete.written.contains(file));
         self.read.retain(|file| !obsolete.read.contains(file));
+        self.in_containers.retain(|place, _| !obsolete.in_containers.contains_key(place));
     }
+}
+
+/// JSON takes only text. The directory is what counts.
+fn as_text(path: &Path) -> PathBuf {
+    path.to_string_lossy().into_owned().into()
 }
 
 fn is_gone(file: &Path) -> bool {
@@ -127,6 +155,20 @@ mod tests {
             |ignored: &[&str]| touched.written_places(&coverage(ignored)).into_keys().collect::<Vec<_>>();
         assert_eq!(places(&[]), ["/etc/aliases.db", "/srv/thumbnails", "/var/mail"].map(PathBuf::from));
         assert_eq!(places(&["/srv/thumbnails", "/etc/aliases.db"]), [PathBuf::from("/var/mail")]);
+    }
+
+    #[test]
+    fn data_of_a_container_counts_until_it_is_in_a_volume_or_ignored() {
+        let found = [("/app/uploads", "/app/uploads/a"), ("/app/cache", "/app/cache/a")];
+        let mut touched = Touched::default();
+        touched.note_containers(found.map(|(place, file)| (place.into(), file.into())).into(), |_| false);
+
+        touched.note_containers(BTreeMap::new(), |_| false);
+        touched.forget(&touched.obsolete(&coverage(&["/app/cache"])));
+        assert!(touched.places_in_containers().keys().eq([Path::new("/app/uploads")]));
+
+        touched.note_containers(BTreeMap::new(), |file| file.starts_with("/app/uploads"));
+        assert_eq!(touched, Touched::default());
     }
 
     #[test]

@@ -54,7 +54,6 @@ pub(super) async fn start(
         readiness: Readiness::default(),
         lasting_gaps: Default::default(),
         present_gaps: Default::default(),
-        container_gaps: Default::default(),
         hang: Default::default(),
         over: CancellationToken::new(),
     };

@@ -36,6 +36,8 @@ impl Node {
         let mut gaps = service.as_ref().map(|service| service.gaps()).unwrap_or_default();
         let written = self.touched.lock().written_places(coverage);
         gaps.extend(written.into_iter().map(|(place, file)| Gap::Written { place, file }));
+        let in_containers = self.touched.lock().places_in_containers();
+        gaps.extend(in_containers.into_iter().map(|(place, file)| Gap::InContainer { place, file }));
 
         let mut findings = gaps::findings(&gaps, coverage);
         findings.extend(self.undecided.lock().iter().cloned());

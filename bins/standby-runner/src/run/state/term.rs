@@ -82,8 +82,6 @@ pub(crate) struct Service {
     pub(crate) lasting_gaps: Mutex<BTreeSet<Gap>>,
     /// The same for the ports and the containers' files that it had open at the last look.
     pub(crate) present_gaps: Mutex<BTreeSet<Gap>>,
-    /// From the last search of its containers.
-    pub(crate) container_gaps: Mutex<BTreeSet<Gap>>,
     /// Present while it leaves its clients' input unread.
     pub(crate) hang: Mutex<Option<Finding>>,
     /// Ends its connections.
@@ -101,7 +99,6 @@ impl Service {
     pub(crate) fn gaps(&self) -> BTreeSet<Gap> {
         let mut gaps = self.lasting_gaps.lock().clone();
         gaps.extend(self.present_gaps.lock().iter().cloned());
-        gaps.extend(self.container_gaps.lock().iter().cloned());
         gaps
     }
 

@@ -64,7 +64,7 @@ mod tests {
 
     fn accepted_after(answer: Option<bool>) -> anyhow::Result<Vec<String>> {
         let places = [("/app/my uploads".into(), "/app/my uploads/a".into())].into();
-        let found = vec![("web", ContainerFiles { places, is_cut_short: false })];
+        let found = vec![("web", ContainerFiles { places, ..Default::default() })];
 
         let mut survey = Survey::default();
         settle(found, &|_| answer, &mut survey).map(|()| survey.accepted)

@@ -332,8 +332,13 @@ impl<'a> Search<'a> {
     }
 
     fn copy(&mut self, file: &Path, source: &Source) {
+        let reason = match self.machine.files.entry(file).map(|entry| entry.kind) {
+            Some(Kind::Link(target)) => format!("a link to {}", target.display()),
+            _ => source.to_string(),
+        };
+
         if !self.findings.is_decided(file) {
-            self.findings.copied.entry(file.to_owned()).or_insert(source.to_string());
+            self.findings.copied.entry(file.to_owned()).or_insert(reason);
         }
     }
 

@@ -35,6 +35,9 @@ async fn data_in_no_volume_stops_setup_and_fails_status_until_it_is_accepted() {
     first
         .until(&format!("{writes}; standby-runner status | grep 'standby-runner ignore /app/uploads'"))
         .await;
+
+    // The finding outlasts the container.
+    second.until("standby-runner switchover").await;
     second.refuses("standby-runner status", 1, "lost at each start");
 
     second.sh("standby-runner ignore /app/uploads");
