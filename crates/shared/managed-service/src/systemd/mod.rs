@@ -29,6 +29,11 @@ pub(crate) const UNTIL_REBOOT: &str = "/run/systemd/system";
 const RELATIONS: [&str; 3] = ["ConsistsOf", "Triggers", "TriggeredBy"];
 /// For a service that ran before its runner. systemd's own limit is usually much shorter.
 const LONGEST_STOP: Duration = Duration::from_secs(15 * 60);
+/// At a shutdown, systemd stops sockets and paths only after the runner, and starts nothing for them any more. So
+/// this takes them out of a shell's arguments, or clients would wait until the stop has timed out.
+const WITHOUT_LATE_UNITS: &str = r#"[ "$(systemctl is-system-running)" != stopping ] || for unit; do
+    shift; case $unit in *.socket | *.path) ;; *) set -- "$@" "$unit" ;; esac
+done; "#;
 const MOST_UNITS: usize = 200;
 const LARGEST_UNIT_FILE: u64 = 1 << 20;
 
@@ -176,13 +181,19 @@ impl Units {
 
     /// Also clears the failure that a kill leaves, which would mark the whole machine as degraded.
     pub(crate) fn stop_command(&self, slice: &Slice) -> Tool {
-        let line = r#"systemctl stop -- "$@" || exit; systemctl reset-failed -- "$@" || true"#;
-        Tool::new("sh").with(["-c", line, "sh", &slice.target()]).with(&self.all)
+        self.stop_by(r#"systemctl stop -- "$@" || exit; systemctl reset-failed -- "$@" || true"#, slice)
     }
 
     /// The target comes first, and takes all units along in one transaction. Naming them too waits for them.
     fn stop_in_order(&self, slice: &Slice) -> Tool {
-        systemctl(&["stop"], &[vec![slice.target()], self.all.clone()].concat())
+        self.stop_by(r#"exec systemctl stop -- "$@""#, slice)
+    }
+
+    /// Runs a line whose arguments are the target and the units to wait for.
+    fn stop_by(&self, line: &str, slice: &Slice) -> Tool {
+        let has_late_units = self.all.iter().any(|unit| unit.ends_with(".socket") || unit.ends_with(".path"));
+        let selection = if has_late_units { WITHOUT_LATE_UNITS } else { "" };
+        Tool::new("sh").with(["-c", &format!("{selection}{line}"), "sh", &slice.target()]).with(&self.all)
     }
 
     /// Returns the units as they are now. A part may be new, as after `pg_createcluster`, and has no drop-in then.
@@ -374,5 +385,24 @@ impl Manager for RunningUnits {
 
         // A reload that fails is in the unit's journal, and leaves the service running.
         !units.is_empty() && systemctl(&["reload", "--no-block"], &names_of(&units)).output().is_ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stop_waits_for_sockets_unless_the_machine_shuts_down() {
+        let awaited = |state: &str| {
+            let line = format!(r#"systemctl() {{ echo {state}; }}; {WITHOUT_LATE_UNITS} echo "$@""#);
+            Tool::new("sh")
+                .with(["-c", &line, "sh", "a.target", "a.socket", "a.service", "a.path"])
+                .output()
+                .unwrap()
+        };
+
+        assert_eq!(awaited("degraded"), "a.target a.socket a.service a.path\n");
+        assert_eq!(awaited("stopping"), "a.target a.service\n");
     }
 }
