@@ -102,11 +102,15 @@ static SETTINGS: &[Setting] = &[
         .at_start(),
 ];
 
-const DIRECTORIES: Setting = directories("The directories of the service, in place of one --mount");
-
-const fn directories(help: &'static str) -> Setting {
-    Setting::new("directories", Kind::Texts, help).flag("dir").value_name("DIR").group(GROUP).at_start()
-}
+const DIRECTORIES: Setting = Setting::new(
+    "directories",
+    Kind::Texts,
+    "The directories of the service, in place of one --mount; `setup` adds those that it finds",
+)
+.flag("dir")
+.value_name("DIR")
+.group(GROUP)
+.at_start();
 
 const USER: Setting = setting("user", Kind::Text, CHILD, "Run the command as this user, without privileges")
     .value_name("USER[:GROUP]")
@@ -233,7 +237,11 @@ const RUN: Subcommand = Subcommand {
     )
 };
 
-const YES: Setting = option("yes", Kind::Switch, "Do not ask before changing anything");
+const YES: Setting = option(
+    "yes",
+    Kind::Switch,
+    "Do not ask before changing anything; `setup` mirrors what is in doubt, if that is safe",
+);
 
 const ADDRESS: Setting =
     option("address", Kind::Text, "The IP address at which the other machines reach this one")
@@ -246,11 +254,11 @@ const SETUP: Subcommand = Subcommand {
     settings: &[
         service::UNIT,
         service::COMPOSE,
-        directories("Mirror this directory beside those that are found, even if it is named after the host"),
+        DIRECTORIES,
         option("ignore", Kind::Texts, "Leave this path with each machine, or let a container lose it")
             .value_name("PATH"),
         ADDRESS,
-        option("yes", Kind::Switch, "Ask nothing, and mirror what is in doubt where that is safe"),
+        YES,
     ],
     ..subcommand(
         "setup",
