@@ -59,7 +59,7 @@ impl ContainerFiles {
         let mut mounts = mirror::mounts_of(&oldest.to_string()).ok()?;
         mounts.retain(|mount| mount.path != Path::new("/"));
         let is_left_out = |path: &Path| {
-            has_no_data(path) || is_accepted(path) || mounts.iter().any(|mount| path.starts_with(&mount.path))
+            has_no_data(path) || mounts.iter().any(|mount| path.starts_with(&mount.path)) || is_accepted(path)
         };
 
         let mut found = Self { is_starting: SystemTime::now() < started + START, ..Self::default() };

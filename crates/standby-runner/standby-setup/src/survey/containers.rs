@@ -1,5 +1,6 @@
 //! The runner replaces a project's containers. What they have outside their volumes goes only with the owner's consent.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
@@ -9,18 +10,33 @@ use managed_service::Description;
 use super::{Ask, Subject, Survey, text_of};
 use crate::container_files::ContainerFiles;
 
-/// Fails unless the owner gives up all such files.
+/// Fails unless the owner gives up all such files. Returns the ignored paths that are meant for the host: giving up a
+/// container's `/data` must not take the host's `/data/wiki` out of the mirror.
 pub(super) fn check(
     description: &Description,
     subject: &Subject<'_>,
     survey: &mut Survey,
-) -> anyhow::Result<()> {
-    let is_ignored = |path: &Path| subject.ignored.iter().any(|top| path.starts_with(top));
+) -> anyhow::Result<Vec<PathBuf>> {
+    let in_containers = RefCell::new(BTreeSet::new());
+    let is_ignored = |path: &Path| {
+        let top = subject.ignored.iter().find(|top| path.starts_with(top));
+        in_containers.borrow_mut().extend(top.cloned());
+        top.is_some()
+    };
+
     let containers = description.containers.iter();
     let found =
         containers.filter_map(|(name, pids)| Some((name.as_str(), ContainerFiles::of(pids, &is_ignored)?)));
+    settle(found.collect(), subject.ask, survey)?;
 
-    settle(found.collect(), subject.ask, survey)
+    let in_containers: BTreeSet<PathBuf> = in_containers.into_inner();
+    for path in &in_containers {
+        survey.accept(
+            text_of(path),
+            format!("{} in the containers, which is lost at each start", path.display()),
+        );
+    }
+    Ok(subject.ignored.iter().filter(|path| !in_containers.contains(*path)).cloned().collect())
 }
 
 fn settle(found: Vec<(&str, ContainerFiles)>, ask: Ask<'_>, survey: &mut Survey) -> anyhow::Result<()> {

@@ -134,8 +134,8 @@ impl Survey {
                 (findings, usage)
             }
             _ => {
-                containers::check(&usage.description, subject, &mut survey)?;
-                (project::findings(&machine, &usage.description, &chosen).without(subject.ignored)?, usage)
+                let of_host = containers::check(&usage.description, subject, &mut survey)?;
+                (project::findings(&machine, &usage.description, &chosen).without(&of_host)?, usage)
             }
         };
 

@@ -25,6 +25,11 @@ async fn data_in_no_volume_stops_setup_and_fails_status_until_it_is_accepted() {
     let setup = "standby-runner setup --compose /srv/notes --address $HERE --yes";
     first.refuses(setup, 1, "add `--ignore /app/cache`");
 
+    // The host has the project's volume below the same path.
+    first.sh("mkdir -p /proc/$(pgrep --oldest redis-server)/root/var/lib");
+    let only_plan = setup.replace("--yes", "--ignore /app --ignore /var/lib");
+    first.sh(&format!("{only_plan} | grep 'notes_data/_data .*a container has it'"));
+
     let join = without_kills(first, &format!("{setup} --ignore /app/cache"));
     for machine in [second, third] {
         machine.sh(&format!("{join} --yes"));
