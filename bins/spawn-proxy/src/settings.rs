@@ -286,6 +286,9 @@ static SETTINGS: &[Setting] = &[
     Setting::new("health-check.timeout", Kind::WAIT, "How long one health check may take")
         .group(HEALTH)
         .default("5s"),
+    Setting::new("health-check.last-resort", Kind::Switch, "While no node passes its health check, use those that respond to it")
+        .group(HEALTH)
+        .default_note("only if no url or regexp is set, and not after a 503"),
     Setting::new("health-check.state-url", Kind::Text, "Path of a page whose body is equal on nodes with equal data")
         .value_name("PATH")
         .group(HEALTH),

@@ -20,6 +20,8 @@ struct AbsentNodeView {
     /// The number of pairs in its table.
     translations: usize,
     first_missed: Option<u64>,
+    /// Whether it would get the missed writes if it returned now.
+    catches_up: bool,
 }
 
 pub(super) async fn list(nodes: &Nodes) -> Reply {
@@ -29,6 +31,7 @@ pub(super) async fn list(nodes: &Nodes) -> Reply {
             node: node.to_string(),
             translations: dictionary::count_pairs(&log, node),
             first_missed: log.first_missed(node).map(|sequence| sequence.0),
+            catches_up: log.would_catch_up(node),
         };
         log.absent_nodes().iter().map(view).collect()
     });

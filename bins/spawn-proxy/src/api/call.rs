@@ -7,6 +7,7 @@ use update_log::{DeliveryState, WriteFilter};
 
 use super::fault::Fault;
 use super::query::{Query, address};
+use super::resend::Repeats;
 use super::routes::{Resource, Route, Section, find};
 
 /// Number of writes listed if the query has no `limit`.
@@ -70,7 +71,7 @@ pub(super) enum Call {
     /// Retries all dead letters, or those of one node.
     RetryDeadLetters { node: Option<NodeId>, reorder: bool },
     /// Resends the log to a node, starting at this write, or at the oldest one if `None`.
-    Sync(NodeId, Option<Sequence>),
+    Sync(NodeId, Option<Sequence>, Repeats),
     /// Stops reads on a node, and puts it in maintenance once it has the writes that are pending now.
     Drain(NodeId),
     /// Declares a node to be in sync.
@@ -203,7 +204,7 @@ impl Call {
             (Resource::ReadDivergences, _) => Self::ReadDivergences,
             (Resource::Verify, _) => Self::Verify,
             (Resource::Events, _) => Self::Events,
-            (Resource::Sync, _) => Self::Sync(node(part(0), part(1))?, from(&query)?),
+            (Resource::Sync, _) => Self::Sync(node(part(0), part(1))?, from(&query)?, Repeats::of(&query)?),
             (Resource::Drain, _) => Self::Drain(node(part(0), part(1))?),
             (Resource::InSync, _) => Self::Vouch(node(part(0), part(1))?),
             (Resource::Primary, _) => Self::MakePrimary(node(part(0), part(1))?),

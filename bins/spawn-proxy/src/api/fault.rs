@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use update_log::LogError;
 
 use super::routes::Route;
+use crate::nodes::addresses::AddressError;
 use crate::nodes::clone::CloneError;
 use crate::nodes::{ChangeError, IdleError};
 use crate::refusal::Refusal;
@@ -263,6 +264,9 @@ impl From<ChangeError<Fault>> for Fault {
             ChangeError::WouldDiscard(nodes) => Self::Waiting(nodes),
             ChangeError::Log(error) => Self::log(&error),
             ChangeError::Clone(error) => Self::not_cloned(&error),
+            ChangeError::Address(error @ AddressError::Twins(..)) => {
+                Self::new(StatusCode::CONFLICT, "The node is listed under another address", error.to_string())
+            }
             ChangeError::Address(error) => {
                 Self::new(StatusCode::CONFLICT, "A translation table prevents the change", error.to_string())
             }

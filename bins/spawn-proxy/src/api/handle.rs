@@ -6,10 +6,10 @@ use std::time::Duration;
 use common::node::{Node, NodeId};
 use common::queue::Sequence;
 use http::{HeaderValue, StatusCode, Uri, header};
-use replication::{Command, Event};
+use replication::Command;
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
-use update_log::{RewindError, WriteFilter};
+use update_log::WriteFilter;
 
 use super::call::{Call, NodeSelector};
 use super::complete::finish_detached;
@@ -23,7 +23,7 @@ use super::queues::{in_order, queues};
 use super::writes_json::{DivergenceView, WriteView};
 use super::{
     Api, Backend, RequestContext, absent_nodes, clones, dead_letters, events, forward, help, info, logins,
-    patch, roles, status, translations, verify,
+    patch, resend, roles, status, translations, verify,
 };
 use crate::leader_client::LeaderClient;
 use crate::nodes::Nodes;
@@ -144,7 +144,10 @@ pub(super) async fn execute(executor: &Executor, call: Call, uri: &Uri, body: &[
             Reply::list(found.into_iter().map(DivergenceView::from).collect())
         }
         Call::Verify => verify::ask_all(shared, &executor.spawner, body).await?,
-        Call::Sync(node, from) => sync(nodes, node, from).await?,
+        Call::Sync(node, from, repeats) => {
+            resend::sync(nodes, &node, from, repeats).await?;
+            queue_of(shared, &node)
+        }
         Call::Drain(node) => drain(nodes, node).await?,
         Call::Vouch(node) => roles::assign(nodes, &node, Command::DeclareInSync).await?,
         Call::MakePrimary(node) => roles::assign(nodes, &node, Command::MakePrimary).await?,
@@ -233,38 +236,6 @@ async fn discard_queue(nodes: &Arc<Nodes>, id: NodeId) -> Result<Reply, Fault> {
     let work = async move { nodes.discard(&id).await };
     let discarded = finish_detached(work).await?.map_err(|error| Fault::log(&error))?;
     Ok(Reply::new(StatusCode::OK, Content::Wrapped(dropped(discarded))))
-}
-
-/// Resends the log to a node. New writes are queued behind the resent ones, because this begins while no
-/// delivery to the node is in flight.
-async fn sync(nodes: &Arc<Nodes>, id: NodeId, from: Option<Sequence>) -> Result<Reply, Fault> {
-    let shared = &nodes.shared;
-    if shared.table.load().get(&id).is_none() {
-        return Err(Fault::no_record());
-    }
-    let next = *shared.log.tail().borrow();
-    if from.is_some_and(|from| from > next) {
-        let info = format!("The next write is {next}: a sync cannot start after that");
-        return Err(Fault::unrecognized("from", info));
-    }
-    let (own, inner, node) = (nodes.clone(), shared.clone(), id.clone());
-    let work = async move {
-        let target = node.clone();
-        let rewind = async move {
-            let pending = inner.log.rewind(&target, from).await?;
-            let first = inner.log.queue(&target).map(|queue| queue.cursor.low());
-            inner.driver().send(Event::Operator(&target, Command::Resend(from.or(first).map(|from| from.0))));
-            Ok(pending)
-        };
-        own.run_while_idle(&node, rewind).await
-    };
-    let rewound = finish_detached(work).await?.map_err(|error| Fault::not_idle(error, &id))?;
-    let pending = rewound.map_err(|error| match error {
-        RewindError::Gone(first) => Fault::Trimmed(first),
-        RewindError::Log(error) => Fault::log(&error),
-    })?;
-    tracing::warn!(node = %id, pending, from = from.map(|from| from.0), "resending the log to the node");
-    Ok(queue_of(shared, &id))
 }
 
 /// 202 with the queue of one node.

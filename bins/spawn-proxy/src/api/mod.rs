@@ -28,6 +28,7 @@ mod patch;
 mod plan;
 mod query;
 mod queues;
+mod resend;
 mod roles;
 mod routes;
 mod secrets;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use common::node::{Node, NodeId};
 use common::queue::QueueState;
-use replication::{NodeReport, OutOfSync, Reason, Status};
+use replication::{NodeReport, OutOfSync, Reason, Status, api_path};
 use serde::Serialize;
 use update_log::NodeQueue;
 
@@ -67,8 +67,9 @@ impl SyncView {
     /// `None` for a node that is in sync, or of which its queue says all that is known.
     pub(super) fn of<L>(shared: &Shared<L>, entry: &NodeEntry) -> Option<Self> {
         let id = &entry.node.id;
-        let NodeReport { status: state, out_of_sync, next_step: next, may_have_lost_data, doubt } =
-            shared.local_driver()?.inspect(|group| group.report(id))?;
+        let driver = shared.local_driver()?;
+        let NodeReport { status: state, out_of_sync, may_have_lost_data, newcomer_since, doubt } =
+            driver.inspect(|group| group.report(id))?;
         if let Some(OutOfSync { finding, found_ms, .. }) = out_of_sync {
             let answers = finding
                 .status
@@ -76,6 +77,7 @@ impl SyncView {
                 .into_iter()
                 .chain(finding.other.clone())
                 .collect();
+            let next = driver.next_step(id);
             let view = FindingView { reason: finding.reason, answers, since: time(found_ms), next };
             return Some(Self {
                 state,
@@ -89,6 +91,13 @@ impl SyncView {
                 "It serves no clients until its answer to a write has been compared with another node's"
             }
             _ if !entry.serves_reads() => return None,
+            Status::Probation if newcomer_since.is_some() => {
+                "It is new, and serves no clients until it has been compared with another node"
+            }
+            Status::Unchecked if let Some(first) = newcomer_since => &format!(
+                "It is unchecked: it is new, was sent none of the writes before write {first}, and nothing shows that it has them, so reads prefer other nodes. Fill it with a clone, or if it has all data: POST {}/in-sync",
+                api_path(id)
+            ),
             Status::Probation => {
                 "It was away, and serves no clients until it has caught up and agreed with another node"
             }

@@ -195,7 +195,10 @@ pub(super) const ROUTES: &[Route] = &[
         verbs: &[Verb {
             method: "POST",
             does: "Resend the log to this node, ahead of new writes",
-            query: &[("from=SEQ|start", "the first write to send, or the first that the log holds")],
+            query: &[
+                ("from=SEQ|start", "the first write to send, or the first that the log holds"),
+                ("repeat=true|false", "whether the node may get a write that it has already"),
+            ],
         }],
     },
     Route {

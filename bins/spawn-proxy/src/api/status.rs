@@ -13,7 +13,7 @@ use super::status_of_clones;
 use crate::config::Ack;
 use crate::leader_client::roster::{self, Proxy};
 use crate::leader_client::{Leader, LeaderClient};
-use crate::nodes::Nodes;
+use crate::nodes::{Nodes, twins};
 use crate::state::Shared;
 use crate::upstream::dictionary;
 use crate::upstream::table::NodeEntry;
@@ -57,7 +57,9 @@ fn nodes<L>(shared: &Shared<L>, managed: Option<&Nodes>) -> Section {
     let (table, queues) = (shared.table.load(), queues(shared));
     let queue = |entry: &NodeEntry| queues.iter().find(|queue| queue.node() == entry.node.id.as_str());
     let clone = |entry: &NodeEntry| status_of_clones::detail(managed?, &entry.node);
-    let part = |entry| node(entry, queue(entry), clone(entry));
+    let twins = twins::listed(shared);
+    let part =
+        |entry| duplicate(shared, entry, &twins).unwrap_or_else(|| node(entry, queue(entry), clone(entry)));
     let parts: Vec<_> = in_order(shared, &table).into_iter().map(part).collect();
     let active = || table.entries().iter().filter(|entry| entry.node.active);
     let is_good =
@@ -69,7 +71,24 @@ fn nodes<L>(shared: &Shared<L>, managed: Option<&Nodes>) -> Section {
         all: parts.len(),
         counted: active().filter(|entry| !entry.node.maintenance).count(),
     };
-    (parts, counts.obstacle(shared.config.load().writes.ack))
+
+    let has_duplicate = parts.iter().any(|part| part.state == "duplicate");
+    let obstacle = has_duplicate
+        .then(|| "one server is listed twice".to_owned())
+        .or_else(|| status_of_clones::waiting_for_person(managed?))
+        .or_else(|| counts.obstacle(shared.config.load().writes.ack));
+    (parts, obstacle)
+}
+
+/// The row of a node that is the server of an earlier one, and cannot be a virtual host.
+fn duplicate<L>(shared: &Shared<L>, entry: &NodeEntry, twins: &[(NodeId, NodeId)]) -> Option<Part> {
+    let (id, twin) = twins.iter().find(|(id, _)| *id == entry.node.id)?;
+    let detail = format!(
+        "It is the same server as {twin}, which gets every write twice. Remove one of the two, and clone another node to the other"
+    );
+    let part = Part { kind: "node", name: id.to_string(), ok: false, state: "duplicate", detail };
+
+    (!twins::is_sent_its_name(shared, &entry.node)).then_some(part)
 }
 
 /// Whether the node may have lost its data while it was away. Bodies that differ do not count, or a rolling upgrade

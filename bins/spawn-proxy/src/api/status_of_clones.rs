@@ -20,6 +20,22 @@ pub(super) fn detail(nodes: &Nodes, node: &Node) -> Option<String> {
     }
 }
 
+/// The clone that keeps two nodes from clients until a person has copied the data, if there is one.
+pub(super) fn waiting_for_person(nodes: &Nodes) -> Option<String> {
+    if nodes.shared.config.load().clone.command.is_some() {
+        return None;
+    }
+
+    let clone = nodes.shared.log.clones().into_iter().find(|clone| clone.ready)?;
+    let source = clone.from?;
+    let seconds = clone.elapsed.as_secs();
+    let path = api_path(&clone.to);
+    Some(format!(
+        "a clone has waited {seconds} s for you to copy the data of {source} to {}, and neither serves clients until you POST {path}/clone/done",
+        clone.to
+    ))
+}
+
 fn target_detail(nodes: &Nodes, clone: &OngoingClone) -> Option<String> {
     let source = clone.from.as_ref()?;
     let path = api_path(&clone.to);
@@ -41,7 +57,7 @@ fn inactive_detail(nodes: &Nodes, id: &NodeId) -> String {
         // The note does not outlast a restart.
         None => "It was deactivated, or a clone to it did not finish".to_owned(),
     };
-    let next_step = nodes.shared.driver().inspect(|group| group.next_step_for_inactive(id));
+    let next_step = nodes.shared.driver().next_step_for_inactive(id);
 
     format!("{cause}. {next_step}")
 }

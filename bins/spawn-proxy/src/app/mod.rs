@@ -94,6 +94,7 @@ async fn run_alone(listeners: Listeners, state: Arc<StateDir>, log: Arc<FileLog>
         loaded => loaded.context("cannot load the nodes")?,
     }
     nodes.placed().await;
+    nodes.checked().await;
     watchers::start(&nodes, &spawner, config.log.max_pending_bytes);
     tokio::spawn(watchers::keep_ready(shared.clone(), listeners.lifecycle.readiness.clone()));
     let own = nodes.clone();

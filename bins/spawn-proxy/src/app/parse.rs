@@ -33,6 +33,7 @@ impl DaemonConfig for Config {
         let log_location = log_location(values, problems);
         if let Some(reloadable) = &reloadable {
             check_combination(values, reloadable, problems);
+            warn_if_turns_end(values, reloadable, log_location.as_ref(), problems);
         }
         let api_token = token(values, problems);
         let auth = AuthConfig::from_values(values, problems);
@@ -87,6 +88,21 @@ impl DaemonConfig for Config {
             moved_nodes: moved_nodes?,
             reloadable: reloadable?,
         })
+    }
+}
+
+/// Nodes [take turns](crate::delivery) only while all writes have one order.
+fn warn_if_turns_end(
+    values: &Values,
+    config: &ReloadableConfig,
+    log: Option<&LogLocation>,
+    problems: &mut Problems,
+) {
+    let would_take_turns = config.mode == Mode::Primary && matches!(log, Some(LogLocation::Redis(_)));
+    if would_take_turns && config.writes.ordering_rules.has_separate_orders() {
+        let message = "with any such row, the nodes no longer take turns at writes, so the loss of the leader can apply a \
+                       write twice on all of them: run a proxy beside each node, or remove the rows";
+        problems.warn(values, key!("updates.order"), message);
     }
 }
 

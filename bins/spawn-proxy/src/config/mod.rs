@@ -215,6 +215,15 @@ pub struct HealthConfig {
     pub regexp: Option<Regex>,
     /// The path of a page that is equal on equal nodes.
     pub state_target: Option<Arc<str>>,
+    /// Whether nodes that fail their check are used while none passes; `None` if the operator has not said.
+    pub last_resort: Option<bool>,
+}
+
+impl HealthConfig {
+    /// Whether the operator has said how a node shows that it is ready.
+    pub fn is_configured(&self) -> bool {
+        self.strict || self.regexp.is_some()
+    }
 }
 
 /// How writes are delivered and answered.

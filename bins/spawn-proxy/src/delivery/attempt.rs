@@ -107,7 +107,10 @@ impl Attempt {
             return self.result(AttemptOutcome::Finished, 0, String::new());
         }
         self.take_baton().await;
-        let leads = self.config.mode == Mode::Primary && self.turn() == Turn::Leads;
+        // A primary that has left the list since may have decided the write's conditions already.
+        let leads = self.config.mode == Mode::Primary
+            && self.turn() == Turn::Leads
+            && !log.is_answered_by_absent_node(sequence);
         let sent_before = self.announce().await;
         let sent = Instant::now();
         let exchanged = tokio::select! {

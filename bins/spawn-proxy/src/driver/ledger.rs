@@ -4,7 +4,7 @@ use bytes::Bytes;
 use common::node::NodeId;
 use common::queue::Sequence;
 use replication::{Ledger, Probe, Record, Stored};
-use update_log::{FileLog, Progress};
+use update_log::{Arrival, FileLog, Progress};
 
 const RECORD: &[u8] = b"standing";
 const PROBES: &[u8] = b"probes";
@@ -20,6 +20,26 @@ impl LogLedger<'_> {
             self.0.set_note(node, PROBES.into(), None);
             self.0.set_first_missed(node, None);
         }
+        self.0.clear_arrival(node);
+    }
+
+    /// The probes that are stored with a node, unless it has missed writes, which may have deleted what they ask for.
+    fn probes_of(&self, node: &NodeId) -> Option<Bytes> {
+        let has_backlog = || self.0.queue(node).is_some_and(|queue| queue.pending > 0);
+        let is_catching_up = self.0.arrival(node) == Some(Arrival::Resumed) && has_backlog();
+        if is_catching_up || self.0.first_missed(node).is_some() {
+            return None;
+        }
+        self.0.note(node, PROBES).or_else(|| self.probes_of_predecessor())
+    }
+
+    /// If all nodes were replaced while the proxy was stopped, only the last one to leave knows what they should have.
+    fn probes_of_predecessor(&self) -> Option<Bytes> {
+        let is_new = |node: &NodeId| self.0.arrival(node) == Some(Arrival::New);
+        if !self.0.nodes().iter().all(is_new) {
+            return None;
+        }
+        self.0.note(self.0.absent_nodes().last()?, PROBES)
     }
 
     pub(super) fn set_probes(&self, node: &NodeId, probes: &[Probe]) {
@@ -41,18 +61,25 @@ impl Ledger for LogLedger<'_> {
     }
 
     fn stored(&self, node: &NodeId) -> Stored {
-        let note = |key| self.0.note(node, key).unwrap_or_default();
+        let record = self.0.note(node, RECORD).unwrap_or_default();
+        let probes = self.probes_of(node).unwrap_or_default();
         let above = self.0.queue(node).and_then(|queue| queue.cursor.above().last());
-        let first_missed = self.0.first_missed(node).map(|sequence| sequence.0);
-        // The missed writes may have deleted what its probes ask for.
-        let probes = if first_missed.is_some() { Bytes::new() } else { note(PROBES) };
 
         Stored {
-            record: serde_json::from_slice(&note(RECORD)).unwrap_or_default(),
+            record: serde_json::from_slice(&record).unwrap_or_default(),
             probes: serde_json::from_slice(&probes).unwrap_or_default(),
             unjudged: self.0.unjudged(node).iter().map(|sequence| sequence.0).collect(),
             newest: above.map_or(self.cursor(node) - 1, |last| last.0),
-            first_missed,
+            first_missed: self.0.first_missed(node).map(|sequence| sequence.0),
+            arrival: self.0.arrival(node),
         }
+    }
+
+    fn response_of_absent_node(&self, sequence: u64) -> Option<(NodeId, Progress)> {
+        self.0.response_of_absent_node(Sequence(sequence))
+    }
+
+    fn can_send_once(&self, node: &NodeId, from: u64) -> bool {
+        from >= self.0.oldest_stored().0 && self.0.newest_sent(node, Sequence(from), &|_| true).is_none()
     }
 }

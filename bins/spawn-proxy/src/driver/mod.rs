@@ -147,6 +147,16 @@ impl Driver {
         look(&self.lock().group)
     }
 
+    /// See [`Group::next_step`].
+    pub fn next_step(&self, id: &NodeId) -> String {
+        self.inspect(|group| group.next_step(id, &LogLedger(&self.log)))
+    }
+
+    /// See [`Group::next_step_for_inactive`].
+    pub fn next_step_for_inactive(&self, id: &NodeId) -> String {
+        self.inspect(|group| group.next_step_for_inactive(id, &LogLedger(&self.log)))
+    }
+
     /// See [`Group::turn`].
     pub fn turn(&self, delivery: Delivery<'_>) -> Turn {
         self.inspect(|group| group.turn(self.now(), delivery, &LogLedger(&self.log)))

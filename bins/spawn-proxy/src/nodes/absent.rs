@@ -1,11 +1,12 @@
 //! Absent nodes: those that are inactive or have left the list. The log keeps their translation tables, and knows which
-//! writes they missed. A table is removed only by [`Nodes::forget`], or replaced by a finished clone.
+//! writes they missed. One that has only left the list is *awaited*: it gets those writes when it returns, if the log
+//! still has them. A table is removed only by [`Nodes::forget`], or replaced by a finished clone.
 
 use common::node::NodeId;
 use common::queue::Sequence;
-use update_log::LogError;
+use update_log::{Arrival, LogError, UnsubscribeError};
 
-use super::{Editor, Nodes};
+use super::{Editor, NodeChange, Nodes};
 use crate::upstream::dictionary;
 
 /// Of the absent nodes that have no table and are not in the list, this many are remembered.
@@ -42,13 +43,46 @@ impl Nodes {
         }
     }
 
-    /// Creates the queue of a node. Where ids are translated, an unknown node counts as having missed every write:
-    /// whatever data it has, the proxy does not know its ids.
-    pub(super) async fn subscribe(&self, id: &NodeId) -> Result<(), LogError> {
+    /// Whether the log has had neither a node nor a write. Only the nodes that it gets now count as having all data.
+    pub(super) fn is_log_unused(&self) -> bool {
+        let log = &self.shared.log;
+        self.last() == 0 && log.nodes().is_empty() && log.absent_nodes().is_empty()
+    }
+
+    /// A node that is listed as inactive is in an operator's hands, and may get its data in another way.
+    pub(super) async fn stop_awaiting_inactive(&self, change: &NodeChange) -> Result<(), LogError> {
+        let log = &self.shared.log;
+        for node in change.nodes.iter().filter(|node| !node.active) {
+            let renamed = change.renamed.iter().find(|(_, new)| *new == node.id);
+            let known_as = renamed.map_or(&node.id, |(old, _)| old);
+            if log.is_awaited(known_as) {
+                log.stop_awaiting(known_as, false).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends a queue that nothing has been delivered from. A node that was awaited still is.
+    pub(super) async fn undo_subscription(&self, id: &NodeId) -> Result<u64, UnsubscribeError> {
+        let log = &self.shared.log;
+        if log.arrival(id) == Some(Arrival::Resumed) {
+            log.suspend(id, true).await
+        } else {
+            log.unsubscribe(id, true).await
+        }
+    }
+
+    /// Creates the queue of a node that is not among the log's first. Where ids are translated, an unknown node counts
+    /// as having missed every write: whatever data it has, the proxy does not know its ids.
+    pub(super) async fn subscribe_late(&self, id: &NodeId) -> Result<(), LogError> {
         let log = &self.shared.log;
         let lacks_table = !log.knows(id) && !dictionary::nodes_with_tables(log).is_empty();
-        log.subscribe(id).await?;
+        let catches_up = log.would_catch_up(id);
+        log.subscribe_late(id).await?;
 
+        if catches_up && let Some(queue) = log.queue(id) {
+            tracing::info!(node = %id, pending = queue.pending, "the node is back in the list, and gets the writes that it has missed");
+        }
         if lacks_table {
             log.set_first_missed(id, Some(Sequence::FIRST));
             tracing::error!(node = %id, "the node is new and has no translation table: clone another node to it. When a known node gets a new address, set --moved-node OLD=NEW before that address appears in the list");

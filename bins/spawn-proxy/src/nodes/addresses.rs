@@ -41,6 +41,12 @@ pub enum AddressError {
          list, DELETE /absent-nodes/{0}, and rename again"
     )]
     HasTable(NodeId),
+    /// A node that would become active is the server of another one.
+    #[error(
+        "{0} and {1} are the same server, which would get every write twice: list it once. To change its address, \
+         replace the old one, and add --moved-node OLD=NEW"
+    )]
+    Twins(NodeId, NodeId),
     /// The limit of kept tables is reached.
     #[error(
         "cannot add {0} while the translation tables of {MAX_KEPT_TABLES} absent nodes are kept: see GET /absent-nodes, \

@@ -4,6 +4,7 @@
 use std::convert::Infallible;
 
 use common::node::{Node, NodeId};
+use common::queue::Sequence;
 
 use super::{ChangeError, Editor, NodeChange, Nodes};
 
@@ -107,6 +108,25 @@ impl Nodes {
         self.shared.table.load().get(id).is_none_or(|entry| entry.node_state.is_usable())
     }
 
+    /// Deliveries go on while a drain is being stored. A node that leaves must finish those too, and all before them, or
+    /// it could not catch up from one place in the log when it returns.
+    fn extend_drains(&self, editor: &mut Editor) {
+        let mut has_changed = false;
+        for draining in editor.stored.draining.iter_mut().filter(|draining| draining.leaves) {
+            if let Some(newest) =
+                self.shared.log.newest_sent(&draining.id, Sequence(draining.last + 1), &|_| true)
+            {
+                draining.last = newest.0;
+                has_changed = true;
+            }
+        }
+
+        if has_changed {
+            let nodes = self.shared.table.load().nodes();
+            self.install(editor, nodes, &[]);
+        }
+    }
+
     /// Sets drained nodes to maintenance or removes them. If that fails, the next call tries again.
     pub async fn finish_drains(&self) {
         let mut editor = self.editor.lock().await;
@@ -114,6 +134,7 @@ impl Nodes {
             return;
         }
 
+        self.extend_drains(&mut editor);
         for draining in editor.stored.draining.clone() {
             let id = &draining.id;
 
@@ -129,7 +150,7 @@ impl Nodes {
             }
             // Writes after the last one are only for the remaining nodes.
             let discard = ended == DrainOutcome::Removed && some_remain(&nodes, &editor.stored.draining);
-            let change = NodeChange { nodes, discard, ..NodeChange::default() };
+            let change = NodeChange { nodes, discard, ends_drain: true, ..NodeChange::default() };
             let configured = editor.stored.configured.clone();
             let done = self.apply::<Infallible>(&mut editor, change, configured).await;
             match (done, ended) {

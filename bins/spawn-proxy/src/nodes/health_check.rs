@@ -32,13 +32,13 @@ const RECHECKS: Backoff = Backoff::new(Duration::from_millis(50), Duration::from
 /// Why a check failed.
 struct CheckFailure {
     error: String,
-    /// Whether the service itself responded, so that it may be able to serve other requests.
-    has_responded: bool,
+    /// The status, if there was a whole response.
+    status: Option<StatusCode>,
 }
 
 impl CheckFailure {
     fn no_response(error: impl std::fmt::Display) -> Self {
-        Self { error: error.to_string(), has_responded: false }
+        Self { error: error.to_string(), status: None }
     }
 }
 
@@ -85,7 +85,7 @@ async fn assess<L>(
 
     let table = shared.table.load_full();
     let passes_check = async |other: &NodeState| check(other, config).await.is_ok();
-    let is_needed = failure.has_responded
+    let is_needed = failure.status.is_some_and(|status| last_resort::is_allowed(config, status))
         && last_resort::is_needed(&table, node_state, applied_before, passes_check).await;
 
     (if is_needed { Health::LastResort } else { Health::Down }, Some(failure.error))
@@ -134,7 +134,10 @@ async fn check(node_state: &NodeState, config: &HealthConfig) -> Result<(), Chec
         if regexp.is_match(&body.to_bytes()) {
             Ok(())
         } else {
-            Err(CheckFailure { error: format!("the answer does not match '{regexp}'"), has_responded: true })
+            Err(CheckFailure {
+                error: format!("the answer does not match '{regexp}'"),
+                status: Some(answer.head.status),
+            })
         }
     };
     let verdict = tokio::time::timeout(config.timeout, verdict).await;
@@ -157,9 +160,7 @@ fn check_status(status: StatusCode, strict: bool) -> Result<(), CheckFailure> {
         return Ok(());
     }
 
-    // With these, a web server in front of the service says that the service did not respond.
-    let is_from_gateway = [StatusCode::BAD_GATEWAY, StatusCode::GATEWAY_TIMEOUT].contains(&status);
-    Err(CheckFailure { error: format!("answered {status}"), has_responded: !is_from_gateway })
+    Err(CheckFailure { error: format!("answered {status}"), status: Some(status) })
 }
 
 /// Resolves the name of a node periodically, so that pools close connections to addresses that it no longer

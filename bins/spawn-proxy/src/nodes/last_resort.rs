@@ -1,18 +1,30 @@
 //! Decides whether a node that responds, but fails its health check, is used anyway ("failing open").
 //!
 //! Nodes have equal data, so one stored row can break the check on all of them. Taking them all out would turn one
-//! broken page into an outage, and would hold back the write that repairs it.
+//! broken page into an outage, and would hold back the write that repairs it. But a node that says that
+//! it is not ready may accept a write and forget it, so a check that was chosen for that purpose is believed.
 
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use http::StatusCode;
 
+use crate::config::HealthConfig;
 use crate::upstream::state::NodeState;
 use crate::upstream::table::NodeTable;
 
 /// The longest that a failing node stays in service while the others are checked.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Whether a node that has failed its check with this status may be used at all.
+pub(super) fn is_allowed(config: &HealthConfig, status: StatusCode) -> bool {
+    // With these, a web server in front of the service says that the service did not respond.
+    let is_from_gateway = [StatusCode::BAD_GATEWAY, StatusCode::GATEWAY_TIMEOUT].contains(&status);
+    let says_not_ready = config.is_configured() || status == StatusCode::SERVICE_UNAVAILABLE;
+
+    !is_from_gateway && config.last_resort.unwrap_or(!says_not_ready)
+}
 
 /// Whether `failing` is to be used although it has just failed a check with a response. `applied_before` was its
 /// position when that check began, and `passes_check` checks another node.

@@ -18,6 +18,7 @@ pub mod plan;
 pub(crate) mod storage;
 pub mod store;
 mod task_set;
+pub mod twins;
 pub mod watchers;
 
 use std::sync::Arc;
@@ -26,7 +27,7 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use common::node::{Node, NodeId};
-use replication::{Command, Event};
+use replication::{Command, Delivery, Event};
 use tokio::sync::Mutex;
 use update_log::{LogError, UnsubscribeError};
 
@@ -49,6 +50,8 @@ use crate::upstream::table::{NodeEntry, NodeTable};
 const DELIVERY_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for the nodes' positions in the log.
 const PLACING_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a start waits for the first health checks.
+const FIRST_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The nodes and the tasks that serve them.
 pub struct Nodes {
@@ -93,6 +96,8 @@ pub struct NodeChange {
     pub renamed: Vec<(NodeId, NodeId)>,
     /// Whether the pending writes of removed or deactivated nodes may be dropped.
     pub discard: bool,
+    /// Whether those are only the writes that came after a drain began, so that nobody has given them up.
+    pub ends_drain: bool,
     /// Nodes whose drain ends because they were resumed.
     pub undrained: Vec<NodeId>,
     /// Whether the data of clones has been copied completely, so that their targets may become active.
@@ -208,7 +213,11 @@ impl Nodes {
         if !waiting.is_empty() && !change.discard {
             return Err(ChangeError::WouldDiscard(waiting));
         }
+        self.check_twins(editor, &steps, &change).await?;
+        self.stop_awaiting_inactive(&change).await?;
+
         let before = editor.stored.clone();
+        let is_first_list = self.is_log_unused();
         let nodes = change.nodes.clone();
         let draining = drain::after(&editor.stored.draining, &change);
         let stored = StoredNodes { configured, nodes, renamed: renamed.clone(), draining };
@@ -219,7 +228,7 @@ impl Nodes {
                 // The log would mistake a late answer from the replaced node for one from the renamed node.
                 editor.tasks.abandon(new).await;
             }
-            match self.apply_step(step, change.discard).await {
+            match self.apply_step(step, &before.nodes, &change, is_first_list).await {
                 Ok(discarded) => changed.discarded += discarded,
                 Err(error) => {
                     self.roll_back(editor, before, &change.nodes, &steps[..done]).await;
@@ -252,13 +261,26 @@ impl Nodes {
     }
 
     /// Applies one step to the log, and returns the number of dropped writes.
-    async fn apply_step<E>(&self, step: &Step, discard: bool) -> Result<u64, ChangeError<E>> {
+    async fn apply_step<E>(
+        &self,
+        step: &Step,
+        before: &[Node],
+        change: &NodeChange,
+        is_first_list: bool,
+    ) -> Result<u64, ChangeError<E>> {
+        let log = &self.shared.log;
         match step {
             Step::Subscribe(id) if self.clone_to(id).is_some() => self.finish_copy(id).await?,
-            Step::Subscribe(id) => self.subscribe(id).await?,
-            Step::Rename(old, new) => self.shared.log.rename(old, new).await?,
+            Step::Subscribe(id) if is_first_list => log.subscribe(id).await?,
+            Step::Subscribe(id) => self.subscribe_late(id).await?,
+            Step::Rename(old, new) => log.rename(old, new).await?,
             Step::Unsubscribe(id) => {
-                return self.shared.log.unsubscribe(id, discard).await.map_err(|error| match error {
+                let ended = if plan::is_awaited(id, before, change) {
+                    log.suspend(id, change.discard).await
+                } else {
+                    log.unsubscribe(id, change.discard).await
+                };
+                return ended.map_err(|error| match error {
                     UnsubscribeError::Pending(pending) => {
                         ChangeError::WouldDiscard(vec![(id.clone(), pending)])
                     }
@@ -277,7 +299,7 @@ impl Nodes {
                 Step::Unsubscribe(_) => Ok(()),
                 Step::Rename(old, new) => self.shared.log.rename(new, old).await,
                 // No node has used this queue yet, so its writes can be dropped.
-                Step::Subscribe(id) => match self.shared.log.unsubscribe(id, true).await {
+                Step::Subscribe(id) => match self.undo_subscription(id).await {
                     Err(UnsubscribeError::Log(error)) => Err(error),
                     Ok(_) | Err(UnsubscribeError::Pending(_)) => Ok(()),
                 },
@@ -334,10 +356,19 @@ impl Nodes {
     /// When the node has no queue, or the log refuses.
     pub async fn park(&self, id: &NodeId) -> Result<u64, LogError> {
         let editor = self.editor.lock().await;
+        self.note_skipped_writes(id, true);
         let discarded = self.shared.log.park(id).await?;
         self.publish_queues();
         editor.tasks.refresh(id);
         Ok(discarded)
+    }
+
+    /// Call before a queue is emptied, so that a crash cannot hide the gap. `skips_later` says that new writes are
+    /// dropped too.
+    fn note_skipped_writes(&self, id: &NodeId, skips_later: bool) {
+        if let Some(queue) = self.shared.log.queue(id).filter(|queue| skips_later || queue.pending > 0) {
+            self.shared.driver().send(Event::Skipping(Delivery { node: id, sequence: queue.cursor.low().0 }));
+        }
     }
 
     /// Publishes which nodes are parked or being copied.
@@ -356,6 +387,7 @@ impl Nodes {
     /// When the node has no queue, or the log refuses.
     pub async fn discard(&self, id: &NodeId) -> Result<u64, LogError> {
         let editor = self.editor.lock().await;
+        self.note_skipped_writes(id, false);
         let discarded = self.shared.log.discard(id).await?;
         if discarded > 0 || self.shared.table.load().get(id).is_some_and(|entry| entry.node_state.is_parked())
         {
@@ -374,6 +406,21 @@ impl Nodes {
         while !self.shared.table.load().entries().iter().all(is_placed) && begun.elapsed() < PLACING_TIMEOUT {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
+    }
+
+    /// Waits for the first result of a configured health check, so that no read goes to a node that is not ready.
+    pub async fn checked(&self) {
+        if !self.shared.config.load().health.is_configured() {
+            return;
+        }
+
+        let table = self.shared.table.load_full();
+        let all_checked = async {
+            for entry in table.entries().iter().filter(|entry| entry.node.active) {
+                let _ = entry.node_state.checks().wait_for(|check| check.number > 0).await;
+            }
+        };
+        let _ = tokio::time::timeout(FIRST_CHECK_TIMEOUT, all_checked).await;
     }
 
     /// The time for deliveries in flight, in a shutdown that began at `began`.

@@ -57,6 +57,16 @@ pub fn leaving(steps: &[Step]) -> impl Iterator<Item = &NodeId> {
     })
 }
 
+/// Whether a node whose queue is removed is to catch up when it returns: it only leaves the list. An operator who
+/// deactivates it, or gives its writes up, may be about to change its data.
+pub fn is_awaited(id: &NodeId, before: &[Node], change: &NodeChange) -> bool {
+    let is_among = |nodes: &[Node]| nodes.iter().any(|node| node.id == *id);
+    let is_renamed = change.renamed.iter().any(|(old, _)| old == id);
+    let leaves_list = is_among(before) && !is_among(&change.nodes) && !is_renamed;
+
+    leaves_list && (change.ends_drain || !change.discard)
+}
+
 /// The nodes that get a queue, other than those that a rename brings to their address.
 pub fn newly_subscribed(steps: &[Step]) -> impl Iterator<Item = &NodeId> {
     let is_renamed = |id: &NodeId| steps.iter().any(|step| matches!(step, Step::Rename(_, new) if new == id));
@@ -109,6 +119,19 @@ mod tests {
         let steps =
             steps(&[id(1), id(2), id(3)], &[], &change(&[(1, true), (2, false), (4, true), (5, false)], &[]));
         assert_eq!(steps, [Step::Unsubscribe(id(2)), Step::Unsubscribe(id(3)), Step::Subscribe(id(4))]);
+    }
+
+    #[test]
+    fn only_a_node_that_just_leaves_the_list_is_awaited() {
+        let before = change(&[(1, true), (2, true)], &[]).nodes;
+        let removal = || change(&[(2, true)], &[]);
+        assert!(is_awaited(&id(1), &before, &removal()));
+        assert!(is_awaited(&id(1), &before, &NodeChange { discard: true, ends_drain: true, ..removal() }));
+
+        assert!(!is_awaited(&id(1), &before, &NodeChange { discard: true, ..removal() }));
+        assert!(!is_awaited(&id(1), &before, &change(&[(1, false), (2, true)], &[])));
+        assert!(!is_awaited(&id(1), &before, &change(&[(3, false), (2, true)], &[(1, 3)])));
+        assert!(!is_awaited(&id(1), &[], &removal()), "the log is from a backup");
     }
 
     #[test]

@@ -8,7 +8,7 @@ use update_log::AppendError;
 
 use crate::nodes::Nodes;
 use crate::nodes::clone_command::run_clones;
-use crate::nodes::jobs;
+use crate::nodes::{jobs, twins};
 use crate::state::Shared;
 use crate::state::worker::Spawner;
 use crate::upstream::table::NodeEntry;
@@ -17,6 +17,7 @@ const READINESS_INTERVAL: Duration = Duration::from_secs(1);
 const LOG_USAGE_INTERVAL: Duration = Duration::from_millis(100);
 const SLOW_FOLLOWER: Duration = Duration::from_secs(10);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+const TWINS_INTERVAL: Duration = Duration::from_secs(1);
 const DRAIN_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Starts all that looks after a log and its nodes.
@@ -25,6 +26,7 @@ pub fn start(nodes: &Arc<Nodes>, spawner: &Spawner, max_pending_bytes: u64) {
     tokio::spawn(finish_drains(nodes.clone()));
     tokio::spawn(run_clones(nodes.clone()));
     tokio::spawn(watch_lag(nodes.shared.clone()));
+    tokio::spawn(watch_twins(nodes.shared.clone()));
     let nodes = nodes.clone();
     spawner.run_on(0, |worker| drop(tokio::task::spawn_local(jobs::run(worker, nodes))));
 }
@@ -60,6 +62,19 @@ async fn watch_lag(shared: Arc<Shared>) {
             tracing::warn!(node = %slow.node.id, seconds = slow.node_state.lag().as_secs(),
                 "the node is far behind the primary, and a failover would wait for it: --ack quorum or all slows clients to its pace");
         }
+    }
+}
+
+/// Warns of two names that have come to lead to one server, or that may be virtual hosts of one.
+async fn watch_twins(shared: Arc<Shared>) {
+    let mut known = Vec::new();
+    loop {
+        tokio::time::sleep(TWINS_INTERVAL).await;
+        let found = twins::listed(&shared);
+        for (node, twin) in found.iter().filter(|pair| !known.contains(*pair)) {
+            tracing::warn!(%node, %twin, "two nodes have the same IP address and port: unless they are virtual hosts with data of their own, that server gets every write twice, so remove one of them");
+        }
+        known = found;
     }
 }
 

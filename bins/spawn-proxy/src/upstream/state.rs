@@ -277,6 +277,11 @@ impl NodeState {
         let _ = tokio::time::timeout(timeout, checks.changed()).await;
     }
 
+    /// Whether its first check has ended. Until then it only counts as healthy.
+    pub fn has_been_checked(&self) -> bool {
+        self.checks.borrow().number > 0
+    }
+
     /// The results of the checks.
     pub fn checks(&self) -> watch::Receiver<CheckResult> {
         self.checks.subscribe()

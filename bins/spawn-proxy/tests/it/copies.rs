@@ -8,6 +8,7 @@ mod equal;
 mod harmless;
 mod healing;
 mod linearizable;
+mod list;
 mod primary;
 mod profiles;
 mod reads;

@@ -33,8 +33,7 @@ async fn a_failing_check_takes_a_node_out_by_status_and_by_regexp() {
     nodes[1].heal();
     nodes[1].rule(Rule::new(Act::Answer(500, Vec::new(), Bytes::from_static(b"fine"))).path("/health"));
     proxy.healthy(nodes[1].addr(), false).await;
-    // No node passes now, so both are used anyway.
-    assert_eq!(proxy.get("/x").await.status, 200);
+    assert_eq!(proxy.get("/x").await.status, 503);
 }
 
 #[tokio::test]

@@ -1,14 +1,17 @@
-//! Nodes that respond but fail their health check are used while no node passes it.
+//! Nodes that respond but fail their health check are used while no node passes it, unless they say that
+//! they are not ready.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
 use testkit::IncomingRequest;
-use testkit::{Act, RecorderNode, Rule, Store, eventually};
+use testkit::{Act, RecorderNode, Rule, Store, TempDir, eventually};
 
 use crate::harness::{Flags, Proxy, SOON};
 use crate::shared_log;
+
+const LAST_RESORT: &str = "health-check.last-resort = true";
 
 /// Makes `/` fail from now until the node is sent a write to `/repair`.
 fn break_start_page(node: &RecorderNode) {
@@ -111,11 +114,12 @@ async fn a_last_resort_is_taken_out_when_another_node_recovers() {
 
 #[tokio::test]
 async fn a_service_that_is_starting_loses_no_acknowledged_write() {
+    let dir = TempDir::new();
     for (mode, status) in [("broadcast", 503), ("broadcast", 500), ("primary", 500), ("primary", 404)] {
         let nodes = RecorderNode::start_many(2);
         nodes.iter().for_each(|node| node.rule(Rule::new(Act::Status(status))));
         let flags = ["--mode", mode, "--ack", "queued", "--max-attempts", "1", "--check-url", "/health"];
-        let proxy = Flags::new().nodes(&nodes).and(&flags).start().await;
+        let proxy = Flags::new().nodes(&nodes).and(&flags).settings(&dir, LAST_RESORT).start().await;
         all_become(false, &proxy, &nodes).await;
 
         assert_eq!(proxy.put("/a", "v").await.status, 202);
@@ -132,7 +136,9 @@ async fn a_service_that_is_starting_loses_no_acknowledged_write() {
 async fn a_write_waits_for_nodes_that_answer_503_to_everything() {
     let nodes = RecorderNode::start_many(2);
     nodes.iter().for_each(|node| node.rule(Rule::new(Act::Status(503))));
-    let proxy = Flags::new().nodes(&nodes).and(&["--timeout", "1s", "--max-attempts", "1"]).start().await;
+    let dir = TempDir::new();
+    let flags = Flags::new().nodes(&nodes).and(&["--timeout", "1s", "--max-attempts", "1"]);
+    let proxy = flags.settings(&dir, LAST_RESORT).start().await;
     all_become(false, &proxy, &nodes).await;
 
     let (first, second) = tokio::join!(proxy.put("/a", "v"), proxy.put("/b", "v"));
@@ -152,4 +158,53 @@ async fn a_gateway_without_its_service_is_not_used() {
 
     assert_eq!(proxy.put("/a", "v").await.status, 503);
     assert_eq!(node.count(), 0);
+}
+
+#[tokio::test]
+async fn nodes_that_say_that_they_are_not_ready_get_no_request_until_they_are() {
+    let checks = [
+        ("health-check.url = '/ready'", 500),
+        ("health-check.regexp = 'ready'", 500),
+        ("health-check.last-resort = false", 500),
+        ("", 503),
+    ];
+    for (settings, status) in checks {
+        let nodes = RecorderNode::start_many(2);
+        let is_check = |request: &IncomingRequest<'_>| request.uri.path() != "/a";
+        nodes.iter().for_each(|node| node.rule(Rule::new(Act::Status(status)).when(is_check)));
+        let dir = TempDir::new();
+        let proxy =
+            Flags::new().nodes(&nodes).and(&["--timeout", "1s"]).settings(&dir, settings).start().await;
+        all_become(false, &proxy, &nodes).await;
+
+        assert_eq!(proxy.get("/a").await.status, 503, "{settings}");
+        assert_eq!(proxy.put("/a", "v").await.status, 202, "{settings}");
+        assert_eq!([nodes[0].count(), nodes[1].count()], [0, 0], "{settings}");
+    }
+}
+
+#[tokio::test]
+async fn after_a_start_a_pending_write_waits_for_the_first_result_of_a_configured_check() {
+    let node = RecorderNode::start("n");
+    node.rule(Rule::new(Act::Status(503)).path("/ready"));
+    let mut proxy =
+        Flags::new().node(node.addr()).and(&["--check-url", "/ready", "--ack", "queued"]).spawn().await;
+    assert_eq!(proxy.put("/a", "v").await.status, 202);
+
+    proxy.restart().await;
+    assert_eq!(proxy.get("/a").await.status, 503);
+    assert_eq!(node.count(), 0);
+
+    node.heal();
+    proxy.caught_up().await;
+    assert_eq!(node.applied(), 1);
+}
+
+#[tokio::test]
+async fn the_setting_has_nodes_used_that_fail_a_configured_check() {
+    let nodes = RecorderNode::start_many(2);
+    let dir = TempDir::new();
+    let proxy =
+        Flags::new().nodes(&nodes).and(&["--check-url", "/"]).settings(&dir, LAST_RESORT).start().await;
+    serves_and_is_repaired(&proxy, &nodes).await;
 }

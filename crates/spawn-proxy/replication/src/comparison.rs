@@ -26,6 +26,8 @@ pub(crate) struct Comparison<'a> {
 /// What speaks for one version of the state page. Earlier fields count more, and the numbers are of nodes that have it.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct StateWeight {
+    /// Not only newcomers have it.
+    is_established: bool,
     /// All nodes had it, and no write has come since.
     is_unchanged: bool,
     checked_primaries: usize,
@@ -141,6 +143,7 @@ impl<'a> Comparison<'a> {
                 credible.iter().filter(|other| row.agree(node, **other)).map(|other| &self.replicas[*other])
             };
             StateWeight {
+                is_established: alike().any(|replica| !replica.is_newcomer()),
                 is_unchanged: row.cells[node].found().is_some_and(|seen| Some(seen.content) == agreed_state),
                 checked_primaries: alike()
                     .filter(|replica| replica.is_checked() && replica.record.primary)
@@ -165,7 +168,7 @@ impl<'a> Comparison<'a> {
         }
 
         let others = || credible.iter().copied().filter(|other| *other != node);
-        let second = others().nth(1)?;
+        let second = others().filter(|other| !self.replicas[*other].is_newcomer()).nth(1)?;
         others().all(|other| row.is_held_by(other) && row.agree(second, other)).then_some(second)
     }
 
@@ -182,13 +185,13 @@ impl<'a> Comparison<'a> {
             .filter(move |other| *other != node && !self.replicas[*other].is_out_of_sync())
     }
 
-    /// Whether a checked node responds as this one does, or else all others do.
+    /// Whether a checked node responds as this one does, or else all others do. Newcomers may all be empty.
     pub(crate) fn is_confirmed(&self, row: &Row, node: usize) -> bool {
         let agrees = |peer: usize| row.is_answered_by(peer) && row.agree(node, peer);
-        let has_peers = self.peers(node).next().is_some();
+        let has_established_peer = self.peers(node).any(|peer| !self.replicas[peer].is_newcomer());
 
         self.peers(node).any(|peer| self.replicas[peer].is_checked() && agrees(peer))
-            || has_peers && self.peers(node).all(agrees)
+            || has_established_peer && self.peers(node).all(agrees)
     }
 
     /// Whether a node that was away is known to have kept its data.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use common::delivery::{Evidence, Progress};
+use common::delivery::{Arrival, Evidence, Progress};
 use common::node::NodeId;
 use smallvec::SmallVec;
 
@@ -131,6 +131,13 @@ pub enum Event<'a> {
     Paused(bool),
     /// A node gave a final answer. Leads to [`Decision::Deliver`].
     Answered(Delivery<'a>, Answer<'a>),
+    /// A node gave a final answer while its [`Turn`] is to wait. [`Event::Answered`] follows when that ends.
+    Withheld {
+        /// The write and the node.
+        delivery: Delivery<'a>,
+        /// The status of the answer.
+        status: u16,
+    },
     /// A node refused a write. Leads to [`Decision::Wait`] or [`Decision::Final`]; without a
     /// decision, the attempt has failed.
     Refused {
@@ -151,6 +158,8 @@ pub enum Event<'a> {
     },
     /// A write becomes a dead letter of a node. Record that after the effects.
     GaveUp(Delivery<'a>),
+    /// A node's pending writes are about to be dropped, and this is the first of them.
+    Skipping(Delivery<'a>),
     /// The log has rejected this write.
     Rejected(u64),
     /// A node's table has no room for the ids in its answer.
@@ -312,6 +321,8 @@ pub struct Stored {
     pub newest: u64,
     /// The first write that went to other nodes while it had no queue, until the next [`Effect::Record`].
     pub first_missed: Option<u64>,
+    /// How it came by its queue, until the next [`Effect::Record`].
+    pub arrival: Option<Arrival>,
 }
 
 /// The log, as far as decisions read it.
@@ -327,4 +338,10 @@ pub trait Ledger {
 
     /// What is stored for a node.
     fn stored(&self, node: &NodeId) -> Stored;
+
+    /// A node without a queue that finished a write while it had a vote, and how.
+    fn response_of_absent_node(&self, sequence: u64) -> Option<(NodeId, Progress)>;
+
+    /// Whether the log still has the writes from this sequence on, and none of them has been sent to the node.
+    fn can_send_once(&self, node: &NodeId, from: u64) -> bool;
 }

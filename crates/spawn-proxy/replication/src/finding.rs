@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::holdings::Holdings;
+
 /// The part of a node's state that outlasts a restart.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -31,6 +33,8 @@ pub struct Record {
     /// The sequences of the probes that it may lack, because an operator has declared it in sync without them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) excused: Vec<u64>,
+    #[serde(skip_serializing_if = "Holdings::is_everything")]
+    pub(crate) holdings: Holdings,
 }
 
 /// The state of a node that differs.
@@ -85,6 +89,9 @@ pub struct Finding {
     pub status: Option<u16>,
     /// The node that it was compared with, and the status of that one's answer.
     pub other: Option<(String, u16)>,
+    /// The ids in both answers are counters, and this one is lower or higher.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) is_counter_lower: Option<bool>,
 }
 
 /// The kinds of difference.
@@ -121,7 +128,7 @@ pub enum Reason {
 
 impl Finding {
     pub(crate) fn new(reason: Reason, sequence: Option<u64>) -> Self {
-        Self { reason, sequence, status: None, other: None }
+        Self { reason, sequence, status: None, other: None, is_counter_lower: None }
     }
 
     /// What happened, as a sentence.
@@ -132,6 +139,9 @@ impl Finding {
 
         match self.reason {
             Reason::Status => format!("It answered write {write} with {status}, and {other} with {theirs}"),
+            Reason::Ids if self.is_counter_lower == Some(true) => {
+                format!("Its answer to write {write} has a lower id than that of {other}, so it seems to lack data")
+            }
             Reason::Ids => {
                 format!("Its answer to write {write} has another id or Location than that of {other}")
             }
@@ -169,7 +179,7 @@ impl Finding {
             }
             Reason::Lost => format!("It lacks write {write}, which another node has and Redis has lost"),
             Reason::Missed if write == 1 => {
-                "Nothing is known of its data: it is new and has no translation table, a clone to it did not finish, or it left before the first write".to_owned()
+                "Nothing is known of its data: it is new, a clone to it did not finish, or it left before the first write".to_owned()
             }
             Reason::Missed => format!("It was inactive or not in the list of nodes, and has missed the writes from {write} on"),
             Reason::TableFull => format!("Its table of ids was full at write {write}"),

@@ -203,7 +203,8 @@ impl Fingerprint {
         self.has(RANDOM_IDS)
     }
 
-    pub(crate) fn is_idempotent(self) -> bool {
+    /// Whether its write is harmless twice.
+    pub fn is_idempotent(self) -> bool {
         self.has(IDEMPOTENT)
     }
 

@@ -1,7 +1,8 @@
 //! Decides whether there are grounds to overwrite one node with a copy of another.
 //!
 //! An overwrite cannot be undone, and any one node may have lost data without a sign. Probes are a sample, so they can
-//! forbid an overwrite, but a source that passes them is not thereby right. There are three grounds:
+//! forbid an overwrite, but a source that passes them is not thereby right. So the source must have, by its
+//! [holdings](crate::holdings), every write that the target may have. And there must be one of three grounds:
 //!
 //! 1. A second node agrees with the source. A single loss cannot have hit both.
 //! 2. The proxy's own log explains why the target differs, so the difference says nothing against the source.
@@ -9,6 +10,7 @@
 
 use crate::comparison::Comparison;
 use crate::finding::{OutOfSync, Reason};
+use crate::holdings::Holdings;
 use crate::replica::Replica;
 use crate::row::Row;
 
@@ -17,12 +19,16 @@ use crate::row::Row;
 pub(crate) enum Obstacle {
     /// No second node agrees with the source, and nothing else shows that it is the right one.
     LoneSource,
+    /// By the log's record, the target may have writes that the source never got.
+    SourceLacksWrites,
     /// No node is known to have kept its data.
     NoCheckedSource,
     /// The target may have a probed resource that the source lacks.
     SourceLacksData,
     /// The target has acknowledged this write, and the other nodes have refused it.
     SoleCopy(u64),
+    /// The target is a newcomer, and has responded to clients' writes.
+    NewcomerHasServed,
     /// The target has been cloned several times, to no avail.
     ClonesDoNotHelp,
 }
@@ -35,6 +41,7 @@ impl Obstacle {
                 "only one node disagreed with this one, and that may be the one that has lost data: compare their data first"
                     .into()
             }
+            Self::SourceLacksWrites => "the log does not show that a node in sync has all that this one has".into(),
             Self::NoCheckedSource => "no other node is known to have kept its data".into(),
             Self::SourceLacksData => "the nodes in sync lack data that this one may have".into(),
             Self::SoleCopy(sequence) => {
@@ -42,6 +49,7 @@ impl Obstacle {
                     "this node has the only copy of write {sequence} (GET /updates/{sequence}), which its client was told is stored: a clone loses it, unless you send it again afterwards"
                 )
             }
+            Self::NewcomerHasServed => "this node has served clients without the earlier data".into(),
             Self::ClonesDoNotHelp => "several clones have not kept this node in sync".into(),
         }
     }
@@ -53,6 +61,7 @@ pub(crate) struct Target<'a> {
     /// Its index; `None` if a clone that failed has left it inactive.
     pub(crate) node: Option<usize>,
     pub(crate) out_of_sync: &'a OutOfSync,
+    pub(crate) holdings: Holdings,
     /// It was plainly empty before that clone began.
     pub(crate) was_empty: bool,
 }
@@ -76,6 +85,12 @@ pub(crate) fn find(
     let replicas = comparison.replicas;
     if let Some(sequence) = target.out_of_sync.sole_write {
         return Err(Obstacle::SoleCopy(sequence));
+    }
+    if target.holdings.may_have_sole_writes() {
+        return Err(Obstacle::NewcomerHasServed);
+    }
+    if !replicas[source].record.holdings.cover(&target.holdings) {
+        return Err(Obstacle::SourceLacksWrites);
     }
     if !replicas[source].may_be_source() {
         return Err(Obstacle::NoCheckedSource);
@@ -119,25 +134,31 @@ fn agree_against(comparison: &Comparison<'_>, pair: [usize; 2], target: Target<'
     // A clone of the source only repeats it, and a node that was declared in sync may be on the target's side.
     let was_in_sync =
         |node: &usize| comparison.replicas[*node].record.joined_ms < target.out_of_sync.found_ms;
+    let has_as_much = |node: &usize| {
+        let replica = &comparison.replicas[*node];
+        replica.record.holdings.cover(&target.holdings) && !replica.is_newcomer()
+    };
     let differs = |row: &Row| {
         let is_answered = pair.iter().all(|node| row.is_answered_by(*node));
         is_answered && !row.is_refused() && !row.agree(pair[0], pair[1])
     };
     let has_odd_bodies = |node: &usize| comparison.replicas[*node].writes.odd_path.is_some();
 
-    pair.iter().all(was_in_sync) && !pair.iter().any(has_odd_bodies) && !comparison.rows.iter().any(differs)
+    let are_voices = pair.iter().all(|node| was_in_sync(node) && has_as_much(node) && !has_odd_bodies(node));
+    are_voices && !comparison.rows.iter().any(differs)
 }
 
 /// Whether a node is out of sync for a reason that may be the source's fault.
 fn disputes(comparison: &Comparison<'_>, node: usize, source: usize) -> bool {
-    comparison.replicas[node].record.out_of_sync.as_ref().is_some_and(|out_of_sync| {
-        let target = Target { node: Some(node), out_of_sync, was_empty: false };
+    let record = &comparison.replicas[node].record;
+    record.out_of_sync.as_ref().is_some_and(|out_of_sync| {
+        let target = Target { node: Some(node), out_of_sync, holdings: record.holdings, was_empty: false };
         ground_for_lone_source(comparison, source, target).is_none()
     })
 }
 
 fn ground_for_lone_source(comparison: &Comparison<'_>, source: usize, target: Target<'_>) -> Option<Ground> {
-    if is_explained_by_log(comparison.replicas, target) {
+    if target.holdings.is_newcomer() || is_explained_by_log(comparison.replicas, target) {
         return Some(Ground::ExplainedByLog);
     }
 

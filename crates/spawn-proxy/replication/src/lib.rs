@@ -11,7 +11,7 @@
 //!
 //! 1. **A response is never taken back,** unless there is evidence against the node that gave it (`verdict::reference`).
 //! 2. **The proxy generates no request that can have an effect** (`probe`).
-//! 3. **No copy is overwritten on a guess** (`grounds`).
+//! 3. **No copy is overwritten on a guess** (`holdings`, `grounds`).
 //! 4. **Unknown is not equal.** What cannot be compared proves nothing (`fingerprint`, `comparison`).
 //! 5. **A bad request does not affect others** (`group::failures`).
 //!
@@ -23,6 +23,8 @@
 //!   on a write make a *case*. The *reference* is the vote that the others must match, and each vote gets a *verdict*.
 //! - An *audit* sends the same *probes* to all nodes. Each probe has a *row* of responses.
 //! - A *finding* says why a node is out of sync.
+//! - A node's *holdings* are the writes that it has by the log's record. A *newcomer* has appeared in the list after the
+//!   first write, and has shown no earlier data.
 
 #![forbid(unsafe_code)]
 
@@ -34,6 +36,7 @@ mod fingerprint;
 mod floor;
 mod grounds;
 mod group;
+mod holdings;
 mod probe;
 mod replica;
 mod role;

@@ -30,6 +30,8 @@ pub(crate) struct Writes {
     pub(crate) doubts: BTreeSet<u64>,
     /// Pending writes that it has failed.
     pub(crate) failures: BTreeMap<u64, Failure>,
+    /// Pending writes whose answers wait for that of another node, each with its status.
+    pub(crate) withheld: BTreeMap<u64, u16>,
     /// Writes whose answers wait for a verdict.
     pub(crate) open: BTreeMap<u64, OpenCase>,
     /// For each path, the answers in a row in which it alone had a different body.
@@ -58,9 +60,17 @@ pub(crate) struct Failure {
     pub(crate) status: Option<u16>,
     /// The number of attempts without a response.
     pub(crate) unanswered: u32,
+    /// Since when the write is sent again in spite of a denial.
+    pub(crate) retried_since: Option<Duration>,
+    /// The other nodes have outvoted its denial.
+    pub(crate) is_outvoted: bool,
 }
 
 impl Failure {
+    pub(crate) fn new(now: Duration) -> Self {
+        Self { since: now, status: None, unanswered: 0, retried_since: None, is_outvoted: false }
+    }
+
     pub(crate) fn may_have_changed_data(&self) -> bool {
         self.status.is_some_and(may_have_changed_data)
     }
@@ -162,7 +172,11 @@ impl Replica {
 
     /// Whether nothing speaks against its data, so that healing may copy it.
     pub(crate) fn may_be_source(&self) -> bool {
-        self.is_admitted() && !self.is_second_choice() && !self.record.is_suspect
+        self.is_admitted() && !self.is_second_choice() && !self.record.is_suspect && !self.is_newcomer()
+    }
+
+    pub(crate) fn is_newcomer(&self) -> bool {
+        self.record.holdings.is_newcomer()
     }
 
     pub(crate) fn is_available(&self) -> bool {

@@ -34,7 +34,7 @@ pub use cloning::OngoingClone;
 pub use error::{AppendError, LogError, RewindError, UnsubscribeError};
 pub use file::{FileLog, FileLogOptions, OpenError};
 
-pub use common::delivery::{DeliveryState, Evidence, Progress};
+pub use common::delivery::{Arrival, DeliveryState, Evidence, Progress};
 pub use redis::{
     Contender, Durability, Observation, RedisConnection, RedisOptions, Reservation, StoreError, Term,
 };

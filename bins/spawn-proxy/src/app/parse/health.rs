@@ -48,6 +48,9 @@ pub(super) fn health(values: &Values, problems: &mut Problems) -> Option<HealthC
         host,
         strict: values.is_set(key!("health-check.url")),
         regexp,
+        last_resort: values
+            .is_set(key!("health-check.last-resort"))
+            .then(|| values.switch(key!("health-check.last-resort"))),
     })
 }
 

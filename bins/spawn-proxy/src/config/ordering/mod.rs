@@ -56,6 +56,11 @@ impl OrderingRules {
         self.general == Ordering::Global && self.apart.is_empty()
     }
 
+    /// Whether `updates.order` has a row.
+    pub fn has_separate_orders(&self) -> bool {
+        !self.apart.is_empty()
+    }
+
     /// The ordering key of a write.
     pub fn key(&self, write: &Write) -> OrderingKey {
         let mut key = self.key_of(&write.target, write.unanswered.clone());

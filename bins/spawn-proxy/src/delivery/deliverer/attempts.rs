@@ -22,6 +22,11 @@ impl Deliverer {
     pub(super) fn send_due(&mut self) -> Option<Duration> {
         let (worker, node_state) = (self.worker.clone(), self.node_state.clone());
         self.resumed.mark_unchanged();
+        // The proxy may have started, or the node been listed, while the service still loads its data.
+        if worker.config().health.is_configured() && !node_state.has_been_checked() {
+            return None;
+        }
+
         let producers = self.producers();
         let may_send = |write: &Write| {
             // It may contain a value that the node has yet to learn, whatever the ordering says.

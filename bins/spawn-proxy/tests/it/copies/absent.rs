@@ -12,11 +12,11 @@ use super::{in_front_of, primary_mode, three};
 use crate::harness::{Flags, Proxy, ProxyProcess, SOON};
 use crate::shared_log::Database;
 
-fn by_address(copy: &Service) -> String {
+pub(super) fn by_address(copy: &Service) -> String {
     copy.addr.to_string()
 }
 
-fn by_name(copy: &Service) -> String {
+pub(super) fn by_name(copy: &Service) -> String {
     format!("localhost:{}", copy.addr.port())
 }
 
@@ -25,7 +25,10 @@ fn settings(nodes: &[String], moves: &[String]) -> String {
 }
 
 /// Starts a proxy whose nodes are in a file, and creates two items. All nodes but the first then have a table.
-async fn start_with_items(copies: &[Service; 3], log_flags: &[&str]) -> (ProxyProcess, Vec<String>) {
+pub(super) async fn start_with_items(
+    copies: &[Service; 3],
+    log_flags: &[&str],
+) -> (ProxyProcess, Vec<String>) {
     let dir = TempDir::new();
     let flags =
         Flags::new().and(log_flags).settings(&dir, &settings(&copies.each_ref().map(by_address), &[]));
@@ -41,7 +44,7 @@ fn reload(proxy: &ProxyProcess, nodes: &[String], moves: &[String]) {
     proxy.process.hup();
 }
 
-async fn reload_and_wait(proxy: &ProxyProcess, nodes: &[String], moves: &[String]) {
+pub(super) async fn reload_and_wait(proxy: &ProxyProcess, nodes: &[String], moves: &[String]) {
     reload(proxy, nodes, moves);
     eventually(format!("the nodes to be {nodes:?}"), SOON, async || {
         let queues = get(proxy.api, "/queues").await.json()["data"]["results"].take();
@@ -52,11 +55,11 @@ async fn reload_and_wait(proxy: &ProxyProcess, nodes: &[String], moves: &[String
     .await;
 }
 
-async fn absent(proxy: &Proxy, node: &str) -> Value {
+pub(super) async fn absent(proxy: &Proxy, node: &str) -> Value {
     proxy.results("/absent-nodes").await.into_iter().find(|absent| absent["node"] == node).unwrap_or_default()
 }
 
-fn route(addr: SocketAddr) -> String {
+pub(super) fn route(addr: SocketAddr) -> String {
     format!("/nodes/{}/{}", addr.ip(), addr.port())
 }
 
@@ -278,8 +281,8 @@ async fn node_that_returns_in_maintenance_gets_missed_and_later_writes_once() {
     proxy.post("/counter", "").await;
 
     let detail = proxy.status_detail(returning).await;
-    assert!(detail.contains("applied twice") && detail.contains("sync?from=2"), "{detail}");
-    assert_eq!(proxy.act(returning, "sync?from=2").await.status, 202);
+    assert!(detail.contains("sync?from=2&repeat=false"), "{detail}");
+    assert_eq!(proxy.act(returning, "sync?from=2&repeat=false").await.status, 202);
     assert_eq!(proxy.change(returning, r#"{"maintenance":false}"#).await, 202);
 
     eventually("the sync to repair it", SOON, async || {
@@ -295,7 +298,7 @@ async fn stale_node_serves_nobody_even_alone_and_stays_out_of_sync_when_it_leave
     let copies = three(false);
     let proxy = in_front_of(&copies).start().await;
     let stale = copies[2].addr;
-    assert_eq!(ask("DELETE", &route(stale)).of(proxy.api).await.status, 200);
+    assert_eq!(ask("DELETE", &format!("{}?discard=true", route(stale))).of(proxy.api).await.status, 200);
     let item = proxy.create("1").await;
     proxy.caught_up().await;
     assert_eq!(ask("DELETE", "/nodes").of(proxy.api).await.status, 200);

@@ -117,13 +117,29 @@ async fn a_node_that_denies_writes_during_a_deploy_costs_no_node() {
         let copies = three(false);
         let proxy = primary_mode(&copies).start().await;
 
-        copies[0].fail(Fault::Answers(status));
-        assert_eq!(proxy.put("/items/denied", "1").await.status, status);
-        (0..3).for_each(|_| copies[1].fail(Fault::Answers(status)));
-        assert_eq!(proxy.put("/items/stored", "2").await.status, 200);
+        for (deploying, path) in [(&copies[0], "/items/a"), (&copies[1], "/items/b")] {
+            (0..3).for_each(|_| deploying.fail(Fault::Answers(status)));
+            assert_eq!(proxy.put(path, "1").await.status, 200);
+            proxy.all_serve().await;
+        }
+        assert!(copies.iter().all(|copy| copy.data().items.keys().eq(["a", "b"])), "{status}");
+    }
+}
 
+#[tokio::test]
+async fn a_write_that_the_service_denies_reaches_each_node_once_and_its_key_can_be_used_again() {
+    for status in [401, 403, 404] {
+        let copies = three(false);
+        let proxy = primary_mode(&copies).start().await;
+        let write =
+            async || super::post("/items", "1").header("Idempotency-Key", "k").of(proxy.addr).await.status;
+
+        copies.iter().for_each(|copy| copy.fail(Fault::Answers(status)));
+        assert_eq!(write().await, status);
         proxy.all_serve().await;
-        assert!(copies.iter().all(|copy| copy.data().items.keys().eq(["stored"])), "{status}");
+        assert_eq!(copies.each_ref().map(Service::writes), [1; 3], "{status}");
+
+        assert_eq!(write().await, 201, "{status}");
     }
 }
 

@@ -62,7 +62,9 @@ impl Progress {
     pub fn is_refused(&self) -> bool {
         let refused = match self.state {
             DeliveryState::Rejected => true,
-            DeliveryState::Delivered => matches!(self.status, 401 | 407 | 408 | 421 | 425 | 429 | 500..=599),
+            DeliveryState::Delivered => {
+                matches!(self.status, 401 | 403 | 407 | 408 | 421 | 425 | 429 | 500..=599)
+            }
             // A dead letter can be retried, and a discarded write may have been in flight.
             DeliveryState::Pending | DeliveryState::Dead | DeliveryState::Discarded => false,
         };
@@ -80,10 +82,10 @@ mod tests {
             Progress { state, attempts, first_status, status, ..Progress::default() }.is_refused()
         };
         use DeliveryState::{Dead, Delivered, Discarded, Pending, Rejected};
-        for status in [401, 407, 408, 421, 425, 429, 500, 503, 504] {
+        for status in [401, 403, 407, 408, 421, 425, 429, 500, 503, 504] {
             assert!(refused(Delivered, 1, status, status), "{status}");
         }
-        for status in [200, 201, 302, 400, 403, 404, 409, 422] {
+        for status in [200, 201, 302, 400, 404, 409, 422] {
             assert!(!refused(Delivered, 1, status, status), "{status}");
         }
         assert!(refused(Rejected, 0, 0, 503), "it never got there");

@@ -10,6 +10,11 @@ use crate::role::Access;
 
 impl Step<'_> {
     pub(super) fn answered(&mut self, node: usize, sequence: u64, mut answer: Answer<'_>) -> Decision {
+        // Before the verdict, which may take the node out.
+        if self.group.access(node) == Access::Trusted {
+            self.group.replicas[node].record.holdings.note_service();
+        }
+
         let outcomes = self.outcomes(sequence);
         self.end_attempts(node, sequence, &outcomes);
         if self.is_better_answer_coming(node, sequence, &outcomes) {
@@ -18,6 +23,7 @@ impl Step<'_> {
 
         match outcome::of_node(&outcomes, node) {
             Some(outcome) if !outcome.is_rejected() => {
+                self.compare_with_absent_node(sequence, &outcome, Some(&answer), &outcomes);
                 self.enter(sequence, outcome, &outcomes, &answer);
                 self.judge_new_answer(sequence, node, answer.path);
             }
@@ -31,7 +37,8 @@ impl Step<'_> {
         let is_trusted = self.group.access(node) == Access::Trusted;
         let is_for_client = is_trusted && answer.is_for_client;
         let has_earlier_vote =
-            outcomes.iter().any(|outcome| outcome.is_accepted() && outcome.evidence().votes);
+            outcomes.iter().any(|outcome| outcome.is_accepted() && outcome.evidence().votes)
+                || self.absent_response(sequence).is_some_and(|(_, response)| response.status < 400);
         if answer.is_accepted() {
             let is_first = is_trusted && !has_earlier_vote;
             if is_first {
@@ -57,6 +64,7 @@ impl Step<'_> {
         let writes = &mut self.group.replicas[node].writes;
         writes.doubts.remove(&sequence);
         writes.failures.remove(&sequence);
+        writes.withheld.remove(&sequence);
         writes.newest_answered = writes.newest_answered.max(sequence);
         writes.is_failing = false;
     }
@@ -197,6 +205,14 @@ mod tests {
 
         fn stored(&self, _: &NodeId) -> Stored {
             Stored::default()
+        }
+
+        fn response_of_absent_node(&self, _: u64) -> Option<(NodeId, Progress)> {
+            None
+        }
+
+        fn can_send_once(&self, _: &NodeId, _: u64) -> bool {
+            false
         }
     }
 

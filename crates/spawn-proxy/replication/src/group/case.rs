@@ -109,8 +109,9 @@ impl Step<'_> {
         let votes = evidence.votes && (!is_out_of_sync || replica.was_right_at(sequence) || is_inherited());
 
         let is_repeat = evidence.in_doubt || evidence.resent || outcome.progress.first_status >= 500;
-        let is_reliable =
-            !is_repeat && !evidence.broken && !is_out_of_sync && !replica.has_doubt_before(sequence);
+        let was_equal =
+            !is_out_of_sync && !replica.has_doubt_before(sequence) && !self.group.is_outranked(outcome.node);
+        let is_reliable = !is_repeat && !evidence.broken && was_equal;
 
         let open_case = replica.writes.open.get(&sequence);
         let has_had_audit = open_case.is_some_and(|case| case.since <= replica.checks.others_cleared);

@@ -4,6 +4,7 @@ use common::node::NodeId;
 
 use super::Step;
 use crate::event::{Command, CommandError};
+use crate::holdings::Holdings;
 
 impl Step<'_> {
     pub(super) fn command(&mut self, id: &NodeId, command: Command) -> Result<(), CommandError> {
@@ -30,6 +31,7 @@ impl Step<'_> {
             self.group.audits.is_wanted = true;
         }
 
+        replica.record.holdings = Holdings::default();
         replica.record.is_suspect = false;
         replica.writes.forget_strikes();
         replica.checks.differences.clear();
@@ -58,7 +60,8 @@ impl Step<'_> {
         }
 
         // An operator who rewinds a queue may have restored the node from a backup.
-        if from.is_some() {
+        if let Some(from) = from {
+            self.group.replicas[node].record.holdings.resend_from(from);
             self.begin_probation(node);
         }
     }

@@ -11,6 +11,8 @@ struct PrimaryRank {
     /// A node that takes no writes, or soon will not, is still better than none.
     takes_writes: bool,
     accepts_writes: bool,
+    /// A newcomer may be empty, so it hands over when an older node is back.
+    is_established: bool,
     /// Writes and reads wait until a new primary has caught up, so the role moves only when it must.
     is_primary: bool,
     is_first_choice: bool,
@@ -23,6 +25,7 @@ impl PrimaryRank {
         Self {
             takes_writes: replica.takes_writes(),
             accepts_writes: !replica.writes.is_failing,
+            is_established: !replica.is_newcomer(),
             is_primary: replica.record.primary,
             is_first_choice: !replica.is_second_choice(),
             keeps_up: !replica.observed.is_behind,
@@ -87,12 +90,14 @@ impl Step<'_> {
         }
 
         let is_back = |node: usize| replicas[node].is_present() && !replicas[node].is_out_of_sync();
-        let rank =
-            |replica: &Replica| (replica.checks.differences.is_empty(), replica.observed.applied_before);
+        let rank = |replica: &Replica| {
+            (replica.checks.differences.is_empty(), !replica.is_newcomer(), replica.observed.applied_before)
+        };
         let Some(node) = self.group.best_node(is_back, rank) else { return };
 
         // A single node has no other data to differ from. The target of a clone is inactive, but still counts.
         let is_single = replicas.len() == 1
+            && !replicas[node].is_newcomer()
             && !replicas[node].observed.is_copied
             && !self.group.healing.has_inactive_target();
         if !is_single {
@@ -121,6 +126,9 @@ impl Step<'_> {
             let was_untrusted = replica.published.is_some_and(|before| before.access != Access::Trusted);
             if was_untrusted && assignment.access == Access::Trusted {
                 self.raise_floor(replica.writes.newest_answered);
+            }
+            if assignment.access == Access::Trusted && self.group.replicas[node].writes.newest_answered > 0 {
+                self.group.replicas[node].record.holdings.note_service();
             }
             self.save_record(node);
 

@@ -7,8 +7,8 @@
 use common::delivery::{DeliveryState, Evidence};
 
 use super::Step;
-use super::denials::is_denial;
-use super::outcome::{self, Outcome, reference};
+use super::denials::{is_about_rights, is_denial};
+use super::outcome::{self, Outcome};
 use crate::event::{Decision, Effect};
 use crate::finding::{Finding, Reason};
 use crate::replica::{Failure, OpenCase, may_have_changed_data};
@@ -28,8 +28,8 @@ impl Step<'_> {
             return self.denied(sequence, status, &refused, &outcomes);
         }
 
-        let decision = match reference(&outcomes) {
-            Some(reference) => self.refused_after(reference, node, status),
+        let decision = match self.settled_status(sequence, &outcomes) {
+            Some(settled) => self.refused_after(settled, node, status),
             None => self.refused_first(node, sequence, status, &outcomes),
         };
 
@@ -41,10 +41,9 @@ impl Step<'_> {
     }
 
     /// A node refuses a write that another one has finished.
-    fn refused_after(&mut self, reference: &Outcome, node: usize, status: u16) -> Option<Decision> {
+    fn refused_after(&mut self, settled: u16, node: usize, status: u16) -> Option<Decision> {
         // Each node has then tried it once, so whatever the failure has changed is changed on all.
-        let fails_alike =
-            !reference.is_accepted() && (may_have_changed_data(status) || status == PRECONDITION_FAILED);
+        let fails_alike = settled >= 400 && (may_have_changed_data(status) || status == PRECONDITION_FAILED);
         if fails_alike && self.group.policy.has_primary {
             return Some(Decision::Final);
         }
@@ -104,7 +103,11 @@ impl Step<'_> {
         let failures = &mut self.group.replicas[node].writes.failures;
         self.resumes |= failures.get(&sequence).is_none_or(|known| known.status != status);
 
-        let failure = failures.entry(sequence).or_insert(Failure { since: self.now, status, unanswered: 0 });
+        let failure = failures.entry(sequence).or_insert(Failure::new(self.now));
+        // An earlier failure of another kind, perhaps long ago, must not use up the grace for a denial.
+        if !status.is_some_and(is_denial) {
+            failure.retried_since = None;
+        }
         failure.status = status;
         failure
     }
@@ -137,13 +140,16 @@ impl Step<'_> {
             return self.has_dropped_too_often(node, sequence, &outcomes).then_some(Decision::GiveUp);
         };
 
-        let may_fail = self.may_fail_write(&outcomes, client_waits);
+        let is_open = self.settled_status(sequence, &outcomes).is_none();
+        let may_fail = is_open && self.may_fail_write(&outcomes, client_waits);
         if self.group.policy.has_primary || is_denial(status) {
-            let is_harmless = || !self.may_any_have_applied(sequence, &outcomes, node);
-            let ends_write =
-                status == PRECONDITION_FAILED || (may_fail || is_denial(status)) && is_harmless();
-            let decides = reference(&outcomes).is_none()
-                && self.group.leader(self.now, sequence, &outcomes) == Some(node);
+            let ends_write = if is_denial(status) {
+                self.denial_rejects(node, sequence, status, &outcomes)
+            } else {
+                status == PRECONDITION_FAILED
+                    || may_fail && !self.may_any_have_applied(sequence, &outcomes, node)
+            };
+            let decides = is_open && self.group.leader(self.now, sequence, &outcomes) == Some(node);
             return (ends_write && decides).then_some(Decision::Reject);
         }
 
@@ -172,7 +178,13 @@ impl Step<'_> {
     /// Whether a node in sync may have applied a write that the node `refuser` has just refused. A read may then have
     /// shown the write, for example at a former primary.
     pub(super) fn may_any_have_applied(&self, sequence: u64, outcomes: &[Outcome], refuser: usize) -> bool {
-        let may_have_it = |outcome: &Outcome| outcome.evidence().in_doubt || outcome.is_accepted();
+        let may_have_begun = |node: usize| {
+            self.group.failure(node, sequence).and_then(|failure| failure.status).is_some_and(is_about_rights)
+        };
+        let may_have_it = |outcome: &Outcome| {
+            outcome.evidence().in_doubt || outcome.is_accepted() || may_have_begun(outcome.node)
+        };
+
         self.is_other_at_work(sequence, outcomes, refuser) || self.in_sync(outcomes).any(may_have_it)
     }
 
@@ -211,6 +223,7 @@ impl Step<'_> {
     pub(super) fn gave_up(&mut self, node: usize, sequence: u64) {
         let outcomes = self.outcomes(sequence);
         let Some(mut dead_letter) = outcome::of_node(&outcomes, node) else { return };
+        self.compare_with_absent_node(sequence, &dead_letter, None, &outcomes);
 
         // A write that crashes its handler must not keep this node from clients until all others have tried it. So
         // the first node to give up on it decides, as if the client had been told.
@@ -254,5 +267,6 @@ impl Step<'_> {
         let replica = &mut self.group.replicas[node];
         failures.retain(|sequence, _| *sequence >= replica.observed.applied_before);
         replica.writes.failures = failures;
+        replica.writes.withheld.retain(|sequence, _| *sequence >= replica.observed.applied_before);
     }
 }

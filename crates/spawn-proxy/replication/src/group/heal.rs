@@ -9,8 +9,9 @@ use super::audit::Audit;
 use super::{Group, Step};
 use crate::comparison::Comparison;
 use crate::event::Effect;
-use crate::finding::{OutOfSync, Reason};
+use crate::finding::{Finding, OutOfSync, Reason};
 use crate::grounds::{self, Ground, Obstacle, Target};
+use crate::holdings::Holdings;
 use crate::replica::Replica;
 
 /// The pause before each clone of one node. After these a person has to look, since copies do not help.
@@ -31,6 +32,7 @@ struct Repair {
     /// From when on it is to be cloned; `None` while it needs no clone, or cannot have one.
     due: Option<Duration>,
     out_of_sync: Option<OutOfSync>,
+    holdings: Holdings,
     /// The node has answered no client after this write.
     last_served: u64,
     clones: usize,
@@ -96,6 +98,25 @@ impl Group {
 }
 
 impl Step<'_> {
+    /// A newcomer that has got through its probation without showing any earlier data is filled, if a node can fill it.
+    pub(super) fn take_out_newcomers(&mut self) {
+        if !self.group.policy.heals || !self.group.policy.takes_out {
+            return;
+        }
+
+        for node in self.group.nodes() {
+            let replica = &self.group.replicas[node];
+            let can_fill_it = |other: &Replica| {
+                other.is_present()
+                    && other.may_be_source()
+                    && other.record.holdings.cover(&replica.record.holdings)
+            };
+            if replica.is_newcomer() && replica.is_admitted() && self.group.replicas.iter().any(can_fill_it) {
+                self.take_out(node, Finding::new(Reason::Missed, Some(1)));
+            }
+        }
+    }
+
     /// Brings the repairs up to date. Returns the latest time at which a clone became due, if any is.
     pub(super) fn review_repairs(&mut self) -> Option<Duration> {
         // One at a time, because a source takes no writes while it is copied.
@@ -128,6 +149,9 @@ impl Step<'_> {
     fn review_repair(&self, id: &NodeId, repair: &mut Repair) -> bool {
         let replica = self.group.find(id).map(|node| &self.group.replicas[node]);
         repair.is_incomplete &= replica.is_none();
+        if let Some(replica) = replica {
+            repair.holdings = replica.record.holdings;
+        }
 
         if let Some(out_of_sync) = replica.and_then(needs_clone) {
             if repair.out_of_sync.as_ref() != Some(out_of_sync) {
@@ -180,7 +204,12 @@ impl Step<'_> {
     fn plan_repair(&self, audit: &Audit, id: &NodeId, repair: &Repair) -> Plan {
         let replicas = &self.group.replicas;
         let Some(out_of_sync) = &repair.out_of_sync else { return Plan::Wait };
-        let target = Target { node: self.group.find(id), out_of_sync, was_empty: repair.was_empty };
+        let target = Target {
+            node: self.group.find(id),
+            out_of_sync,
+            holdings: repair.holdings,
+            was_empty: repair.was_empty,
+        };
         if target.node.is_some_and(|target| !audit.has_reached(target)) {
             return Plan::Wait;
         }
@@ -211,6 +240,8 @@ impl Step<'_> {
                     return Plan::Clone { source, ground };
                 }
                 Ok(_) => may_change = true,
+                // That says nothing while an older node has another obstacle.
+                Err(Obstacle::SourceLacksWrites) if matches!(plan, Plan::AskPerson(_)) => {}
                 Err(obstacle) => plan = Plan::AskPerson(obstacle),
             }
         }

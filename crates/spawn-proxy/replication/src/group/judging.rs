@@ -94,6 +94,7 @@ impl Step<'_> {
             sequence: Some(sequence),
             status: outcome.is_delivered().then_some(outcome.progress.status),
             other: Some((self.group.replicas[reference.node].id.to_string(), reference.progress.status)),
+            is_counter_lower: is_counter_lower(outcome, reference),
         };
         if has_write_at_least_once(&finding, sequence, &replica.record, reference) {
             self.take_out_unless_last_up(outcome.node, finding);
@@ -166,6 +167,15 @@ impl Step<'_> {
             group.replicas.iter_mut().for_each(|replica| replica.record.first_failed = None);
         }
     }
+}
+
+/// `None` unless the ids in both responses are counters that differ.
+fn is_counter_lower(outcome: &Outcome, reference: &Outcome) -> Option<bool> {
+    let own = Fingerprint(outcome.evidence().fingerprint);
+    let other = Fingerprint(reference.evidence().fingerprint);
+
+    let is_lower = own.counts_less_than(other);
+    (is_lower || other.counts_less_than(own)).then_some(is_lower)
 }
 
 /// Whether the worst that a finding can mean is that the node has the write twice.

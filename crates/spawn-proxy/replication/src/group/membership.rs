@@ -3,13 +3,14 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use common::delivery::Evidence;
+use common::delivery::{Arrival, Evidence};
 use common::node::NodeId;
 
 use super::Step;
 use super::outcome::Outcome;
 use crate::event::{LostNode, Observation, Stored};
 use crate::finding::{Finding, OutOfSync, Reason, Record};
+use crate::holdings::Holdings;
 use crate::replica::{OpenCase, Replica, Return};
 
 impl Step<'_> {
@@ -24,7 +25,9 @@ impl Step<'_> {
             let newest = self.ledger.tail() - 1;
             self.group.newest_acknowledged = newest;
             self.group.unaligned_at = (newest > 0).then_some(newest);
+            self.group.newest_at_last_change = newest;
             self.group.has_started = true;
+            self.raise_floor_to_absent_nodes(newest);
         }
 
         for (node, (_, observed)) in nodes.iter().enumerate() {
@@ -42,6 +45,7 @@ impl Step<'_> {
         // It knows the nodes by their indexes.
         self.cancel_audit();
         self.group.newest_tried = self.ledger.tail() - 1;
+        self.group.newest_at_last_change = self.ledger.tail() - 1;
 
         let oldest_pending = nodes.iter().map(|(id, _)| self.ledger.cursor(id)).min().unwrap_or(1);
         let mut before = std::mem::take(&mut self.group.replicas);
@@ -55,15 +59,22 @@ impl Step<'_> {
 
     /// Adds a replica with what the log knows of it.
     fn load(&mut self, id: &NodeId, observed: Observation, oldest_pending: u64) {
-        let Stored { record, probes, unjudged, newest, first_missed } = self.ledger.stored(id);
+        let Stored { record, probes, unjudged, newest, first_missed, arrival } = self.ledger.stored(id);
         let is_start = !self.group.has_started;
         let mut replica = Replica::new(id.clone(), observed, record);
 
         // A clone has the record of its source, and a crash may have come between the records of two primaries.
         let has_primary_already = self.group.replicas.iter().any(|other| other.record.primary);
         replica.record.primary &= is_start && self.group.policy.has_primary && !has_primary_already;
-        if let Some(first_missed) = first_missed.filter(|_| self.group.policy.takes_out) {
-            self.take_out_for_missed_writes(id, &mut replica.record, first_missed);
+        if arrival == Some(Arrival::New) {
+            replica.record.holdings = Holdings::of_new_node(self.ledger.cursor(id), self.now);
+        }
+        match first_missed {
+            Some(first) if self.group.policy.takes_out => {
+                self.take_out_for_missed_writes(id, &mut replica.record, first)
+            }
+            Some(first) => replica.record.holdings.skip(first),
+            None => {}
         }
 
         let node = self.group.replicas.len();
@@ -80,8 +91,15 @@ impl Step<'_> {
         if is_start {
             self.resume_service(node, oldest_pending);
             self.load_sample(probes);
-        } else {
-            replica.record.joined_ms = self.now.as_millis() as u64;
+        }
+        if !is_start || arrival.is_some() {
+            let record = &mut self.group.replicas[node].record;
+            record.primary = false;
+            // A node that resumes its queue is no copy of another.
+            if arrival != Some(Arrival::Resumed) {
+                record.joined_ms = self.now.as_millis() as u64;
+            }
+
             self.group.sample.joined(id);
             self.begin_probation(node);
         }
@@ -115,8 +133,8 @@ impl Step<'_> {
             let had_vote = |outcome: &Outcome| outcome.is_delivered() && outcome.evidence().votes;
             shown = self.newest_shown(node, oldest_pending..=shown, had_vote);
         }
-        self.raise_floor(shown);
-        self.group.floor = self.group.floor.max(oldest_pending - 1);
+        // All nodes in the list have the earlier writes, but one that returns to it may not.
+        self.raise_floor(shown.max(oldest_pending - 1));
     }
 
     /// A node that missed writes joins out of sync, even if no other node is in sync. If it served, its old data would

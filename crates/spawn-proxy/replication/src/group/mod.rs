@@ -1,6 +1,8 @@
 //! The state machine. Each event is handled in the module of its subject, and then [`Step::settle`] draws the
 //! consequences, so that no decision depends on which event came last.
 
+mod absent;
+mod advice;
 mod answers;
 mod audit;
 mod case;
@@ -29,9 +31,10 @@ use crate::event::{Decision, Delivery, Effect, Event, Ledger, Policy};
 use crate::finding::{Finding, Reason};
 use crate::replica::Replica;
 use crate::sample::Sample;
+pub use advice::api_path;
 pub use denials::is_denial;
 use outcome::{Outcome, Outcomes};
-pub use report::{NodeReport, Status, api_path};
+pub use report::{NodeReport, Status};
 
 /// The copies of one service.
 #[derive(Debug, Default)]
@@ -46,6 +49,8 @@ pub struct Group {
     floor: u64,
     /// No later write has had an attempt that ended.
     newest_tried: u64,
+    /// The newest write when the nodes last changed. No node that is absent has a later one.
+    newest_at_last_change: u64,
     /// The newest write that a client may have been told is stored.
     newest_acknowledged: u64,
     /// The last write that failed, perhaps after using up an id on some nodes, unless counters have agreed since.
@@ -94,6 +99,12 @@ impl Group {
 
     fn find(&self, id: &NodeId) -> Option<usize> {
         self.replicas.iter().position(|replica| replica.id == *id)
+    }
+
+    /// Whether the node is a newcomer beside nodes in sync that are none, so that its word counts for nothing.
+    fn is_outranked(&self, node: usize) -> bool {
+        let is_established = |replica: &Replica| !replica.is_newcomer() && !replica.is_out_of_sync();
+        self.replicas[node].is_newcomer() && self.replicas.iter().any(is_established)
     }
 
     /// The indexes of all replicas.
@@ -148,6 +159,9 @@ impl Step<'_> {
             Event::Answered(Delivery { node, sequence }, answer) => {
                 return Some(self.answered(find(node)?, sequence, answer));
             }
+            Event::Withheld { delivery: Delivery { node, sequence }, status } => {
+                self.withheld(find(node)?, sequence, status);
+            }
             Event::Refused { delivery: Delivery { node, sequence }, status } => {
                 return self.refused(find(node)?, sequence, status);
             }
@@ -156,6 +170,10 @@ impl Step<'_> {
                 return self.failed(find(node)?, sequence, client_waits);
             }
             Event::GaveUp(Delivery { node, sequence }) => self.gave_up(find(node)?, sequence),
+            Event::Skipping(Delivery { node, sequence }) => {
+                let node = find(node)?;
+                self.group.replicas[node].record.holdings.skip(sequence);
+            }
             Event::Rejected(sequence) => self.rejected(sequence),
             Event::TableFull(Delivery { node, sequence }) => {
                 self.take_out(find(node)?, Finding::new(Reason::TableFull, Some(sequence)));
@@ -179,6 +197,8 @@ impl Step<'_> {
         while self.advance_audit() {
             self.review_writes();
         }
+
+        self.take_out_newcomers();
 
         // The verdicts above may have left no node in service.
         self.admit_if_alone();

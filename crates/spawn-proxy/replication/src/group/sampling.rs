@@ -34,11 +34,21 @@ impl Step<'_> {
 
         self.group.sample.written(answer.method, answer.path, sequence);
 
+        // A newcomer that is ahead of the others would otherwise seem to have the earlier version.
+        if self.group.replicas[node].is_newcomer() && answer.method == "PUT" {
+            self.group.sample.remove(|probe| probe.sequence < sequence && probe.target == answer.path);
+        }
+
         let is_late = answer.is_late();
         // A PATCH does not make a resource any younger.
         let is_new = |made: &Probe| answer.method != "PATCH" || !self.group.sample.has_earlier(made);
         if let Some(made) = answer.made.filter(|made| is_first && is_new(made)) {
             self.add_probe(made);
+
+            // Nodes without a vote may have got the write before it had a probe, but no later than now.
+            for earlier in self.outcomes(sequence).iter().filter(|outcome| is_late && outcome.is_accepted()) {
+                self.group.sample.delivered_late(&self.group.replicas[earlier.node].id, sequence, answer.age);
+            }
         }
 
         if is_late {

@@ -73,6 +73,9 @@ impl Step<'_> {
 
         record.probation = false;
         record.unchecked = !is_checked;
+        if is_checked {
+            record.holdings.note_earlier_data();
+        }
     }
 
     /// Takes a node out of sync, unless it is the last one: a service that may be wrong is better than none.
@@ -85,6 +88,12 @@ impl Step<'_> {
     /// is up.
     pub(super) fn take_out_unless_last_up(&mut self, node: usize, finding: Finding) {
         let remaining = self.others_in_sync(node).filter(|other| other.is_present()).count();
+        self.take_out_unless_none_remains(node, finding, remaining);
+    }
+
+    /// For a node that contradicts an absent one, which may return.
+    pub(super) fn take_out_even_if_last(&mut self, node: usize, finding: Finding) {
+        let remaining = self.others_in_sync(node).count() + 1;
         self.take_out_unless_none_remains(node, finding, remaining);
     }
 
@@ -119,7 +128,7 @@ impl Step<'_> {
         writes.forget_strikes();
 
         let id = &self.group.replicas[node].id;
-        let next = self.group.next_step(id, &finding);
+        let next = self.group.next_step(id, self.ledger);
         tracing::error!(node = %id, reason = finding.message(), next, "the node is out of sync, and serves no more clients");
         if remaining == 1 && self.count_contradictions(finding.sequence) > 1 {
             self.advise("all nodes but one differ on the same write, so a clone may not help: check that the remaining node has its data, that all have the same secrets, and the log for a setting to add; if they keep differing, run this service under standby-runner");

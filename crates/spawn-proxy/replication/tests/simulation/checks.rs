@@ -129,6 +129,9 @@ impl World {
     pub(crate) fn check_read(&mut self, node: usize, due: &BTreeSet<u64>) {
         self.check_server(node);
         let (data, facts) = (&self.machines[node].data, &mut self.facts);
+        // After a crash, a node may have a write twice when all nodes to compare it with have returned too late.
+        facts.is_misled |= self.weather == Weather::NewNodes && data.applied_twice.is_some();
+
         // A write that was read before its answer may yet fail, if its node dies and the others fail it too.
         let must_last = |own: &&u64| facts.acknowledged.contains_key(own) || !facts.failed.contains(own);
         for sequence in due.iter().filter(must_last).filter(|_| !facts.is_misled) {
@@ -146,13 +149,20 @@ impl World {
         facts.counts.reads += 1;
     }
 
+    /// A write is repeated only after a crash or a lost response.
+    pub(crate) fn check_delivery(&self, node: usize) {
+        let twice = self.machines[node].data.applied_twice.filter(|own| !self.facts.unanswered.contains(own));
+        let has_no_other_faults = self.weather < Weather::Rough && self.proxy.starts == 1;
+        assert!(twice.is_none() || !has_no_other_faults, "{} applies write {twice:?} twice", IDS[node]);
+    }
+
     pub(crate) fn check_access(&mut self, node: usize, access: Access) {
         let role = &self.proxy.links[node].role;
         let found = self.proxy.group.report(&IDS[node]).and_then(|report| report.out_of_sync);
         if let Some(found) =
             found.filter(|own| access != role.access() && u128::from(own.found_ms) == self.now.as_millis())
         {
-            assert!(self.weather != Weather::Calm, "{} is taken out without a fault: {found:?}", IDS[node]);
+            assert!(!self.weather.costs_no_node(), "{} is taken out without a fault: {found:?}", IDS[node]);
             let data = &self.machines[node].data;
             let has_all = self
                 .facts
@@ -166,7 +176,7 @@ impl World {
     }
 
     pub(crate) fn check_healing(&mut self, from: usize, to: usize) {
-        if self.weather == Weather::OneLoss {
+        if matches!(self.weather, Weather::OneLoss | Weather::NewNodes) {
             self.check_last_copies_survive(to);
         } else {
             self.check_probed_writes_survive(from, to);
@@ -174,7 +184,7 @@ impl World {
         self.facts.counts.healed += 1;
     }
 
-    /// After a single loss, the promise has no exception.
+    /// After a single loss or edits of the list, the promise has no exception.
     fn check_last_copies_survive(&self, overwritten: usize) {
         let has = |node: usize, sequence: &u64| self.machines[node].data.applied.contains(sequence);
         let others = || (0..self.machines.len()).filter(|node| *node != overwritten);
@@ -220,6 +230,12 @@ impl World {
 
     /// Once faults have ended, every node has a verdict, those in service are equal, and clients are served.
     pub(crate) fn check_recovery(&mut self) {
+        // Nodes that return too late in turn each lack a write, and need a person.
+        let is_in_sync = |node: usize| self.status(node).is_some_and(|status| status != Status::OutOfSync);
+        if self.weather == Weather::NewNodes && !(0..self.machines.len()).any(is_in_sync) {
+            return;
+        }
+
         self.after(0..1, |world| world.write(Write::Create));
         self.run_for(90);
         let reads = self.facts.counts.reads;

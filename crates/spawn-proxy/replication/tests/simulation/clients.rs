@@ -9,7 +9,7 @@ use replication::ack::{Ack, Acks, Recipient, Reply, Stage};
 use replication::{Event, Level, Probe, ProbeKind};
 
 use crate::faults::Weather;
-use crate::log::{IDS, index};
+use crate::log::{IDS, Queue, index};
 use crate::service::{ACTION, Response, Write};
 use crate::world::World;
 
@@ -57,10 +57,11 @@ impl World {
         let primary = self.serving().find(|node| self.proxy.links[*node].role.is_primary());
         let (is_rough, key) = (self.weather >= Weather::Rough, self.chance.rng().random_range(0..5));
         let is_one_loss = self.weather == Weather::OneLoss;
+        let shows_losses = is_one_loss || self.weather == Weather::NewNodes;
         match (self.chance.rng().random_range(0..200), primary) {
-            (100..115, _) if is_one_loss => self.write(Write::Edit(key)),
-            (115..130, _) if is_one_loss => self.write(Write::Claim(key)),
-            (130..140, _) if is_one_loss => self.write(Write::Release(key)),
+            (100..115, _) if shows_losses => self.write(Write::Edit(key)),
+            (115..130, _) if shows_losses => self.write(Write::Claim(key)),
+            (130..140, _) if shows_losses => self.write(Write::Release(key)),
             (0..30, _) => self.write(Write::Create),
             (30..55, _) => self.write(Write::Put(key)),
             (55..62, _) => self.write(Write::Delete(key)),
@@ -70,6 +71,7 @@ impl World {
             (75..78, _) if self.policy.has_primary => self.write(Write::FailsLate),
             (78, _) if is_rough => self.write(Write::Crashes),
             (79..81, Some(node)) if is_rough || is_one_loss => self.write(Write::Form(node)),
+            (85..90, _) if self.forbids_late => self.write(Write::Forbidden),
             (81..85, _) => {
                 _ = self.send(Event::Read { probe: Probe::new(ProbeKind::Read, ACTION, 0), is_safe: false })
             }
@@ -78,11 +80,18 @@ impl World {
     }
 
     pub(crate) fn write(&mut self, write: Write) {
+        // An empty list takes no writes.
+        if !self.log.queues.iter().any(Queue::is_subscribed) {
+            return;
+        }
+
         self.log.newest += 1;
         let sequence = self.log.newest;
         self.trace(format_args!("write {sequence} is {write:?}"));
         self.writes.insert(sequence, (write, self.now));
-        self.log.queues.iter_mut().for_each(|queue| _ = queue.writes.insert(sequence, Progress::default()));
+        for queue in self.log.queues.iter_mut().filter(|queue| queue.is_subscribed()) {
+            queue.writes.insert(sequence, Progress::default());
+        }
         self.proxy.clients.writes.insert(sequence, Default::default());
     }
 
@@ -95,7 +104,7 @@ impl World {
             node: &IDS[node],
             access: self.proxy.links[node].role.access(),
             is_up: self.is_usable(node),
-            is_counted: !self.policy.first_answers && self.log.is_active(node),
+            is_counted: !self.policy.first_answers && self.log.is_active(node) && !self.is_leaving(node),
         };
         let nodes: Vec<_> = (0..self.machines.len()).map(recipient).collect();
         let mut writes = std::mem::take(&mut self.proxy.clients.writes);
@@ -119,7 +128,9 @@ impl World {
         level.settle(&self.proxy.floor);
         let fits = |node: &usize| {
             let role = &self.proxy.links[*node].role;
-            level.is_reached_by(role) && showing.as_ref().is_none_or(|only| Arc::ptr_eq(only, role))
+            !self.is_leaving(*node)
+                && level.is_reached_by(role)
+                && showing.as_ref().is_none_or(|only| Arc::ptr_eq(only, role))
         };
         let candidates: Vec<_> = self.serving().filter(fits).collect();
         let Some(node) = self.chance.choose(&candidates) else {

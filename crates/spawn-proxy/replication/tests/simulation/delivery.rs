@@ -21,6 +21,8 @@ pub(crate) enum Phase {
     Busy,
     Refused(Response),
     Answered(Response),
+    /// The state machine knows that the answer waits.
+    Withheld(Response),
 }
 
 impl World {
@@ -32,7 +34,7 @@ impl World {
         }
         let sequence = self.log.queues[node].in_flight.unwrap_or(self.log.first_pending(node));
         let delivery = Delivery { node: &IDS[node], sequence };
-        let is_copied = self.log.clone.is_some_and(|(from, _, since)| from == node && sequence >= since);
+        let last = self.log.newest.min(self.log.last_for(node));
         let (phase, is_held) = match std::mem::take(&mut self.proxy.links[node].phase) {
             _ if !self.log.is_active(node) => return false,
             Phase::Refused(response) => match self.send(Event::Refused { delivery, status: response.status })
@@ -41,11 +43,17 @@ impl World {
                 Some(_) => (Phase::Answered(response), false),
                 None => (self.fail(node, sequence, &response), false),
             },
-            Phase::Answered(response) => match self.proxy.group.turn(self.now, delivery, &self.log) {
-                Turn::Waits if self.policy.has_primary => (Phase::Answered(response), true),
-                turn => (self.finish(node, sequence, &response, turn == Turn::Leads), false),
-            },
-            _ if sequence > self.log.newest || is_copied || !self.is_usable(node) => return false,
+            Phase::Answered(response) if self.must_wait(delivery) => {
+                self.send(Event::Withheld { delivery, status: response.status });
+                (Phase::Withheld(response), false)
+            }
+            Phase::Answered(response) | Phase::Withheld(response) => {
+                match self.proxy.group.turn(self.now, delivery, &self.log) {
+                    Turn::Waits if self.policy.has_primary => (Phase::Withheld(response), true),
+                    turn => (self.finish(node, sequence, &response, turn == Turn::Leads), false),
+                }
+            }
+            _ if sequence > last || !self.is_usable(node) => return false,
             _ if self.proxy.group.may_send(self.now, delivery, &self.log) => {
                 if self.takes_turns(node, sequence) && *self.proxy.baton.get_or_insert(node) != node {
                     return false;
@@ -59,6 +67,10 @@ impl World {
         }
         (self.proxy.links[node].phase, self.proxy.links[node].is_held) = (phase, is_held);
         true
+    }
+
+    fn must_wait(&self, delivery: Delivery<'_>) -> bool {
+        self.policy.has_primary && self.proxy.group.turn(self.now, delivery, &self.log) == Turn::Waits
     }
 
     fn takes_turns(&self, node: usize, sequence: u64) -> bool {
@@ -81,6 +93,7 @@ impl World {
                 (status, until) if now < until => Response::of(status),
                 _ => machine.data.apply(node, sequence, write, now, machine.is_upgraded),
             };
+            world.check_delivery(node);
             let delay = if write == Write::Import && response.is_stored { 11_000..12_000 } else { 1..30 };
             world.in_proxy_after(delay, move |world| {
                 let machine = &mut world.machines[node];
@@ -125,13 +138,19 @@ impl World {
         let client_waits = self.proxy.clients.waits_for(sequence);
         let decision =
             self.send(Event::Failed { delivery: Delivery { node: &IDS[node], sequence }, client_waits });
-        if decision == Some(Decision::Reject) {
+        // The log rejects no write that an absent node has finished.
+        let is_stuck =
+            decision == Some(Decision::Reject) && self.log.at_absent_nodes(sequence).next().is_some();
+        if decision == Some(Decision::Reject) && !is_stuck {
             let all = self.record().queues.iter_mut().filter_map(|queue| queue.writes.get_mut(&sequence));
             all.filter(|own| own.state == DeliveryState::Pending)
                 .for_each(|own| own.state = DeliveryState::Rejected);
+            self.log.rejected.insert(sequence);
             self.proxy.clients.report(node, sequence, Stage::Rejected, response, false);
             self.send(Event::Rejected(sequence));
-        } else if decision == Some(Decision::GiveUp) || response.status == 500 && attempts >= 10 {
+        } else if decision == Some(Decision::GiveUp)
+            || (response.status == 500 || is_stuck && response.status != 429) && attempts >= 10
+        {
             self.send(Event::GaveUp(Delivery { node: &IDS[node], sequence }));
             self.record().progress(node, sequence).state = DeliveryState::Dead;
             self.proxy.clients.report(node, sequence, Stage::Finished, &Response::of(0), false);

@@ -16,6 +16,10 @@ pub(crate) enum Weather {
     Takeover = 0,
     /// One node is emptied or restored, once, seen or unseen. All else is `Calm`.
     OneLoss = 1,
+    /// Nodes leave the list, and return while the log has their writes. All else is `Calm`.
+    Returns = 2,
+    /// They also return too late, and empty nodes are added or replace all others. The proxy may crash.
+    NewNodes = 3,
     /// Nothing that makes a node differ, or leaves doubt.
     Calm = 5,
     /// Crashes, lost answers, full disks, and requests that nodes handle differently.
@@ -24,6 +28,12 @@ pub(crate) enum Weather {
     Losses = 13,
     /// That happens between two health checks too.
     UnseenLosses = 17,
+}
+
+impl Weather {
+    pub(crate) fn costs_no_node(self) -> bool {
+        matches!(self, Self::Calm | Self::Returns)
+    }
 }
 
 impl World {
@@ -43,6 +53,13 @@ impl World {
             2 => machine.has_logged_out = true,
             // A deploy.
             3 if self.policy.has_primary && millis < 1000 => machine.refusal = (404, end),
+            3 if self.policy.has_primary
+                && millis < 2000
+                && self.weather >= Weather::Rough
+                && !self.forbids_late =>
+            {
+                machine.refusal = (403, end)
+            }
             3 => machine.refusal = (429, end),
             4 => _ = self.send(Event::Operator(&IDS[node], Command::MakePrimary)),
             5 => machine.refusal = (500, end),

@@ -11,6 +11,7 @@ mod checks;
 mod clients;
 mod delivery;
 mod faults;
+mod list;
 mod log;
 mod script;
 mod scripted;
@@ -41,7 +42,7 @@ fn history(seed: u64, weather: Weather) -> Counts {
         first_answers: rng.random_bool(0.8),
         takes_out: true,
         fails_writes: true,
-        heals: rng.random::<bool>() || weather == Weather::OneLoss,
+        heals: rng.random::<bool>() || matches!(weather, Weather::OneLoss | Weather::NewNodes),
         write_timeout: Duration::from_secs(10),
         grace: Duration::from_secs(2),
         state_page: rng.random_bool(0.25).then(|| StatePage {
@@ -50,6 +51,7 @@ fn history(seed: u64, weather: Weather) -> Counts {
         }),
     };
     let mut world = World::new(nodes, policy, weather, Chance::Random(rng), is_traced());
+    world.forbids_late = world.policy.has_primary && world.chance.rng().random();
 
     // In bursts, so that requests meet each other and the faults.
     for burst in 0..10 {
@@ -60,10 +62,16 @@ fn history(seed: u64, weather: Weather) -> Counts {
         } else if world.chance.rng().random_bool(0.7) {
             world.after(at..at + 400, World::random_fault);
         }
+        if matches!(weather, Weather::Returns | Weather::NewNodes) && world.chance.rng().random_bool(0.5) {
+            world.after(at.saturating_sub(400)..at + 400, World::random_edit);
+        }
     }
     world.after(0..BUSY / 2, |world| world.machines.iter_mut().for_each(|own| own.backup = own.data.clone()));
     if weather == Weather::OneLoss {
         world.after(0..BUSY, World::lose_one_nodes_data);
+    }
+    if weather == Weather::NewNodes && world.chance.rng().random_bool(0.3) {
+        world.after(0..BUSY, |world| world.start_proxy(world.log.clone()));
     }
     world.run_for(BUSY / 1000 + 10);
     world.proxy.records_left = None;
@@ -111,7 +119,7 @@ fn simulate(weather: Weather) {
         panic!("the seeds {failed:?} failed; replay the first with SEED={seed} MUSTER_HISTORIES=1");
     }
 
-    let expects_healing = weather != Weather::Calm && history_count() > 1;
+    let expects_healing = !weather.costs_no_node() && history_count() > 1;
     assert!(!expects_healing || sum(|own| own.healed) > 0, "no history got as far as healing");
 }
 
@@ -143,4 +151,14 @@ fn healing_never_destroys_the_last_copy_after_a_single_loss() {
 #[test]
 fn healing_destroys_nothing_after_a_loss_that_nobody_saw() {
     simulate(Weather::UnseenLosses);
+}
+
+#[test]
+fn nodes_that_leave_the_list_and_return_catch_up_and_stay_in_sync() {
+    simulate(Weather::Returns);
+}
+
+#[test]
+fn no_edit_of_the_list_lets_healing_destroy_a_last_copy_or_doubles_a_write() {
+    simulate(Weather::NewNodes);
 }

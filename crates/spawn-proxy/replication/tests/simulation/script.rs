@@ -159,6 +159,27 @@ impl Cluster {
         self.world.react();
     }
 
+    /// The node has left once it has its pending writes.
+    pub(crate) fn unlist(&mut self, node: usize) {
+        self.world.unlist(node);
+        self.world.react();
+    }
+
+    pub(crate) fn list(&mut self, node: usize) {
+        self.world.list(node);
+        self.world.react();
+    }
+
+    pub(crate) fn add_empty_node(&mut self) {
+        self.world.add_empty_node();
+        self.world.react();
+    }
+
+    pub(crate) fn declare_in_sync(&mut self, node: usize) {
+        self.world.send(Event::Operator(&IDS[node], Command::DeclareInSync));
+        self.world.react();
+    }
+
     /// The proxy sees no absence unless the node is stopped.
     pub(crate) fn wipe(&mut self, node: usize) {
         self.restore(node, Data::default());
@@ -166,6 +187,12 @@ impl Cluster {
 
     pub(crate) fn restore(&mut self, node: usize, backup: Data) {
         self.world.replace_data(node, backup);
+    }
+
+    pub(crate) fn configure(&mut self, policy: Policy) {
+        self.world.policy = policy.clone();
+        self.world.send(Event::Configured(policy));
+        self.world.react();
     }
 
     pub(crate) fn fail_clone(&mut self) {
@@ -207,6 +234,10 @@ impl Cluster {
         self.world.status(node) == Some(Status::OutOfSync)
     }
 
+    pub(crate) fn advice(&self, node: usize) -> String {
+        self.world.proxy.group.next_step(&IDS[node], &self.world.log)
+    }
+
     pub(crate) fn is_cloning(&self, from: usize, to: usize) -> bool {
         self.world.log.clone.is_some_and(|(source, target, _)| source == from && target == to)
     }
@@ -225,7 +256,7 @@ impl Cluster {
         let is_in_flight = self.world.log.queues[node].in_flight == Some(write);
         match &self.world.proxy.links[node].phase {
             // A final response is not in the log while it waits for the primary's.
-            Phase::Answered(response) if is_in_flight => response.status,
+            Phase::Withheld(response) if is_in_flight => response.status,
             _ => self.progress(node, write).status,
         }
     }

@@ -30,6 +30,10 @@ pub(crate) enum Write {
     Form(usize),
     /// Adds a row, and then answers 500.
     FailsLate,
+    /// Uses up the id of a row, and then answers 403.
+    Forbidden,
+    /// The same with 404, as for a row whose parent is missing.
+    Orphan,
     /// Makes its handler drop the connection.
     Crashes,
 }
@@ -44,7 +48,12 @@ impl Write {
             Self::Cache => ("PUT", format!("/cache/{sequence}")),
             Self::Private => ("PUT", format!("/private/{sequence}")),
             Self::Form(_) => ("POST", "/form".into()),
-            Self::Create | Self::Import | Self::FailsLate | Self::Crashes => ("POST", "/rows".into()),
+            Self::Create
+            | Self::Import
+            | Self::FailsLate
+            | Self::Forbidden
+            | Self::Orphan
+            | Self::Crashes => ("POST", "/rows".into()),
         }
     }
 }
@@ -77,6 +86,7 @@ pub(crate) struct Data {
     /// For the checks: the writes that were carried out, and whether a fault has destroyed any.
     pub(crate) applied: BTreeSet<u64>,
     pub(crate) is_damaged: bool,
+    pub(crate) applied_twice: Option<u64>,
 }
 
 impl Data {
@@ -120,9 +130,15 @@ impl Data {
                 self.rows.push(sequence);
                 return Response::of(500);
             }
+            Write::Forbidden | Write::Orphan => {
+                self.rows.push(sequence);
+                return Response::of(if write == Write::Forbidden { 403 } else { 404 });
+            }
             Write::Crashes => return Response::of(0),
         }
-        self.applied.insert(sequence);
+        if !self.applied.insert(sequence) {
+            self.applied_twice = Some(sequence);
+        }
         response
     }
 

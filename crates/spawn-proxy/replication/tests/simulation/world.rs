@@ -14,7 +14,7 @@ use crate::checks::Facts;
 use crate::clients::Clients;
 use crate::delivery::Phase;
 use crate::faults::Weather;
-use crate::log::{IDS, Log, Queue, index};
+use crate::log::{IDS, Listing, Log, Queue, index};
 use crate::service::{ACTION, Data, Write};
 
 type Action = Box<dyn FnOnce(&mut World)>;
@@ -25,6 +25,9 @@ pub(crate) struct World {
     pub(crate) agenda: BTreeMap<(Duration, u64), Action>,
     pub(crate) weather: Weather,
     pub(crate) policy: Policy,
+    /// A 403 comes from the service, after it has used up an id. Otherwise it comes from a deploy. Nothing could tell
+    /// the two apart if both met at one write.
+    pub(crate) forbids_late: bool,
     pub(crate) machines: Vec<Machine>,
     /// By sequence, with when it was received.
     pub(crate) writes: BTreeMap<u64, (Write, Duration)>,
@@ -60,7 +63,7 @@ pub(crate) struct Proxy {
     pub(crate) clients: Clients,
     /// The node whose turn it is, where nodes take turns at writes that must not be applied twice.
     pub(crate) baton: Option<usize>,
-    observed: Vec<(NodeId, Observation)>,
+    observed: Option<Vec<(NodeId, Observation)>>,
     wake_at: Duration,
     /// It crashes after so many more records, and leaves this log behind.
     pub(crate) records_left: Option<u32>,
@@ -92,6 +95,7 @@ impl World {
             agenda: BTreeMap::new(),
             weather,
             policy,
+            forbids_late: false,
             machines: vec![Machine::default(); nodes],
             writes: BTreeMap::new(),
             log: Log::default(),
@@ -149,6 +153,10 @@ impl World {
         while (0..self.machines.len()).any(|node| self.proxy.last_log.is_none() && self.deliver(node)) {
             self.observe();
         }
+        if self.proxy.last_log.is_none() {
+            self.finish_drains();
+            self.observe();
+        }
 
         match self.proxy.last_log.take() {
             Some(log) => self.start_proxy(log),
@@ -195,6 +203,10 @@ impl World {
             && !self.machines[node].in_maintenance
     }
 
+    pub(crate) fn is_leaving(&self, node: usize) -> bool {
+        matches!(self.log.queues[node].listing, Listing::Leaving { .. })
+    }
+
     pub(crate) fn serving(&self) -> impl Iterator<Item = usize> {
         (0..self.machines.len())
             .filter(|node| self.is_usable(*node) && self.proxy.links[*node].role.is_trusted())
@@ -208,13 +220,13 @@ impl World {
         let observe = |node: usize| {
             let (link, applied_before) = (&self.proxy.links[node], self.log.first_pending(node));
             link.role.applied_before.store(applied_before, SeqCst);
-            let held_from = self.log.clone.filter(|(from, ..)| *from == node).map(|(.., since)| since);
             let observation = Observation {
                 is_up: !link.is_unhealthy,
                 in_maintenance: self.machines[node].in_maintenance,
                 absences: link.role.absences(),
-                is_copied: held_from.is_some(),
-                last: held_from.map_or(u64::MAX, |first| first - 1),
+                is_draining: self.is_leaving(node),
+                is_copied: self.log.clone.is_some_and(|(from, ..)| from == node),
+                last: self.log.last_for(node),
                 applied_before,
                 is_behind: self.is_late(applied_before),
                 ..Observation::default()
@@ -223,9 +235,9 @@ impl World {
         };
         let observed: Vec<_> =
             (0..self.machines.len()).filter(|node| self.log.is_active(*node)).map(observe).collect();
-        if observed != self.proxy.observed {
+        if self.proxy.observed.as_ref() != Some(&observed) {
             self.step(Event::Nodes(&observed));
-            self.proxy.observed = observed;
+            self.proxy.observed = Some(observed);
         }
     }
 
@@ -244,7 +256,12 @@ impl World {
                 Effect::Evidence { node, sequence, evidence } => {
                     self.record().progress(index(&node), sequence).evidence = evidence
                 }
-                Effect::Record(node, record) => self.record().queues[index(&node)].record = *record,
+                Effect::Record(node, record) => {
+                    let queue = &mut self.record().queues[index(&node)];
+                    queue.record = *record;
+                    queue.arrival = None;
+                    queue.first_missed = None;
+                }
                 Effect::Sample(probes) => self.record().probes = serde_json::to_string(&probes).unwrap(),
                 Effect::RaiseFloor(sequence) => self.proxy.floor.raise(sequence),
                 Effect::AddToFloor { .. } => unreachable!("all writes are in one order"),
@@ -327,6 +344,12 @@ impl World {
     }
 
     fn begin_clone(&mut self, from: usize, to: usize) {
+        // Either may have left since the audit.
+        if !self.log.is_active(from) || !self.log.queues[to].is_subscribed() {
+            self.send(Event::Healed { has_failed: self.log.queues[to].is_inactive });
+            return;
+        }
+
         self.log.queues[to] = Queue { is_inactive: true, ..Queue::default() };
         self.facts.healing = Some((
             self.proxy.starts,

@@ -2,6 +2,8 @@
 //!
 //! The notes stay under the slot of the ended queue. The notes of [`REGISTRY`] say whose they are, so absences are
 //! stored, replayed and saved like any other note. Only the writer changes them.
+//!
+//! An *awaited* node [resumes](super::resume) its old queue when it returns. Any other node gets a new one.
 
 use bytes::Bytes;
 use common::node::NodeId;
@@ -13,7 +15,7 @@ use super::writer::Writer;
 use crate::codec::{Input, put_number};
 use crate::format::encode;
 use crate::format::record::{NoteChange, Slot};
-use crate::{DeliveryState, LogError, Progress};
+use crate::{Arrival, DeliveryState, LogError, Progress};
 
 /// No node gets this slot. Each of its notes has the name of a node as its key, and an [`Absence`] as its value.
 const REGISTRY: Slot = Slot::MAX;
@@ -21,14 +23,18 @@ const REGISTRY: Slot = Slot::MAX;
 const EMPTY: Slot = Slot::MAX - 1;
 /// The key of the note behind [`FileLog::first_missed`](crate::FileLog::first_missed).
 const FIRST_MISSED: &[u8] = b"first-missed";
+/// The key of the note behind [`FileLog::arrival`](crate::FileLog::arrival).
+const ARRIVAL: &[u8] = b"arrival";
 
 /// How the queue of a node ended.
 #[derive(Debug, Clone, Copy)]
-struct Absence {
+pub(super) struct Absence {
     /// The slot that has its notes.
-    slot: Slot,
+    pub(super) slot: Slot,
     /// It may lack this write and all later ones.
-    first_lacking: u64,
+    pub(super) first_lacking: u64,
+    /// It is to get those writes when it returns.
+    pub(super) is_awaited: bool,
 }
 
 impl Absence {
@@ -36,12 +42,18 @@ impl Absence {
         let mut bytes = Vec::new();
         put_number(&mut bytes, self.slot.into());
         put_number(&mut bytes, self.first_lacking);
+        put_number(&mut bytes, self.is_awaited.into());
         bytes.into()
     }
 
     fn decode(bytes: &[u8]) -> Option<Self> {
         let mut input = Input(bytes);
-        Some(Self { slot: input.small().ok()?, first_lacking: input.number().ok()? })
+        let slot = input.small().ok()?;
+        let first_lacking = input.number().ok()?;
+        // Version 0.4 wrote only the two numbers, and ignores the third.
+        let is_awaited = input.number().is_ok_and(|flag| flag == 1);
+
+        Some(Self { slot, first_lacking, is_awaited })
     }
 }
 
@@ -78,14 +90,23 @@ impl State {
             progress.state == DeliveryState::Delivered && progress.evidence.told && has_ended(slot)
         })
     }
+
+    /// See [`FileLog::response_of_absent_node`](crate::FileLog::response_of_absent_node).
+    pub(super) fn response_of_absent_node(&self, sequence: u64) -> Option<(NodeId, Progress)> {
+        self.nodes_of(sequence).find_map(|(slot, progress)| {
+            let name = &self.node(slot)?.name;
+            let has_voted = progress.state == DeliveryState::Delivered && progress.evidence.votes;
+            (has_voted && self.slot(name).is_none()).then(|| (name.clone(), progress))
+        })
+    }
 }
 
 impl Core {
-    fn absence(&self, node: &NodeId) -> Option<Absence> {
+    pub(super) fn absence(&self, node: &NodeId) -> Option<Absence> {
         Absence::decode(self.notes.get(REGISTRY, node.as_str().as_bytes())?)
     }
 
-    fn absences(&self) -> Vec<(NodeId, Absence)> {
+    pub(super) fn absences(&self) -> Vec<(NodeId, Absence)> {
         let decode =
             |(name, absence)| Some((str::from_utf8(name).ok()?.parse().ok()?, Absence::decode(absence)?));
         self.notes.of(REGISTRY).iter().filter_map(decode).collect()
@@ -132,10 +153,32 @@ impl Core {
         }
     }
 
+    pub(super) fn arrival(&self, slot: Slot) -> Option<Arrival> {
+        let note = self.notes.get(slot, ARRIVAL)?;
+        Some(if note == b"new" { Arrival::New } else { Arrival::Resumed })
+    }
+
+    pub(super) fn set_arrival(&mut self, slot: Slot, arrival: Option<Arrival>) {
+        let value = match (self.arrival(slot), arrival) {
+            // A node that leaves and returns before anything has been concluded is still new.
+            (None, None) | (Some(_), Some(_)) => return,
+            (Some(_), None) => None,
+            (None, Some(Arrival::New)) => Some("new".into()),
+            (None, Some(Arrival::Resumed)) => Some("resumed".into()),
+        };
+        self.change_notes(slot, NoteChange::of(ARRIVAL.into(), value));
+    }
+
     /// Keeps the notes of a node whose queue is about to end.
-    pub(super) fn begin_absence(&mut self, node: &NodeId, slot: Slot) {
+    pub(super) fn begin_absence(&mut self, node: &NodeId, slot: Slot, is_awaited: bool) {
         let first_lacking = self.state.first_lacking(slot);
-        self.set_absence(node, Some(Absence { slot, first_lacking }));
+        // Otherwise it lacks writes that its cursor has passed.
+        let has_whole_queue = self.state.node(slot).is_some_and(|node| !node.parked && node.source.is_none());
+
+        self.set_absence(
+            node,
+            Some(Absence { slot, first_lacking, is_awaited: is_awaited && has_whole_queue }),
+        );
     }
 
     /// Gives the notes of an absent node to the slot that it is about to get.
@@ -183,7 +226,7 @@ impl Writer {
     }
 
     /// Makes all of the changes durably, or none.
-    fn store_absences(&mut self, changes: &[(&NodeId, Option<Absence>)]) -> Result<(), LogError> {
+    pub(super) fn store_absences(&mut self, changes: &[(&NodeId, Option<Absence>)]) -> Result<(), LogError> {
         self.answers_first();
 
         let mut core = self.shared.core();
@@ -202,5 +245,16 @@ impl Writer {
         }
         core.prune_notes();
         written.map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_absence_of_release_0_4_opens_and_is_not_awaited() {
+        let absence = Absence::decode(&[3, 7]).expect("a slot and a write");
+        assert_eq!((absence.slot, absence.first_lacking, absence.is_awaited), (3, 7, false));
     }
 }

@@ -113,6 +113,7 @@ impl Batch {
             | Command::Unsubscribe { .. }
             | Command::Rename { .. }
             | Command::Forget { .. }
+            | Command::StopAwaiting { .. }
             | Command::Discard { .. }
             | Command::Rewind { .. }
             | Command::Park { .. }

@@ -122,12 +122,12 @@ impl Writer {
             };
             core.state.slot(from).filter(free).ok_or_else(|| LogError::Node(from.clone()))?
         };
-        self.subscribe(to.clone())?;
+        self.subscribe(to.clone(), false)?;
         let slot = self.shared.core().state.slot(to).ok_or_else(|| LogError::Node(to.clone()))?;
         let record = Record::Clone { slot, from: Some(source), at_ms: self.clock.now_ms() };
         if let Err(error) = self.record(&record) {
             // If this fails too, the next start removes the queue, since it belongs to no active node.
-            let _ = self.unsubscribe(to, true);
+            let _ = self.unsubscribe(to, true, false);
             return Err(error);
         }
         self.apply(record);

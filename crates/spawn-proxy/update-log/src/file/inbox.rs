@@ -49,11 +49,13 @@ pub(crate) enum Command {
     },
     Subscribe {
         node: NodeId,
+        notes_arrival: bool,
         reply: Reply<Result<(), LogError>>,
     },
     Unsubscribe {
         node: NodeId,
         discard: bool,
+        is_awaited: bool,
         reply: Reply<Result<u64, UnsubscribeError>>,
     },
     Rename {
@@ -63,6 +65,11 @@ pub(crate) enum Command {
     },
     Forget {
         node: NodeId,
+        reply: Reply<Result<(), LogError>>,
+    },
+    StopAwaiting {
+        node: NodeId,
+        may_have_any_write: bool,
         reply: Reply<Result<(), LogError>>,
     },
     Rewind {

@@ -8,24 +8,31 @@ use super::redelivery;
 use super::writer::Writer;
 use crate::format::encode;
 use crate::format::record::{Record, Slot};
-use crate::{LogError, UnsubscribeError};
+use crate::{Arrival, LogError, UnsubscribeError};
 
 impl Writer {
     /// Runs a command that must be written alone.
     pub(super) fn alone(&mut self, command: Command) {
         // Send errors are ignored: the caller may be gone.
         match command {
-            Command::Subscribe { node, reply } => {
-                let _ = reply.send(self.subscribe(node));
+            Command::Subscribe { node, notes_arrival, reply } => {
+                let resumable = self.shared.core().resumable_absence(&node);
+                let _ = reply.send(match resumable {
+                    Some(absence) => self.resume(&node, absence),
+                    None => self.subscribe(node, notes_arrival),
+                });
             }
-            Command::Unsubscribe { node, discard, reply } => {
-                let _ = reply.send(self.unsubscribe(&node, discard));
+            Command::Unsubscribe { node, discard, is_awaited, reply } => {
+                let _ = reply.send(self.unsubscribe(&node, discard, is_awaited));
             }
             Command::Rename { old, new, reply } => {
                 let _ = reply.send(self.rename(&old, &new));
             }
             Command::Forget { node, reply } => {
                 let _ = reply.send(self.forget(&node));
+            }
+            Command::StopAwaiting { node, may_have_any_write, reply } => {
+                let _ = reply.send(self.stop_awaiting(&node, may_have_any_write));
             }
             Command::Discard { node, reply } => {
                 let _ = reply.send(self.discard(&node));
@@ -49,7 +56,8 @@ impl Writer {
         }
     }
 
-    pub(super) fn subscribe(&mut self, node: NodeId) -> Result<(), LogError> {
+    /// Gives a node a new queue, which begins with the next write.
+    pub(super) fn subscribe(&mut self, node: NodeId, notes_arrival: bool) -> Result<(), LogError> {
         let (known, slot, count) = {
             let core = self.shared.core();
             (core.state.slot(&node).is_some(), core.state.next_slot(), core.state.subscribed().len())
@@ -63,7 +71,13 @@ impl Writer {
         }
 
         // The notes go into the same frame as the record, so a crash leaves both or neither.
-        self.shared.core().prepare_return(&node, slot);
+        let mut core = self.shared.core();
+        core.prepare_return(&node, slot);
+        if notes_arrival && core.absence(&node).is_none() {
+            core.set_arrival(slot, Some(Arrival::New));
+        }
+        drop(core);
+
         let record = Record::Subscribe { slot, name: node.to_string() };
         self.record(&record).inspect_err(|_| self.shared.core().cancel_return(slot))?;
 
@@ -94,7 +108,12 @@ impl Writer {
         Ok(())
     }
 
-    pub(super) fn unsubscribe(&mut self, node: &NodeId, discard: bool) -> Result<u64, UnsubscribeError> {
+    pub(super) fn unsubscribe(
+        &mut self,
+        node: &NodeId,
+        discard: bool,
+        is_awaited: bool,
+    ) -> Result<u64, UnsubscribeError> {
         let slot = self.shared.core().state.slot(node).ok_or_else(|| LogError::Node(node.clone()))?;
         let pending = self.shared.core().state.node(slot).map_or(0, |node| node.pending);
         if pending > 0 && !discard {
@@ -102,10 +121,13 @@ impl Writer {
         }
         redelivery::end_dead_letter_retries(&self.shared, node)?;
 
-        self.shared.core().begin_absence(node, slot);
+        self.shared.core().begin_absence(node, slot, is_awaited);
         let record = Record::Unsubscribe { slot };
         self.record(&record).inspect_err(|_| self.shared.core().prune_notes())?;
-        Ok(self.drop_pending(slot, record))
+
+        let discarded = self.drop_pending(slot, record);
+        self.shared.core().doubt_attempts(slot);
+        Ok(discarded)
     }
 
     fn discard(&mut self, node: &NodeId) -> Result<u64, LogError> {

@@ -26,6 +26,7 @@ mod query;
 mod read;
 pub(crate) mod recover;
 mod redelivery;
+mod resume;
 mod rewind;
 mod segment;
 pub(crate) mod shared;

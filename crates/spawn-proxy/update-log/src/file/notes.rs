@@ -87,7 +87,7 @@ impl Notes {
         Ok(())
     }
 
-    /// Needs no entries in the pages, since a slot is never used again.
+    /// Needs no entries in the pages, since a slot without notes is never used again.
     pub(crate) fn retain(&mut self, keep: impl Fn(Slot) -> bool) {
         for (_, dropped) in self.by_slot.extract_if(|slot, _| !keep(*slot)) {
             self.bytes -= dropped.iter().map(|(key, value)| size(key, value)).sum::<u64>();

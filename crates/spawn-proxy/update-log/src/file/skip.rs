@@ -24,6 +24,10 @@ impl Writer {
     /// first append.
     pub(super) fn skip_to(&mut self, next: u64) -> Result<u64, LogError> {
         let (first, received_ms) = (self.shared.core().state.next(), self.clock.now_ms());
+        if first < next {
+            self.stop_awaiting_all()?;
+        }
+
         let mut encoded = stand_in(received_ms);
         for from in (first..next).step_by(PER_FRAME) {
             let (mut frame, mut places) = (frame::begin(), Vec::new());

@@ -162,6 +162,9 @@ impl State {
             Record::Rejected { sequence, status } => {
                 self.reject(sequence, status);
             }
+            Record::Subscribe { slot, name } if self.nodes.contains_key(&slot) => {
+                self.readmit(slot, &name)?
+            }
             Record::Subscribe { slot, name } => {
                 self.insert(slot, &name, self.next)?;
                 self.next_slot = self.next_slot.max(slot + 1);
@@ -302,6 +305,7 @@ impl State {
 
     /// Ends a subscription; returns how many writes were discarded.
     pub(crate) fn unsubscribe(&mut self, slot: Slot) -> u64 {
+        self.doubt_sent(|sent_to| sent_to == slot);
         let count = self.discard(slot, self.next);
         if let Some(node) = self.nodes.get_mut(&slot).filter(|node| node.until.is_none() || node.parked) {
             node.until = node.until.or(Some(self.next));
@@ -309,6 +313,18 @@ impl State {
             self.names.remove(&node.name);
         }
         count
+    }
+
+    /// Takes an ended subscription up again. It is parked, until the rewind that follows.
+    fn readmit(&mut self, slot: Slot, name: &str) -> Decoded<()> {
+        let name: NodeId = name.parse().map_err(|_| Corrupt("invalid node name"))?;
+        let ended = self.nodes.get_mut(&slot).filter(|node| node.until.is_some() && !node.parked);
+        let node = ended.ok_or(Corrupt("a slot is subscribed twice"))?;
+
+        node.name = name.clone();
+        node.parked = true;
+        self.names.insert(name, slot);
+        Ok(())
     }
 
     /// Renames a node.

@@ -424,10 +424,15 @@ impl Writer {
 
     /// Writes and syncs one record, after the queued outcomes. The caller applies it.
     pub(super) fn record(&mut self, record: &Record) -> Result<(), LogError> {
+        self.record_all(std::slice::from_ref(record))
+    }
+
+    /// The same for several records, of which a crash leaves all or none.
+    pub(super) fn record_all(&mut self, records: &[Record]) -> Result<(), LogError> {
         self.answers_first();
         let outcomes = std::mem::take(&mut self.shared.core().outcomes);
         let mut frame = frame::begin();
-        outcomes.iter().chain([record]).for_each(|record| encode::encode(&mut frame, record));
+        outcomes.iter().chain(records).for_each(|record| encode::encode(&mut frame, record));
         self.write(&mut frame, outcomes, true).map(drop)
     }
 

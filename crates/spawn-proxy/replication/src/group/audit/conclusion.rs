@@ -6,7 +6,7 @@ use super::{AgreedState, Audit};
 use crate::comparison::{Comparison, Difference};
 use crate::finding::Finding;
 use crate::group::Step;
-use crate::replica::NotedDifference;
+use crate::replica::{NotedDifference, Replica};
 use crate::row::Row;
 
 impl Step<'_> {
@@ -31,7 +31,10 @@ impl Step<'_> {
         for (node, finding) in self.note_differences(audit) {
             self.take_out(node, finding);
         }
-        for node in audit.participants() {
+        // Newcomers are last, since only a node that is checked by then can vouch for them.
+        let mut oldest_first: Vec<usize> = audit.participants().collect();
+        oldest_first.sort_by_key(|node| self.group.replicas[*node].is_newcomer());
+        for node in oldest_first {
             self.conclude_for(node, audit);
         }
 
@@ -134,7 +137,9 @@ impl Step<'_> {
     fn prune_sample(&mut self, audit: &Audit) {
         let group = &mut *self.group;
         // What only the target of a clone may have must also forbid the next attempt to overwrite it.
-        let is_anyone_unasked = group.healing.has_inactive_target();
+        // And newcomers lack a resource whether or not it has been deleted.
+        let is_anyone_unasked =
+            group.healing.has_inactive_target() || group.replicas.iter().all(Replica::is_newcomer);
 
         for row in audit.rows.iter().filter(|row| row.is_current) {
             let is_gone = !is_anyone_unasked && group.nodes().all(|node| row.is_lacked_by(node));

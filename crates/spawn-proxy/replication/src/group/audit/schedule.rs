@@ -25,7 +25,9 @@ impl Step<'_> {
     /// A full audit if there is a reason for one, and otherwise the routine comparison of the state page, if it is due.
     pub(super) fn begin_audit(&mut self) -> Option<Audit> {
         let repair_due = self.review_repairs();
-        let has_nothing_to_compare = self.group.replicas.len() < 2 && repair_due.is_none();
+        // A single newcomer can still show that it has what its predecessors had.
+        let has_newcomer = self.group.replicas.iter().any(Replica::is_newcomer);
+        let has_nothing_to_compare = self.group.replicas.len() < 2 && repair_due.is_none() && !has_newcomer;
         if !self.group.policy.takes_out || has_nothing_to_compare {
             return None;
         }
@@ -151,6 +153,14 @@ mod tests {
 
         fn stored(&self, _: &NodeId) -> Stored {
             Stored { probes: vec![Probe::new(ProbeKind::Made, "/a", 1)], newest: 1, ..Stored::default() }
+        }
+
+        fn response_of_absent_node(&self, _: u64) -> Option<(NodeId, Progress)> {
+            None
+        }
+
+        fn can_send_once(&self, _: &NodeId, _: u64) -> bool {
+            false
         }
     }
 

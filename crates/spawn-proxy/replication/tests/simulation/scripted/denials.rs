@@ -1,4 +1,5 @@
-//! A node responds with 404 for a moment while it is deployed. That must cost neither a write nor a node.
+//! A node denies writes for a moment while it is deployed, and a service may deny one after it has used up an id. Neither
+//! must cost a write or a node.
 
 use crate::faults::Weather;
 use crate::script::{A, B, C, Cluster, GRACE, primary_mode};
@@ -133,4 +134,79 @@ fn a_denial_is_not_final_if_maintenance_began_while_the_write_was_in_flight() {
     cluster.finish();
     assert!(cluster.has_applied(A, row));
     assert_eq!(cluster.serving(), [A, B]);
+}
+
+#[test]
+fn a_denial_that_uses_up_an_id_does_so_once_on_every_node() {
+    for denied in [Write::Forbidden, Write::Orphan] {
+        let mut cluster = Cluster::new(3, primary_mode(), Weather::Calm);
+        let rows = [denied, Write::Create].map(|write| cluster.write(write));
+
+        cluster.settle();
+        assert!([A, B, C].iter().all(|node| cluster.data(*node).rows == rows), "{denied:?}");
+        cluster.finish();
+    }
+}
+
+#[test]
+fn a_forbidden_write_also_reaches_the_nodes_that_are_away() {
+    let mut cluster = Cluster::new(3, primary_mode(), Weather::Returns);
+    cluster.stop(B);
+    cluster.unlist(C);
+    let rows = [Write::Forbidden, Write::Create].map(|write| cluster.write(write));
+    cluster.settle();
+
+    cluster.start(B);
+    cluster.list(C);
+    cluster.settle();
+    assert!([A, B, C].iter().all(|node| cluster.data(*node).rows == rows));
+}
+
+#[test]
+fn a_short_deploy_of_the_primary_costs_nothing_whatever_its_status() {
+    for status in [401, 403, 404, 405] {
+        let mut cluster = Cluster::new(3, primary_mode(), Weather::Calm);
+        cluster.refuse_writes(A, status);
+        let row = cluster.write(Write::Create);
+        cluster.wait(GRACE / 2);
+        cluster.accept_writes(A);
+
+        cluster.settle();
+        assert!(cluster.is_acknowledged(row), "{status}");
+        assert!([A, B, C].iter().all(|node| cluster.data(*node).rows == [row]), "{status}");
+    }
+}
+
+#[test]
+fn a_primary_that_alone_keeps_to_404_is_outvoted() {
+    let mut cluster = Cluster::new(3, primary_mode(), Weather::Rough);
+    cluster.refuse_writes(A, 404);
+    let row = cluster.write(Write::Create);
+
+    cluster.settle();
+    assert!(cluster.is_acknowledged(row));
+    assert_eq!(cluster.serving(), [B, C]);
+}
+
+#[test]
+fn one_node_does_not_outvote_two_that_keep_to_404() {
+    let mut cluster = Cluster::new(3, primary_mode(), Weather::Rough);
+    [A, B].into_iter().for_each(|node| cluster.refuse_writes(node, 404));
+    let row = cluster.write(Write::Create);
+
+    cluster.settle();
+    assert!(!cluster.is_acknowledged(row));
+    assert_eq!(cluster.serving(), [A, B]);
+}
+
+/// As when a user has logged out by a link, which only the primary has seen.
+#[test]
+fn no_node_that_serves_has_a_write_that_the_primary_keeps_forbidding() {
+    let mut cluster = Cluster::new(3, primary_mode(), Weather::Rough);
+    cluster.refuse_writes(A, 403);
+    let row = cluster.write(Write::Create);
+
+    cluster.settle();
+    assert!(!cluster.is_acknowledged(row) && !cluster.has_applied(C, row));
+    assert_eq!(cluster.serving(), [A, C]);
 }

@@ -7,3 +7,4 @@ mod crashes;
 mod denials;
 mod healing;
 mod last_node;
+mod list;

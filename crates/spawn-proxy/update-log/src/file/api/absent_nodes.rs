@@ -5,7 +5,7 @@ use common::queue::Sequence;
 
 use crate::file::FileLog;
 use crate::file::inbox::Command;
-use crate::{LogError, LogFuture};
+use crate::{Arrival, LogError, LogFuture, Progress};
 
 impl FileLog {
     /// The nodes whose queue has ended and whose notes are kept, the longest absent first.
@@ -24,6 +24,37 @@ impl FileLog {
         self.shared.core().state.is_answered_by_absent_node(sequence.0)
     }
 
+    /// An absent node that finished a write while it had a vote, and how.
+    pub fn response_of_absent_node(&self, sequence: Sequence) -> Option<(NodeId, Progress)> {
+        self.shared.core().state.response_of_absent_node(sequence.0)
+    }
+
+    /// Whether an absent node is expected back, since its queue was [suspended](Self::suspend).
+    pub fn is_awaited(&self, node: &NodeId) -> bool {
+        self.shared.core().absence(node).is_some_and(|absence| absence.is_awaited)
+    }
+
+    /// Whether a node is awaited, the log still has all writes that it lacks, and none of them may have reached it.
+    pub fn would_catch_up(&self, node: &NodeId) -> bool {
+        self.shared.core().resumable_absence(node).is_some()
+    }
+
+    /// An absent node is not to catch up when it returns. With `may_have_any_write`, it is no longer known which writes it
+    /// lacks, so its [`first_missed`](Self::first_missed) becomes the first of all. Durable when it resolves.
+    ///
+    /// # Errors
+    /// [`LogError::Node`] if the node is not absent.
+    pub fn stop_awaiting(
+        &self,
+        node: &NodeId,
+        may_have_any_write: bool,
+    ) -> LogFuture<'_, Result<(), LogError>> {
+        let node = node.clone();
+        Box::pin(
+            async move { self.ask(|reply| Command::StopAwaiting { node, may_have_any_write, reply }).await? },
+        )
+    }
+
     /// Removes the notes of an absent node, so that it is unknown. Durable when it resolves.
     ///
     /// # Errors
@@ -37,6 +68,20 @@ impl FileLog {
     /// stays, until [`set_first_missed`](Self::set_first_missed) or a clone to the node removes it.
     pub fn first_missed(&self, node: &NodeId) -> Option<Sequence> {
         self.shared.core().first_missed(node).map(Sequence)
+    }
+
+    /// How a subscribed node came by its queue, until [`clear_arrival`](Self::clear_arrival).
+    pub fn arrival(&self, node: &NodeId) -> Option<Arrival> {
+        let core = self.shared.core();
+        core.arrival(core.state.slot(node)?)
+    }
+
+    /// Removes the [`arrival`](Self::arrival) of a subscribed node. That is stored like a note.
+    pub fn clear_arrival(&self, node: &NodeId) {
+        let mut core = self.shared.core();
+        if let Some(slot) = core.state.slot(node) {
+            core.set_arrival(slot, None);
+        }
     }
 
     /// Sets or removes the [`first_missed`](Self::first_missed) of a subscribed node. It is stored like a note.

@@ -5,14 +5,25 @@ use common::queue::Sequence;
 
 use crate::file::FileLog;
 use crate::file::inbox::Command;
-use crate::{LogError, LogFuture, NodeQueue, RewindError, UnsubscribeError};
+use crate::{Evidence, LogError, LogFuture, NodeQueue, RewindError, UnsubscribeError};
 
 impl FileLog {
     /// Starts queueing writes for `node`, from the next append on. Durable when it resolves. Does nothing if
-    /// the node is already subscribed. An [absent](Self::absent_nodes) node gets its notes back.
+    /// the node is already subscribed. An [absent](Self::absent_nodes) node gets its notes back, and one that
+    /// [would catch up](Self::would_catch_up) also gets the writes that it has missed.
     pub fn subscribe(&self, node: &NodeId) -> LogFuture<'_, Result<(), LogError>> {
         let node = node.clone();
-        Box::pin(async move { self.ask(|reply| Command::Subscribe { node, reply }).await? })
+        Box::pin(
+            async move { self.ask(|reply| Command::Subscribe { node, notes_arrival: false, reply }).await? },
+        )
+    }
+
+    /// The same for a log that has had nodes before. If this one is unknown, its [`arrival`](Self::arrival) says so.
+    pub fn subscribe_late(&self, node: &NodeId) -> LogFuture<'_, Result<(), LogError>> {
+        let node = node.clone();
+        Box::pin(
+            async move { self.ask(|reply| Command::Subscribe { node, notes_arrival: true, reply }).await? },
+        )
     }
 
     /// Stops queueing writes for `node`. Durable when it resolves; returns how many writes were discarded.
@@ -21,7 +32,15 @@ impl FileLog {
     /// [`UnsubscribeError::Pending`] if writes are pending and `discard` is false; nothing is changed.
     pub fn unsubscribe(&self, node: &NodeId, discard: bool) -> LogFuture<'_, Result<u64, UnsubscribeError>> {
         let node = node.clone();
-        Box::pin(async move { self.ask(|reply| Command::Unsubscribe { node, discard, reply }).await? })
+        let command = move |reply| Command::Unsubscribe { node, discard, is_awaited: false, reply };
+        Box::pin(async move { self.ask(command).await? })
+    }
+
+    /// The same for a node that is expected back. It is then [awaited](Self::is_awaited), unless it is parked.
+    pub fn suspend(&self, node: &NodeId, discard: bool) -> LogFuture<'_, Result<u64, UnsubscribeError>> {
+        let node = node.clone();
+        let command = move |reply| Command::Unsubscribe { node, discard, is_awaited: true, reply };
+        Box::pin(async move { self.ask(command).await? })
     }
 
     /// Moves `old`'s cursor and pending writes to `new`, which must not be subscribed. Drops `new`'s dead
@@ -72,6 +91,22 @@ impl FileLog {
     /// The queue of one node; `None` when it is not subscribed.
     pub fn queue(&self, node: &NodeId) -> Option<NodeQueue> {
         self.shared.core().queue(node)
+    }
+
+    /// The newest write from `from` on that `node` may have applied, in this queue or an earlier one. One that is not in
+    /// flight must pass `counts`, which must not call the log.
+    pub fn newest_sent(
+        &self,
+        node: &NodeId,
+        from: Sequence,
+        counts: &dyn Fn(Evidence) -> bool,
+    ) -> Option<Sequence> {
+        self.shared.core().newest_sent(node, from.0, counts).map(Sequence)
+    }
+
+    /// The oldest write that a [`rewind`](Self::rewind) can reach.
+    pub fn oldest_stored(&self) -> Sequence {
+        Sequence(self.shared.core().state.first())
     }
 
     /// Whether `node` certainly has a write: it has finished it, and the log knows of no dead letter for it.

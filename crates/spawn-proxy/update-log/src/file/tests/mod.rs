@@ -12,6 +12,7 @@ mod mem;
 mod model;
 mod notes;
 mod redelivery;
+mod resume;
 mod retain;
 mod rewind;
 mod script;

@@ -1,0 +1,105 @@
+//! `sync`: resends the log to a node.
+
+use std::sync::Arc;
+
+use common::node::NodeId;
+use common::queue::Sequence;
+use http::StatusCode;
+use replication::{Command, Event, Fingerprint, Reason};
+use update_log::{Evidence, RewindError};
+
+use super::complete::finish_detached;
+use super::fault::Fault;
+use super::query::Query;
+use crate::nodes::Nodes;
+use crate::state::Shared;
+
+/// Whether a node may be sent writes that it has already.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Repeats {
+    Allowed,
+    Refused,
+    /// The caller has not said. One who repairs a node that has missed writes does not expect any that do harm.
+    UnlessUnexpected,
+}
+
+impl Repeats {
+    /// # Errors
+    /// 400 if `repeat` is neither `true` nor `false`.
+    pub(super) fn of(query: &Query) -> Result<Self, Fault> {
+        match query.get("repeat") {
+            Some("true") => Ok(Self::Allowed),
+            Some("false") => Ok(Self::Refused),
+            Some(_) => Err(Fault::unrecognized("repeat", "Use true or false")),
+            None => Ok(Self::UnlessUnexpected),
+        }
+    }
+}
+
+/// New writes are queued behind the resent ones, because this begins while no delivery to the node is in flight.
+pub(super) async fn sync(
+    nodes: &Arc<Nodes>,
+    id: &NodeId,
+    from: Option<Sequence>,
+    repeats: Repeats,
+) -> Result<(), Fault> {
+    let shared = &nodes.shared;
+    if shared.table.load().get(id).is_none() {
+        return Err(Fault::no_record());
+    }
+    let next = *shared.log.tail().borrow();
+    if from.is_some_and(|from| from > next) {
+        let info = format!("The next write is {next}: a sync cannot start after that");
+        return Err(Fault::unrecognized("from", info));
+    }
+
+    let job = rewind(shared.clone(), id.clone(), from, repeats);
+    let (nodes, node) = (nodes.clone(), id.clone());
+    let ran = finish_detached(async move { nodes.run_while_idle(&node, job).await }).await?;
+    let pending = ran.map_err(|error| Fault::not_idle(error, id))??;
+
+    tracing::warn!(node = %id, pending, from = from.map(|from| from.0), "resending the log to the node");
+    Ok(())
+}
+
+/// Returns the number of pending writes.
+async fn rewind(
+    shared: Arc<Shared>,
+    id: NodeId,
+    from: Option<Sequence>,
+    repeats: Repeats,
+) -> Result<u64, Fault> {
+    let first = from.unwrap_or_else(|| shared.log.oldest_stored());
+    if let Some(sequence) = unwanted_repeat(&shared, &id, first, repeats) {
+        let info = format!(
+            "{id} has got write {sequence} already. Clone another node to it instead, or add repeat=true if repeats do no harm"
+        );
+        return Err(Fault::new(StatusCode::CONFLICT, "The node would apply a write twice", info));
+    }
+
+    let pending = shared.log.rewind(&id, from).await.map_err(|error| match error {
+        RewindError::Gone(first) => Fault::Trimmed(first),
+        RewindError::Log(error) => Fault::log(&error),
+    })?;
+
+    let resent_from = from.or_else(|| shared.log.queue(&id).map(|queue| queue.cursor.low()));
+    shared.driver().send(Event::Operator(&id, Command::Resend(resent_from.map(|from| from.0))));
+    Ok(pending)
+}
+
+/// A write that the node would get again, against the caller's wish.
+fn unwanted_repeat(shared: &Shared, id: &NodeId, from: Sequence, repeats: Repeats) -> Option<Sequence> {
+    let has_missed_writes = || {
+        let out_of_sync = shared.driver().inspect(|group| group.report(id)?.out_of_sync);
+        out_of_sync.is_some_and(|out_of_sync| out_of_sync.finding.reason == Reason::Missed)
+    };
+    let does_harm_twice = |evidence: Evidence| !Fingerprint(evidence.fingerprint).is_idempotent();
+
+    match repeats {
+        Repeats::Refused => shared.log.newest_sent(id, from, &|_| true),
+        Repeats::UnlessUnexpected if has_missed_writes() => {
+            shared.log.newest_sent(id, from, &does_harm_twice)
+        }
+        Repeats::UnlessUnexpected | Repeats::Allowed => None,
+    }
+}

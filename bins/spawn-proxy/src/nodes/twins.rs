@@ -1,0 +1,137 @@
+//! Twins: two addresses that lead to the same server, such as a name and its IP address. The log takes them for two
+//! nodes, so that server would get every write twice.
+
+use std::collections::{HashMap, HashSet};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use common::node::{Node, NodeId};
+use futures_util::{StreamExt, stream};
+
+use super::addresses::AddressError;
+use super::plan::{self, Step};
+use super::{ChangeError, Editor, NodeChange, Nodes};
+use crate::state::Shared;
+use crate::upstream::table::NodeEntry;
+
+/// How long a change of nodes waits for each search. A name that takes longer is left to [`listed`].
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+const LOOKUPS_AT_A_TIME: usize = 16;
+
+impl Nodes {
+    /// Looks at the nodes that are about to get a queue.
+    pub(super) async fn check_twins<E>(
+        &self,
+        editor: &Editor,
+        steps: &[Step],
+        change: &NodeChange,
+    ) -> Result<(), ChangeError<E>> {
+        for id in plan::newly_subscribed(steps) {
+            // A stored list must always load, whatever its names resolve to by now.
+            if !editor.stored.nodes.iter().any(|node| node.id == *id && node.active) {
+                self.refuse_active_twin(id, editor, change).await?;
+            }
+            if self.shared.log.absent_nodes().contains(id) {
+                self.distrust_position_after_twin(id).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn refuse_active_twin(
+        &self,
+        id: &NodeId,
+        editor: &Editor,
+        change: &NodeChange,
+    ) -> Result<(), AddressError> {
+        let leaving =
+            || editor.stored.draining.iter().chain(&change.leaving).filter(|draining| draining.leaves);
+        let stays = |node: &&Node| node.active && !leaving().any(|draining| draining.id == node.id);
+        let by_address: Vec<&NodeId> = change
+            .nodes
+            .iter()
+            .filter(stays)
+            .filter(|node| !is_sent_its_name(&self.shared, node))
+            .map(|node| &node.id)
+            .collect();
+        if !by_address.contains(&id) {
+            return Ok(());
+        }
+
+        match find_twin(id, by_address.into_iter().cloned().collect()).await {
+            Some(twin) => Err(AddressError::Twins(id.clone(), twin)),
+            None => Ok(()),
+        }
+    }
+
+    /// A node that was listed under another address meanwhile has got the writes that it seems to have missed.
+    async fn distrust_position_after_twin(&self, id: &NodeId) -> Result<(), update_log::LogError> {
+        let log = &self.shared.log;
+        let first_missed = log.first_missed(id);
+        let has_got_writes = |other: &NodeId| {
+            first_missed.is_some_and(|first| log.newest_sent(other, first, &|_| true).is_some())
+        };
+
+        let mut stand_ins = log.nodes();
+        stand_ins.extend(log.absent_nodes().into_iter().filter(has_got_writes));
+        let Some(twin) = find_twin(id, stand_ins).await else { return Ok(()) };
+
+        tracing::warn!(node = %id, %twin, "the node was listed under another address meanwhile, so it gets no missed writes: use --moved-node OLD=NEW to change an address");
+        log.stop_awaiting(id, first_missed.is_some()).await
+    }
+}
+
+/// Whether a server can tell by which name it is called, so that two names may be two virtual hosts.
+pub(crate) fn is_sent_its_name<L>(shared: &Shared<L>, node: &Node) -> bool {
+    node.tls || shared.config.load().host_of_node
+}
+
+/// One of the candidates, other than `id` itself, that has its port and one of its IP addresses.
+async fn find_twin(id: &NodeId, mut candidates: Vec<NodeId>) -> Option<NodeId> {
+    candidates.retain(|other| other != id && other.port() == id.port());
+    if candidates.is_empty() {
+        return None;
+    }
+
+    let search = async {
+        let (_, own) = resolve(id.clone()).await;
+        let mut resolved = stream::iter(candidates).map(resolve).buffer_unordered(LOOKUPS_AT_A_TIME);
+        while let Some((other, addresses)) = resolved.next().await {
+            if !addresses.is_disjoint(&own) {
+                return Some(other);
+            }
+        }
+        None
+    };
+    tokio::time::timeout(LOOKUP_TIMEOUT, search).await.ok()?
+}
+
+async fn resolve(id: NodeId) -> (NodeId, HashSet<IpAddr>) {
+    let found = tokio::net::lookup_host((id.host(), id.port())).await;
+    let addresses = found.into_iter().flatten().map(|address| address.ip().to_canonical()).collect();
+    (id, addresses)
+}
+
+/// The active nodes that have the server of an earlier one, each with that one, as their names were last resolved.
+pub(crate) fn listed<L>(shared: &Shared<L>) -> Vec<(NodeId, NodeId)> {
+    let table = shared.table.load();
+    let mut servers: HashMap<(IpAddr, u16), &NodeId> = HashMap::new();
+    let mut twins = Vec::new();
+
+    for entry in table.entries().iter().filter(|entry| entry.node.active && !entry.draining) {
+        let id = &entry.node.id;
+        let firsts = last_resolved(entry)
+            .into_iter()
+            .map(|ip| *servers.entry((ip.to_canonical(), id.port())).or_insert(id));
+        let earlier = firsts.filter(|first| *first != id).min();
+        twins.extend(earlier.map(|earlier| (id.clone(), earlier.clone())));
+    }
+    twins
+}
+
+fn last_resolved(entry: &NodeEntry) -> Vec<IpAddr> {
+    match entry.node.id.host().parse() {
+        Ok(address) => vec![address],
+        Err(_) => entry.node_state.addresses.load().as_deref().cloned().unwrap_or_default(),
+    }
+}

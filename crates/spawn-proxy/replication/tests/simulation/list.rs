@@ -1,0 +1,117 @@
+//! Edits of the list of nodes, as the proxy makes them in its log.
+
+use std::time::Duration;
+
+use common::delivery::{Arrival, DeliveryState, Progress};
+use rand::RngExt;
+use replication::Ledger;
+
+use crate::delivery::Phase;
+use crate::faults::Weather;
+use crate::log::{IDS, Listing, Queue};
+use crate::world::{Link, Machine, World};
+
+/// How long the log keeps a write in [`Weather::NewNodes`]. In other weather it keeps all.
+pub(crate) const RETENTION: Duration = Duration::from_secs(5);
+
+impl World {
+    pub(crate) fn random_edit(&mut self) {
+        let listed: Vec<usize> = (0..self.machines.len()).filter(|node| self.log.is_active(*node)).collect();
+        let kinds = if self.weather == Weather::NewNodes { 6 } else { 4 };
+        let leaving = match self.chance.rng().random_range(0..kinds) {
+            0..3 => self.chance.choose(&listed).into_iter().collect(),
+            3 => listed,
+            kind => {
+                let count = self.chance.rng().random_range(1..4);
+                (0..count).for_each(|_| self.add_empty_node());
+                if kind == 4 { Vec::new() } else { listed }
+            }
+        };
+
+        for node in leaving {
+            self.unlist(node);
+            self.after(20..12_000, move |world| world.list(node));
+        }
+    }
+
+    pub(crate) fn add_empty_node(&mut self) {
+        let node = self.machines.len();
+        if node == IDS.len() {
+            return;
+        }
+
+        let mut machine = Machine::default();
+        machine.data.is_damaged = self.log.newest > 0;
+        self.machines.push(machine);
+        self.proxy.links.push(Link::default());
+        self.log.queues.push(Queue { listing: Listing::Unknown, ..Queue::default() });
+        self.list(node);
+    }
+
+    pub(crate) fn unlist(&mut self, node: usize) {
+        self.trace(format_args!("{} leaves the list", IDS[node]));
+        if self.log.queues[node].listing == Listing::Listed {
+            self.log.queues[node].listing = Listing::Leaving { last: self.log.newest };
+        }
+    }
+
+    /// Ends the queues of the nodes that have left the list, once they have their writes.
+    pub(crate) fn finish_drains(&mut self) {
+        for node in 0..self.machines.len() {
+            let is_cloned = self.log.clone.is_some_and(|(from, to, _)| node == from || node == to);
+            let is_at_work = !matches!(self.proxy.links[node].phase, Phase::Idle);
+            let queue = &self.log.queues[node];
+            if !matches!(queue.listing, Listing::Leaving { .. }) || is_at_work || is_cloned {
+                continue;
+            }
+
+            let first_lacking = self.log.first_pending(node);
+            let is_touched = queue.writes.get(&first_lacking).is_some_and(|own| own.evidence.in_doubt);
+            if is_touched {
+                self.log.queues[node].listing = Listing::Leaving { last: first_lacking };
+            } else if first_lacking > self.log.last_for(node).min(self.log.newest) {
+                self.trace(format_args!("the queue of {} ends before write {first_lacking}", IDS[node]));
+                let queue = &mut self.log.queues[node];
+                queue.listing = Listing::Absent { first_lacking };
+                queue.writes.split_off(&first_lacking);
+                self.proxy.floor.forget(&self.proxy.links[node].role);
+            }
+        }
+    }
+
+    pub(crate) fn list(&mut self, node: usize) {
+        self.trace(format_args!("{} is listed", IDS[node]));
+        match std::mem::take(&mut self.log.queues[node].listing) {
+            Listing::Listed | Listing::Leaving { .. } => return,
+            Listing::Unknown => self.log.queues[node].arrival = Some(Arrival::New),
+            Listing::Absent { first_lacking } if self.is_retained(first_lacking) => {
+                self.resume(node, first_lacking)
+            }
+            Listing::Absent { first_lacking } => {
+                let queue = &mut self.log.queues[node];
+                queue.writes.clear();
+                queue.first_missed = Some(first_lacking);
+            }
+        }
+
+        self.proxy.links[node] = Link::default();
+        self.check_health(node);
+    }
+
+    fn is_retained(&self, sequence: u64) -> bool {
+        let is_old = self.writes.get(&sequence).is_some_and(|(_, received)| self.now > *received + RETENTION);
+        !is_old || self.weather != Weather::NewNodes
+    }
+
+    fn resume(&mut self, node: usize, first_lacking: u64) {
+        for sequence in first_lacking..self.log.tail() {
+            let is_rejected = self.log.rejected.contains(&sequence);
+            let state = if is_rejected { DeliveryState::Rejected } else { DeliveryState::Pending };
+            self.log.queues[node].writes.insert(sequence, Progress { state, ..Progress::default() });
+        }
+
+        let queue = &mut self.log.queues[node];
+        queue.cursor.set(first_lacking);
+        queue.arrival.get_or_insert(Arrival::Resumed);
+    }
+}

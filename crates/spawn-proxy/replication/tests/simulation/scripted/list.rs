@@ -1,0 +1,163 @@
+//! Edits of the list of nodes: the log decides which node has which writes.
+
+use std::time::Duration;
+
+use replication::{Policy, Probe, ProbeKind, StatePage};
+
+use crate::faults::Weather;
+use crate::list::RETENTION;
+use crate::script::{A, B, C, Cluster, D, broadcast_mode, primary_mode, with_healing};
+use crate::service::Write;
+
+fn in_both_modes() -> [Policy; 2] {
+    [with_healing(), Policy { has_primary: false, ..with_healing() }]
+}
+
+fn write_and_settle(cluster: &mut Cluster, write: Write) -> u64 {
+    let sequence = cluster.write(write);
+    cluster.settle();
+    sequence
+}
+
+#[test]
+fn empty_nodes_that_agree_do_not_overwrite_those_that_they_replaced() {
+    let probe = Probe::new(ProbeKind::State, "/state", 0);
+    let state_page = Some(StatePage { probe, interval: Duration::from_secs(1) });
+    for policy in in_both_modes() {
+        let mut cluster =
+            Cluster::new(2, Policy { state_page: state_page.clone(), ..policy }, Weather::NewNodes);
+        let name = write_and_settle(&mut cluster, Write::Claim(1));
+
+        [A, B].into_iter().for_each(|old| cluster.unlist(old));
+        (0..2).for_each(|_| cluster.add_empty_node());
+        cluster.write(Write::Put(1));
+        cluster.wait(RETENTION * 2);
+        [A, B].into_iter().for_each(|old| cluster.list(old));
+
+        cluster.settle();
+        assert!(cluster.has_applied(A, name) && cluster.has_applied(B, name));
+        let advice = cluster.advice(A);
+        assert!(
+            advice.find("with this node").unwrap() < advice.find("overwrite this node").unwrap(),
+            "{advice}"
+        );
+    }
+}
+
+/// No probe shows the name, and the newer note makes the nodes that were added look complete.
+#[test]
+fn nodes_that_pass_every_probe_are_no_source_for_an_older_one_until_they_are_declared() {
+    let mut cluster = Cluster::new(1, primary_mode(), Weather::NewNodes);
+    write_and_settle(&mut cluster, Write::Put(1));
+    let backup = cluster.data(A).clone();
+    let name = write_and_settle(&mut cluster, Write::Claim(1));
+
+    for new in [B, C] {
+        cluster.add_empty_node();
+        cluster.restore(new, backup.clone());
+    }
+    cluster.settle();
+    assert_eq!(cluster.serving(), [A, B, C]);
+
+    cluster.configure(with_healing());
+    cluster.unlist(A);
+    write_and_settle(&mut cluster, Write::Put(2));
+    cluster.list(A);
+    cluster.settle();
+    assert!(cluster.is_out_of_sync(A) && cluster.has_applied(A, name));
+
+    [B, C].into_iter().for_each(|new| cluster.declare_in_sync(new));
+    cluster.wait_until(|cluster| cluster.is_cloning(B, A) || cluster.is_cloning(C, A));
+}
+
+#[test]
+fn old_nodes_that_return_in_time_serve_instead_of_their_empty_replacements() {
+    for policy in in_both_modes() {
+        let mut cluster = Cluster::new(2, policy, Weather::NewNodes);
+        let old_note = write_and_settle(&mut cluster, Write::Put(1));
+
+        [A, B].into_iter().for_each(|old| cluster.unlist(old));
+        (0..2).for_each(|_| cluster.add_empty_node());
+        let new_note = cluster.write(Write::Put(2));
+        cluster.wait(RETENTION / 2);
+        [A, B].into_iter().for_each(|old| cluster.list(old));
+
+        cluster.settle();
+        assert_eq!(cluster.serving(), [A, B]);
+        assert!(cluster.has_applied(A, old_note) && cluster.has_applied(A, new_note));
+        assert!(cluster.advice(D).contains("It is new"), "{}", cluster.advice(D));
+    }
+}
+
+#[test]
+fn one_node_grows_to_three_whatever_the_probes_can_show() {
+    for policy in in_both_modes() {
+        for write in [Write::Create, Write::Put(1), Write::Claim(1)] {
+            let mut cluster = Cluster::new(1, policy.clone(), Weather::NewNodes);
+            let first = write_and_settle(&mut cluster, write);
+
+            (0..2).for_each(|_| cluster.add_empty_node());
+            cluster.write(Write::Create);
+            cluster.wait(Duration::from_secs(10));
+            assert_eq!(cluster.serving(), [A, B, C], "{write:?}");
+            assert!(cluster.has_applied(B, first) && cluster.has_applied(C, first));
+        }
+    }
+}
+
+#[test]
+fn a_new_node_that_has_acknowledged_what_the_old_one_refuses_is_not_overwritten() {
+    let mut cluster =
+        Cluster::new(1, Policy { first_answers: false, heals: true, ..broadcast_mode() }, Weather::NewNodes);
+    write_and_settle(&mut cluster, Write::Put(1));
+    write_and_settle(&mut cluster, Write::Claim(1));
+
+    cluster.unlist(A);
+    cluster.add_empty_node();
+    let second_claim = cluster.write(Write::Claim(1));
+    cluster.wait_until(|cluster| cluster.is_acknowledged(second_claim));
+    cluster.list(A);
+
+    cluster.settle();
+    assert!(cluster.has_applied(B, second_claim) && !cluster.has_applied(A, second_claim));
+}
+
+#[test]
+fn a_deploy_does_not_cost_a_write_that_only_an_absent_node_has_accepted() {
+    let mut cluster = Cluster::new(2, primary_mode(), Weather::Returns);
+    cluster.unlist(A);
+    let row = write_and_settle(&mut cluster, Write::Create);
+
+    cluster.unlist(B);
+    cluster.refuse_writes(A, 404);
+    cluster.list(A);
+    cluster.wait_for_response(A, row, 404);
+    cluster.accept_writes(A);
+
+    cluster.settle();
+    assert!(cluster.has_applied(A, row));
+}
+
+#[test]
+fn after_a_restart_a_read_waits_for_a_write_of_a_node_that_has_left() {
+    for is_listed_at_restart in [false, true] {
+        let mut cluster = Cluster::new(2, primary_mode(), Weather::Returns);
+        cluster.unlist(A);
+        let import = write_and_settle(&mut cluster, Write::Import);
+
+        if is_listed_at_restart {
+            cluster.crash_proxy();
+        }
+        cluster.unlist(B);
+        cluster.refuse_writes(A, 503);
+        cluster.list(A);
+        if !is_listed_at_restart {
+            cluster.crash_proxy();
+        }
+        assert!(cluster.read().is_none());
+
+        cluster.accept_writes(A);
+        cluster.settle();
+        assert_eq!(cluster.read().unwrap().rows, [import]);
+    }
+}

@@ -1,0 +1,99 @@
+//! An awaited node returns to its old queue, and gets the writes that it has missed.
+//!
+//! It takes its slot back, so that its responses to earlier writes, its open verdicts and its notes are still there. No
+//! write is kept for its sake: the log has them for as long as it retains any finished write.
+
+use common::node::NodeId;
+
+use super::absent::Absence;
+use super::core::Core;
+use super::writer::Writer;
+use crate::format::record::{Record, Slot};
+use crate::{Arrival, DeliveryState, Evidence, LogError, Progress};
+
+impl Core {
+    /// The absence of a node that would get each write that it lacks exactly once, if it returned now.
+    pub(super) fn resumable_absence(&self, node: &NodeId) -> Option<Absence> {
+        let absence = self.absence(node).filter(|absence| absence.is_awaited)?;
+        let is_in_log = absence.first_lacking >= self.state.first();
+        let is_sent = self.newest_sent_at(absence.slot, absence.first_lacking, &|_| true).is_some();
+
+        (self.state.slot(node).is_none() && is_in_log && !is_sent).then_some(absence)
+    }
+
+    /// See [`FileLog::newest_sent`](crate::FileLog::newest_sent).
+    pub(super) fn newest_sent(
+        &self,
+        node: &NodeId,
+        from: u64,
+        counts: &dyn Fn(Evidence) -> bool,
+    ) -> Option<u64> {
+        let slots = self.state.nodes.iter().filter(|(_, known)| known.name == *node).map(|(slot, _)| *slot);
+        slots.filter_map(|slot| self.newest_sent_at(slot, from, counts)).max()
+    }
+
+    fn newest_sent_at(&self, slot: Slot, from: u64, counts: &dyn Fn(Evidence) -> bool) -> Option<u64> {
+        let in_flight = self.attempting.iter().filter(|(own, sequence)| *own == slot && *sequence >= from);
+        let newest_in_flight = in_flight.map(|(_, sequence)| *sequence).max();
+
+        let segments = self.state.segments().iter().rev();
+        let cells = segments.flat_map(|segment| {
+            let cells = segment.cells(slot).iter().enumerate().rev();
+            cells.map(|(index, cell)| (segment.first + index as u64, cell))
+        });
+        let newest_recorded = cells.take_while(|(sequence, _)| *sequence >= from).find(|(_, cell)| {
+            let is_ended_there = matches!(cell.state, DeliveryState::Delivered | DeliveryState::Dead);
+            (is_ended_there || cell.evidence().in_doubt) && counts(cell.evidence())
+        });
+
+        newest_in_flight.max(newest_recorded.map(|(sequence, _)| sequence))
+    }
+
+    /// The results of the attempts to a queue that has ended are not recorded.
+    pub(super) fn doubt_attempts(&mut self, slot: Slot) {
+        let abandoned: Vec<_> = self.attempting.extract_if(|(own, _)| *own == slot).collect();
+        for (_, sequence) in abandoned {
+            if let Some(Progress { evidence, .. }) = self.state.progress(slot, sequence) {
+                let evidence = Evidence { in_doubt: true, ..evidence };
+                self.queue_record(Record::Evidence { slot, sequence, evidence });
+            }
+        }
+    }
+}
+
+impl Writer {
+    /// Gives a node its old queue back, with all writes since.
+    pub(super) fn resume(&mut self, node: &NodeId, absence: Absence) -> Result<(), LogError> {
+        let Absence { slot, first_lacking, .. } = absence;
+
+        self.shared.core().set_arrival(slot, Some(Arrival::Resumed));
+
+        // In one frame, since the first record alone would skip the missed writes.
+        let records = [
+            Record::Subscribe { slot, name: node.to_string() },
+            Record::Rewind { slot, from: first_lacking },
+        ];
+        self.record_all(&records)?;
+        records.into_iter().for_each(|record| self.apply(record));
+
+        let mut core = self.shared.core();
+        core.update_key_ranks(first_lacking);
+        core.prune_notes();
+        Ok(())
+    }
+
+    /// See [`FileLog::stop_awaiting`](crate::FileLog::stop_awaiting).
+    pub(super) fn stop_awaiting(&mut self, node: &NodeId, may_have_any_write: bool) -> Result<(), LogError> {
+        let absence = self.shared.core().absence(node).ok_or_else(|| LogError::Node(node.clone()))?;
+        let first_lacking = if may_have_any_write { 1 } else { absence.first_lacking };
+
+        self.store_absences(&[(node, Some(Absence { first_lacking, is_awaited: false, ..absence }))])
+    }
+
+    /// For a log that has lost writes, which a returning node would skip without a sign.
+    pub(super) fn stop_awaiting_all(&mut self) -> Result<(), LogError> {
+        let absences = self.shared.core().absences();
+        let mut awaited = absences.iter().filter(|(_, absence)| absence.is_awaited);
+        awaited.try_for_each(|(node, _)| self.stop_awaiting(node, false))
+    }
+}

@@ -1,0 +1,148 @@
+//! An awaited node gets each write that it has missed once, or none of them.
+
+use super::mem::{EIO, Fault};
+use super::*;
+use crate::Arrival;
+
+/// A log with the nodes `a` and `b`, which both have the first write. `b` has a note.
+fn start(disk: &MemDisk, retain_bytes: u64) -> Arc<FileLog> {
+    let options = FileLogOptions { retain_bytes, retain: Duration::from_secs(600), ..options() };
+    let log = FileLog::open_on(Arc::new(disk.clone()), options, None).unwrap();
+    wait(log.subscribe(&node("a"))).unwrap();
+    wait(log.subscribe(&node("b"))).unwrap();
+    log.set_note(&node("b"), "id".into(), Some("of b".into()));
+
+    write_to(&log, &["a", "b"]);
+    log
+}
+
+fn write_to(log: &FileLog, names: &[&str]) -> u64 {
+    let sequence = append(log, new_write("w", 200));
+    for name in names {
+        log.record_outcome(&node(name), &get(log, name, sequence), delivered(1));
+    }
+    sequence
+}
+
+fn pending_for(log: &FileLog, name: &str) -> Vec<u64> {
+    let pending = wait(log.read(&node(name), Sequence::FIRST, 100)).unwrap();
+    pending.iter().map(|one| one.write.sequence.0).collect()
+}
+
+fn outcomes_of(log: &FileLog, sequence: u64) -> usize {
+    let mut count = 0;
+    log.outcomes(Sequence(sequence), &mut |_| count += 1);
+    count
+}
+
+#[test]
+fn it_gets_discarded_and_later_writes_but_no_rejected_one_also_after_a_crash() {
+    let disk = MemDisk::default();
+    let log = start(&disk, 1 << 20);
+    let discarded = write_to(&log, &["a"]);
+    wait(log.suspend(&node("b"), true)).unwrap();
+
+    let rejected = append(&log, new_write("rejected", 0));
+    assert!(wait(log.reject_despite(Sequence(rejected), answer(500, "no"), Vec::new())));
+    let later = write_to(&log, &["a"]);
+    wait(log.sync_records()).unwrap();
+
+    let crashed_before = open(&disk.crashed(&mut Dice(1))).unwrap();
+    wait(crashed_before.subscribe(&node("b"))).unwrap();
+    wait(log.subscribe(&node("b"))).unwrap();
+    let crashed_after = open(&disk.crashed(&mut Dice(2))).unwrap();
+
+    for log in [log, crashed_before, crashed_after] {
+        assert_eq!(pending_for(&log, "b"), [discarded, later]);
+        assert_eq!(log.first_missed(&node("b")), None);
+        assert!(log.note(&node("b"), b"id").is_some() && log.absent_nodes().is_empty());
+        assert_eq!(outcomes_of(&log, 1), 2, "its response to the first write still counts");
+    }
+}
+
+#[test]
+fn its_queue_outlasts_the_segments_in_which_it_left_and_returned() {
+    let disk = MemDisk::default();
+    let log = start(&disk, 0);
+    wait(log.suspend(&node("b"), false)).unwrap();
+    wait(log.rename(&node("b"), &node("c"))).unwrap();
+    wait(log.subscribe(&node("c"))).unwrap();
+
+    (0..40).for_each(|_| _ = write_to(&log, &["a", "c"]));
+    until("old segments are removed", || (log.usage().segments == 1).then_some(()));
+    let last = write_to(&log, &["a"]);
+    wait(log.sync_records()).unwrap();
+
+    let reopened = open(&disk.crashed(&mut Dice(1))).unwrap();
+    assert_eq!(pending_for(&reopened, "c"), [last]);
+    assert!(reopened.note(&node("c"), b"id").is_some());
+}
+
+#[test]
+fn it_gets_nothing_if_it_could_not_get_each_write_exactly_once() {
+    let ways_to_leave: [(&str, fn(&FileLog)); 6] = [
+        ("it is not awaited", |log| _ = wait(log.unsubscribe(&node("b"), true))),
+        ("it is no longer awaited", |log| {
+            wait(log.suspend(&node("b"), true)).unwrap();
+            wait(log.stop_awaiting(&node("b"), false)).unwrap();
+        }),
+        ("it is parked", |log| {
+            wait(log.park(&node("b"))).unwrap();
+            wait(log.suspend(&node("b"), true)).unwrap();
+        }),
+        ("a write is in flight", |log| {
+            assert!(wait(log.begin_attempt(&node("b"), Sequence(2))));
+            wait(log.suspend(&node("b"), true)).unwrap();
+        }),
+        ("a later write has overtaken", |log| {
+            write_to(log, &["a", "b"]);
+            wait(log.suspend(&node("b"), true)).unwrap();
+        }),
+        ("the writes have left the log", |log| {
+            wait(log.suspend(&node("b"), true)).unwrap();
+            (0..200).for_each(|_| _ = write_to(log, &["a"]));
+            until("old segments are removed", || (log.oldest_stored().0 > 2).then_some(()));
+        }),
+    ];
+
+    for (why, leave) in ways_to_leave {
+        let log = start(&MemDisk::default(), 16 << 10);
+        write_to(&log, &["a"]);
+        leave(&log);
+        assert!(!log.would_catch_up(&node("b")), "{why}");
+
+        wait(log.subscribe(&node("b"))).unwrap();
+        assert!(pending_for(&log, "b").is_empty(), "{why}");
+        assert!(log.first_missed(&node("b")).is_some(), "{why}");
+    }
+}
+
+#[test]
+fn it_is_still_awaited_after_a_return_that_the_disk_refused() {
+    let disk = MemDisk::default();
+    let log = start(&disk, 1 << 20);
+    wait(log.suspend(&node("b"), false)).unwrap();
+    let missed = write_to(&log, &["a"]);
+
+    disk.faults(|_, _| Some(Fault::Error(EIO)));
+    assert!(wait(log.subscribe(&node("b"))).is_err());
+    disk.no_faults();
+
+    wait(log.subscribe(&node("b"))).unwrap();
+    assert_eq!(pending_for(&log, "b"), [missed]);
+}
+
+#[test]
+fn how_a_node_arrived_is_stored_with_its_queue() {
+    let disk = MemDisk::default();
+    let log = start(&disk, 1 << 20);
+    wait(log.unsubscribe(&node("a"), false)).unwrap();
+    wait(log.suspend(&node("b"), false)).unwrap();
+    for name in ["a", "b", "c"] {
+        wait(log.subscribe_late(&node(name))).unwrap();
+    }
+
+    let reopened = open(&disk.crashed(&mut Dice(1))).unwrap();
+    let arrivals = ["a", "b", "c"].map(|name| reopened.arrival(&node(name)));
+    assert_eq!(arrivals, [None, Some(Arrival::Resumed), Some(Arrival::New)]);
+}
