@@ -14,6 +14,7 @@ use crate::wait::eventually;
 #[derive(Debug)]
 pub struct ConsulServer {
     addr: SocketAddr,
+    gossip_port: u16,
     process: Process,
     folder: TempDir,
     /// Whether ACLs are on, so that requests without a token see nothing.
@@ -31,42 +32,20 @@ impl ConsulServer {
     pub async fn with(configuration: &str) -> Self {
         let folder = TempDir::new();
         let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
-        let ports = format!(
-            "http = {} dns = -1 grpc = -1 serf_lan = {} serf_wan = -1 server = {}",
-            addr.port(),
-            free_port(),
-            free_port()
-        );
-        let own = format!(
-            "ports {{ {ports} }} performance {{ raft_multiplier = 1 }} disable_update_check = true \
-             datacenter = \"test\""
-        );
-        let files = [folder.write("own.hcl", own), folder.write("more.hcl", configuration)];
-        // Consul logs to stdout.
-        let process = Program::new("/bin/sh")
-            .name("consul")
-            .args(["-c", "exec \"$0\" \"$@\" >&2"])
-            .arg(program())
-            .args([
-                "agent",
-                "-server",
-                "-bootstrap-expect=1",
-                "-node=one",
-                "-bind=127.0.0.1",
-                "-client=127.0.0.1",
-            ])
-            .args([
-                "-config-file".as_ref(),
-                files[0].as_os_str(),
-                "-config-file".as_ref(),
-                files[1].as_os_str(),
-            ])
-            .arg("-data-dir")
-            .arg(folder.join("data"))
-            .start();
-        let mut server = Self { addr, process, folder, hidden: configuration.contains("acl") };
+        let gossip_port = free_port();
+        let role = ["-server", "-bootstrap-expect=1", "-node=one"];
+        let process = start_agent(&folder, addr.port(), gossip_port, configuration, &role);
+
+        let mut server = Self { addr, gossip_port, process, folder, hidden: configuration.contains("acl") };
         server.answers().await;
         server
+    }
+
+    /// Starts a client agent of this server, with its files in `folder`. SIGINT makes it leave with its services.
+    pub fn client_agent(&self, name: &str, folder: &TempDir, configuration: &str) -> Process {
+        let node = format!("-node={name}");
+        let join = format!("-retry-join=127.0.0.1:{}", self.gossip_port);
+        start_agent(folder, free_port(), free_port(), configuration, &[&node, &join, "-retry-interval=1s"])
     }
 
     /// The HTTP API address; valid even while the server is down.
@@ -107,6 +86,36 @@ impl ConsulServer {
         })
         .await;
     }
+}
+
+fn start_agent(
+    folder: &TempDir,
+    http_port: u16,
+    gossip_port: u16,
+    configuration: &str,
+    role: &[&str],
+) -> Process {
+    let ports = format!(
+        "http = {http_port} dns = -1 grpc = -1 serf_lan = {gossip_port} serf_wan = -1 server = {}",
+        free_port()
+    );
+    let own = format!(
+        "ports {{ {ports} }} performance {{ raft_multiplier = 1 }} disable_update_check = true \
+         datacenter = \"test\""
+    );
+    let files = [folder.write("own.hcl", own), folder.write("more.hcl", configuration)];
+
+    // Consul logs to stdout.
+    Program::new("/bin/sh")
+        .name("consul")
+        .args(["-c", "exec \"$0\" \"$@\" >&2"])
+        .arg(program())
+        .args(["agent", "-bind=127.0.0.1", "-client=127.0.0.1"])
+        .args(role)
+        .args(["-config-file".as_ref(), files[0].as_os_str(), "-config-file".as_ref(), files[1].as_os_str()])
+        .arg("-data-dir")
+        .arg(folder.join("data"))
+        .start()
 }
 
 /// Finds `consul` in PATH or `target/tools`.

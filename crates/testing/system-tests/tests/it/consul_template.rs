@@ -1,15 +1,16 @@
 //! Runs the commands of `docs/guide/consul-template.md` with a consul-template stand-in and a real Consul.
 
+use std::cell::Cell;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
-use serde_json::json;
+use serde_json::{Value, json};
 use system_tests::{DAEMONS, blocks, files, read};
 use testkit::http::{ask, get};
-use testkit::{ConsulServer, Process, Program, TempDir, binary, eventually, free_port};
+use testkit::{ConsulServer, Process, Program, RecorderNode, TempDir, binary, eventually, free_port};
 
 use crate::units::known_to_any_systemd;
 
@@ -33,6 +34,8 @@ struct Beside {
     name: &'static str,
     supervisor: Process,
     api: SocketAddr,
+    /// Where a spawn-proxy listens for clients.
+    clients: SocketAddr,
     file: PathBuf,
 }
 
@@ -54,6 +57,7 @@ impl Beside {
         let (template, rest) = rest.split_once(':').expect("from where to where");
         folder.write(template, own(&read(template)));
         let file = own(&rest[..rest.find('"').expect("the end of the file's name")]);
+        let clients = SocketAddr::from(([127, 0, 0, 1], free_port()));
         let port = free_port();
         let api = format!("127.0.0.1:{port}");
         let bin = binary("testkit", "consul-template").parent().expect("it lies in a folder").to_owned();
@@ -65,7 +69,7 @@ impl Beside {
             .env("PATH", format!("{}:{}", bin.display(), std::env::var("PATH").unwrap_or_default()))
             .env("KEYROUTER_ADDRESS", &api)
             .env("SPAWN_PROXY_HOST", "127.0.0.1")
-            .env("SPAWN_PROXY_PORT", free_port().to_string())
+            .env("SPAWN_PROXY_PORT", clients.port().to_string())
             .env("SPAWN_PROXY_API_PORT", port.to_string())
             .env("GONE_RUNNER_API", &api)
             .env("RECEPTION_AGENT_API", &api)
@@ -76,7 +80,7 @@ impl Beside {
             .env("STANDBY_RUNNER_PORT", format!("127.0.0.1:{}=127.0.0.1:{}", free_port(), free_port()))
             .folder(&**folder)
             .start();
-        Self { name, supervisor, api: api.parse().expect("an address"), file: file.into() }
+        Self { name, supervisor, api: api.parse().expect("an address"), clients, file: file.into() }
     }
 
     /// A metric without labels; `None` while the daemon does not answer.
@@ -172,6 +176,77 @@ async fn every_command_of_the_page_holds_through_changes_a_restart_of_consul_and
         assert_eq!(one.supervisor.stop().await.code(), Some(0), "{}", one.name);
         assert_eq!(one.metric("process_start_time_seconds").await, None, "{} was left behind", one.name);
     }
+}
+
+/// Waits until a spawn-proxy has so many queues, and `is_wanted` holds for each.
+async fn await_queues(proxy: &Beside, count: usize, is_wanted: impl Fn(&Value) -> bool) {
+    eventually(format!("{count} queues"), SOON, async || {
+        let body = ask("GET", "/queues").try_of(proxy.api).await.ok()?.json();
+        let queues = body["data"]["results"].as_array()?;
+        (queues.len() == count && queues.iter().all(&is_wanted)).then_some(())
+    })
+    .await;
+}
+
+async fn restart_agents_under_a_writing_client(mode: &str) {
+    let consul = ConsulServer::start().await;
+    let nodes = RecorderNode::start_many(3);
+    let folders = [(); 3].map(|()| TempDir::new());
+    let start_agent = |(node, folder): (&RecorderNode, &TempDir)| {
+        let service = format!("service {{ name = \"web\" port = {} }}", node.addr().port());
+        consul.client_agent(node.name(), folder, &service)
+    };
+    let mut agents: Vec<Process> = nodes.iter().zip(&folders).map(start_agent).collect();
+
+    let folder = TempDir::new();
+    std::fs::create_dir(folder.join("deploy")).unwrap();
+    let (name, command) = commands().into_iter().find(|(name, _)| *name == "spawn-proxy").unwrap();
+    let command = command.replace("spawn-proxy --config", &format!("spawn-proxy --mode {mode} --config"));
+    let proxy = Beside::start(name, &command, &folder, &consul.addr().to_string());
+    await_queues(&proxy, 3, |queue| queue["sync"].is_null()).await;
+
+    let is_over = Cell::new(false);
+    let client = async {
+        let mut written = 0;
+        while !is_over.get() {
+            assert_eq!(ask("POST", "/orders").body("tea").of(proxy.clients).await.status, 200);
+            assert_eq!(get(proxy.clients, "/orders").await.status, 200);
+            written += 1;
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        written
+    };
+    let restarts = async {
+        for agent in &mut agents {
+            agent.signal(Signal::INT);
+            await_queues(&proxy, 2, |_| true).await;
+            agent.ended(SOON).await;
+            agent.restart();
+            await_queues(&proxy, 3, |_| true).await;
+        }
+        is_over.set(true);
+    };
+    let (written, ()) = tokio::join!(client, restarts);
+
+    await_queues(&proxy, 3, |queue| queue["pending"] == 0 && queue["state"] == "flowing").await;
+    for node in &nodes {
+        let received = node.entries().into_iter().map(|entry| entry.sequence);
+        assert!(
+            received.eq((1..=written).map(Some)),
+            "{} has not got each of {written} writes once",
+            node.name()
+        );
+    }
+}
+
+#[tokio::test]
+async fn agents_that_restart_in_turn_cost_no_request_and_no_write_in_broadcast_mode() {
+    restart_agents_under_a_writing_client("broadcast").await;
+}
+
+#[tokio::test]
+async fn agents_that_restart_in_turn_cost_no_request_and_no_write_in_primary_mode() {
+    restart_agents_under_a_writing_client("primary").await;
 }
 
 /// The drop-ins contain the page's commands, and systemd accepts them.
