@@ -861,6 +861,11 @@ paths:
           schema:
             type: string
           required: true
+        - name: repeat
+          in: query
+          description: Whether the node may get a write that it has already
+          schema:
+            type: boolean
       security:
         - token: []
         - {}
@@ -2724,6 +2729,7 @@ components:
         - node
         - translations
         - first_missed
+        - catches_up
       properties:
         node:
           type: string
@@ -2734,6 +2740,8 @@ components:
           type: integer
           nullable: true
           format: int64
+        catches_up:
+          type: boolean
     Clone:
       type: object
       required:
