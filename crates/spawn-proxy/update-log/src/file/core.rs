@@ -399,7 +399,16 @@ impl Cache {
         let size = len + 2560;
         self.writes.push_back((write, size));
         self.bytes += size;
-        while self.bytes > self.max {
+        self.evict_while(|cache| cache.bytes > cache.max);
+    }
+
+    /// Drops the writes that have left the log, since each keeps the file of a spooled body.
+    pub(crate) fn forget_before(&mut self, sequence: u64) {
+        self.evict_while(|cache| cache.first < sequence);
+    }
+
+    fn evict_while(&mut self, condition: impl Fn(&Self) -> bool) {
+        while condition(self) {
             let Some((_, size)) = self.writes.pop_front() else { return };
             self.bytes -= size;
             self.first += 1;

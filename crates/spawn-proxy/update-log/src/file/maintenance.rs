@@ -178,13 +178,16 @@ impl Writer {
             .map_err(|error| disk_error(&*self.shared.disk, "write", pages::FILE, error))
     }
 
-    /// Starts a new segment, so that the last one can be deleted: when it is old, or when the disk is `short` of
-    /// space and no node needs it.
+    /// Starts a new segment, so that the last one can be deleted: when it is old, when the bodies that are stored beside
+    /// it would fill it, or when the disk is `short` of space and no node needs it.
     fn rotate_segment(&mut self, now_ms: u64, short: bool) -> Result<(), LogError> {
         let finished = |segment: &mut Segment| segment.open == 0 && !segment.entries.is_empty();
+        let is_full = |segment: &mut Segment| segment.spooled >= self.limits.segment_bytes;
         let old =
             self.shared.core().state.last_segment_is_old(rotation_cutoff(now_ms, self.limits.retain_ms));
-        if old || short && self.shared.core().state.last_segment().is_some_and(finished) {
+        let full = self.shared.core().state.last_segment().is_some_and(is_full);
+
+        if old || full || short && self.shared.core().state.last_segment().is_some_and(finished) {
             self.sync_log()?;
             self.begin_segment(Vec::new())?;
         }
@@ -217,6 +220,7 @@ impl Writer {
         let forgotten = core.state.forget();
         let first = core.state.first();
         core.diverged.mask_before(first);
+        core.cache.forget_before(first);
         let kept = core.bodies.split_off(&first);
         let bodies = std::mem::replace(&mut core.bodies, kept);
         forgotten.iter().for_each(|segment| drop(core.files.remove(&segment.number)));

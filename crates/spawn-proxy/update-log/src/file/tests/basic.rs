@@ -281,6 +281,18 @@ fn membership_is_durable_and_says_what_is_discarded() {
 }
 
 #[test]
+fn a_large_body_counts_against_the_retained_bytes_although_its_segment_has_room() {
+    let disk = MemDisk::default();
+    let options = FileLogOptions { retain_bytes: 1000, ..options() };
+    let log = FileLog::open_on(Arc::new(disk.clone()), options, None).unwrap();
+    wait(log.subscribe(&node("a"))).unwrap();
+
+    append(&log, spooled(&log, "big", 5000));
+    log.record_outcome(&node("a"), &get(&log, "a", 1), delivered(1));
+    until("the body is gone", || disk.files("spool/").is_empty().then_some(()));
+}
+
+#[test]
 fn dead_letters_outlive_their_segments() {
     let disk = MemDisk::default();
     let options = FileLogOptions { retain: Duration::ZERO, retain_bytes: 0, ..options() };
