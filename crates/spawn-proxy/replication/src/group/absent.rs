@@ -27,23 +27,22 @@ impl Step<'_> {
         }
     }
 
-    /// A node has ended a write with this answer, or else as a dead letter. `own` is its outcome before that.
+    /// A node has ended a write with this response, or else as a dead letter.
     pub(super) fn compare_with_absent_node(
         &mut self,
         sequence: u64,
         own: &Outcome,
-        answer: Option<&Answer<'_>>,
-        outcomes: &[Outcome],
+        response: Option<Response>,
     ) {
-        if outcome::reference(outcomes).is_some() || self.group.replicas[own.node].is_out_of_sync() {
-            return;
-        }
         let Some((other, accepted)) =
             self.absent_response(sequence).filter(|(_, response)| response.status < 400)
         else {
             return;
         };
-        let Some(reason) = difference(answer, own.evidence(), &accepted, self.group.policy.has_primary)
+        if self.group.replicas[own.node].is_out_of_sync() || self.has_listed_reference(sequence, own.node) {
+            return;
+        }
+        let Some(reason) = difference(response, own.evidence(), &accepted, self.group.policy.has_primary)
         else {
             return;
         };
@@ -53,7 +52,7 @@ impl Step<'_> {
             return;
         }
 
-        let status = answer.map(|answer| answer.status);
+        let status = response.map(|response| response.status);
         let other = Some((other.to_string(), accepted.status));
         let finding = Finding { status, other, ..Finding::new(reason, Some(sequence)) };
         if reason == Reason::Repeated {
@@ -62,27 +61,53 @@ impl Step<'_> {
             self.take_out_even_if_last(own.node, finding);
         }
     }
+
+    /// Whether an ordinary case can judge the node, by another one in the list.
+    fn has_listed_reference(&self, sequence: u64, judged: usize) -> bool {
+        let mut others = self.outcomes(sequence);
+        others.retain(|other| other.node != judged && self.group.replicas[other.node].was_right_at(sequence));
+        outcome::reference(&others).is_some()
+    }
+}
+
+/// What is compared of a response, whether it has just come or still waits for its verdict.
+#[derive(Clone, Copy)]
+pub(super) struct Response {
+    status: u16,
+    fingerprint: Fingerprint,
+    is_broken: bool,
+}
+
+impl Response {
+    pub(super) fn of_answer(answer: &Answer<'_>) -> Self {
+        Self { status: answer.status, fingerprint: answer.fingerprint, is_broken: answer.broken }
+    }
+
+    pub(super) fn of_outcome(outcome: &Outcome) -> Self {
+        let Evidence { fingerprint, broken, .. } = outcome.evidence();
+        Self { status: outcome.progress.status, fingerprint: Fingerprint(fingerprint), is_broken: broken }
+    }
 }
 
 /// How a node's end of a write differs from that of one that accepted it.
 fn difference(
-    answer: Option<&Answer<'_>>,
+    response: Option<Response>,
     evidence: Evidence,
     accepted: &Progress,
     has_primary: bool,
 ) -> Option<Reason> {
-    let Some(answer) = answer else { return Some(Reason::DeadLetter) };
+    let Some(response) = response else { return Some(Reason::DeadLetter) };
     let is_repeat = evidence.in_doubt || evidence.resent;
-    if is_repeat && answer.fingerprint.is_idempotent() {
+    if is_repeat && response.fingerprint.is_idempotent() {
         return None;
     }
-    if !answer.is_accepted() {
+    if response.status >= 400 {
         return Some(Reason::Status);
     }
 
     // Without a primary, only a third node could show that the service generates its ids.
-    let are_comparable = !answer.broken && (has_primary || answer.fingerprint.has_counters());
+    let are_comparable = !response.is_broken && (has_primary || response.fingerprint.has_counters());
     let has_other_ids =
-        answer.fingerprint.same_ids(Fingerprint(accepted.evidence.fingerprint)) == Some(false);
+        response.fingerprint.same_ids(Fingerprint(accepted.evidence.fingerprint)) == Some(false);
     (are_comparable && has_other_ids).then_some(if is_repeat { Reason::Repeated } else { Reason::Ids })
 }

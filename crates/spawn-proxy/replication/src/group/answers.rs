@@ -3,6 +3,7 @@
 use common::delivery::{DeliveryState, Evidence};
 
 use super::Step;
+use super::absent::Response;
 use super::outcome::{self, Outcome};
 use crate::event::{Answer, Decision, Effect};
 use crate::finding::{Finding, Reason};
@@ -23,7 +24,7 @@ impl Step<'_> {
 
         match outcome::of_node(&outcomes, node) {
             Some(outcome) if !outcome.is_rejected() => {
-                self.compare_with_absent_node(sequence, &outcome, Some(&answer), &outcomes);
+                self.compare_with_absent_node(sequence, &outcome, Some(Response::of_answer(&answer)));
                 self.enter(sequence, outcome, &outcomes, &answer);
                 self.judge_new_answer(sequence, node, answer.path);
             }
@@ -157,7 +158,11 @@ impl Step<'_> {
 
         let writes = &mut self.group.replicas[node].writes;
         writes.doubts.remove(&sequence);
-        if outcome.is_some_and(|outcome| outcome.is_delivered() || outcome.is_dead_letter()) {
+        if let Some(ended) = outcome.filter(|outcome| outcome.is_delivered() || outcome.is_dead_letter()) {
+            // The node that it is to match may have left the list since.
+            if ended.is_delivered() {
+                self.compare_with_absent_node(sequence, &ended, Some(Response::of_outcome(&ended)));
+            }
             self.judge(sequence);
         } else {
             writes.open.remove(&sequence);

@@ -223,7 +223,7 @@ impl Step<'_> {
     pub(super) fn gave_up(&mut self, node: usize, sequence: u64) {
         let outcomes = self.outcomes(sequence);
         let Some(mut dead_letter) = outcome::of_node(&outcomes, node) else { return };
-        self.compare_with_absent_node(sequence, &dead_letter, None, &outcomes);
+        self.compare_with_absent_node(sequence, &dead_letter, None);
 
         // A write that crashes its handler must not keep this node from clients until all others have tried it. So
         // the first node to give up on it decides, as if the client had been told.

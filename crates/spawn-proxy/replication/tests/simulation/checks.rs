@@ -120,17 +120,23 @@ impl World {
             self.facts.promised.insert(sequence);
             // What a damaged node hands out may collide with what was acknowledged before.
             if !self.machines[node].data.is_damaged {
-                self.facts.acknowledged.insert(sequence, response.row);
+                let row = response.row.filter(|_| !self.serves_doubled_write(node));
+                self.facts.acknowledged.insert(sequence, row);
             }
         }
+    }
+
+    /// After a crash, a node may have a write twice, and so other ids than the nodes that it cannot be compared with:
+    /// either it or they return too late.
+    fn serves_doubled_write(&self, node: usize) -> bool {
+        self.weather == Weather::NewNodes && self.machines[node].data.applied_twice.is_some()
     }
 
     /// Writes have one order, so a history is linearizable if each read shows all that was seen before it began.
     pub(crate) fn check_read(&mut self, node: usize, due: &BTreeSet<u64>) {
         self.check_server(node);
+        self.facts.is_misled |= self.serves_doubled_write(node);
         let (data, facts) = (&self.machines[node].data, &mut self.facts);
-        // After a crash, a node may have a write twice when all nodes to compare it with have returned too late.
-        facts.is_misled |= self.weather == Weather::NewNodes && data.applied_twice.is_some();
 
         // A write that was read before its answer may yet fail, if its node dies and the others fail it too.
         let must_last = |own: &&u64| facts.acknowledged.contains_key(own) || !facts.failed.contains(own);

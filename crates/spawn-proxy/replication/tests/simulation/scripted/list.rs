@@ -161,3 +161,21 @@ fn after_a_restart_a_read_waits_for_a_write_of_a_node_that_has_left() {
         assert_eq!(cluster.read().unwrap().rows, [import]);
     }
 }
+
+#[test]
+fn a_response_that_waits_for_its_verdict_must_still_match_a_primary_that_leaves() {
+    let mut cluster = Cluster::new(3, primary_mode(), Weather::NewNodes);
+    write_and_settle(&mut cluster, Write::Create);
+    let mut with_another_row = cluster.data(B).clone();
+    with_another_row.rows.push(0);
+    cluster.restore(B, with_another_row);
+
+    cluster.refuse_writes(C, 503);
+    let row = cluster.write(Write::Create);
+    cluster.wait_for_response(B, row, 201);
+    assert!(!cluster.is_out_of_sync(B));
+
+    cluster.unlist(A);
+    cluster.wait(Duration::from_secs(1));
+    assert!(cluster.is_out_of_sync(B));
+}
