@@ -149,6 +149,10 @@ impl Fault {
                 "The node is active, and its data would be overwritten",
                 format!("Deactivate {id} first, with ?discard=true if it has pending writes"),
             ),
+            CloneError::Twin(to, twin) => (
+                "The node is another address of an active one, whose data would be overwritten",
+                format!("{to} is the same server as {twin}: list it once"),
+            ),
             CloneError::Busy(from, to) => (
                 "One of the nodes is parked, or takes part in another clone",
                 format!("Look at the queues of {from} and {to}"),

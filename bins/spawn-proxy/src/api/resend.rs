@@ -70,11 +70,10 @@ async fn rewind(
     repeats: Repeats,
 ) -> Result<u64, Fault> {
     let first = from.unwrap_or_else(|| shared.log.oldest_stored());
-    if let Some(sequence) = unwanted_repeat(&shared, &id, first, repeats) {
-        let info = format!(
-            "{id} has got write {sequence} already. Clone another node to it instead, or add repeat=true if repeats do no harm"
-        );
-        return Err(Fault::new(StatusCode::CONFLICT, "The node would apply a write twice", info));
+    if let Some(danger) = danger_of_repeat(&shared, &id, first, repeats) {
+        let info =
+            format!("{danger}. Clone another node to it instead, or add repeat=true if repeats do no harm");
+        return Err(Fault::new(StatusCode::CONFLICT, "The node could apply a write twice", info));
     }
 
     let pending = shared.log.rewind(&id, from).await.map_err(|error| match error {
@@ -87,19 +86,23 @@ async fn rewind(
     Ok(pending)
 }
 
-/// A write that the node would get again, against the caller's wish.
-fn unwanted_repeat(shared: &Shared, id: &NodeId, from: Sequence, repeats: Repeats) -> Option<Sequence> {
-    let has_missed_writes = || {
-        let out_of_sync = shared.driver().inspect(|group| group.report(id)?.out_of_sync);
-        out_of_sync.is_some_and(|out_of_sync| out_of_sync.finding.reason == Reason::Missed)
-    };
+/// Why the node could get a write again, against the caller's wish.
+fn danger_of_repeat(shared: &Shared, id: &NodeId, from: Sequence, repeats: Repeats) -> Option<String> {
+    let out_of_sync = shared.driver().inspect(|group| group.report(id)?.out_of_sync);
+    let finding = out_of_sync.map(|out_of_sync| out_of_sync.finding);
+    let first_missed =
+        finding.filter(|found| found.reason == Reason::Missed).and_then(|found| found.sequence);
     let does_harm_twice = |evidence: Evidence| !Fingerprint(evidence.fingerprint).is_idempotent();
 
-    match repeats {
+    let repeated = match repeats {
+        Repeats::Refused if first_missed == Some(Sequence::FIRST.0) => {
+            return Some(format!("It is not known which writes {id} has"));
+        }
         Repeats::Refused => shared.log.newest_sent(id, from, &|_| true),
-        Repeats::UnlessUnexpected if has_missed_writes() => {
+        Repeats::UnlessUnexpected if first_missed.is_some() => {
             shared.log.newest_sent(id, from, &does_harm_twice)
         }
         Repeats::UnlessUnexpected | Repeats::Allowed => None,
-    }
+    };
+    repeated.map(|sequence| format!("{id} has got write {sequence} already"))
 }

@@ -54,6 +54,7 @@ fn target_detail(nodes: &Nodes, clone: &OngoingClone) -> Option<String> {
 fn inactive_detail(nodes: &Nodes, id: &NodeId) -> String {
     let cause = match nodes.clone_note(id) {
         Some(why) => format!("Its last clone did not finish, so its data may be incomplete: {why}"),
+        None if !nodes.shared.log.knows(id) => "It has not been active yet".to_owned(),
         // The note does not outlast a restart.
         None => "It was deactivated, or a clone to it did not finish".to_owned(),
     };

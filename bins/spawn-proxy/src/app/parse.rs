@@ -100,8 +100,8 @@ fn warn_if_turns_end(
 ) {
     let would_take_turns = config.mode == Mode::Primary && matches!(log, Some(LogLocation::Redis(_)));
     if would_take_turns && config.writes.ordering_rules.has_separate_orders() {
-        let message = "with any such row, the nodes no longer take turns at writes, so the loss of the leader can apply a \
-                       write twice on all of them: run a proxy beside each node, or remove the rows";
+        let message = "with any row of updates.order, the nodes no longer take turns at writes, so the loss of the leader can \
+                       apply a write twice on all of them: run a proxy beside each node, or remove the rows";
         problems.warn(values, key!("updates.order"), message);
     }
 }

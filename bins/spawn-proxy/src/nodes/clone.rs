@@ -7,6 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use common::node::{Node, NodeId};
 use update_log::{LogError, OngoingClone};
 
+use super::addresses::AddressError;
 use super::plan::Step;
 use super::{ChangeError, Editor, IdleError, NodeChange, Nodes};
 
@@ -19,6 +20,9 @@ pub enum CloneError {
     /// The target is active, and its data would be overwritten.
     #[error("{0} is active: its data would be overwritten")]
     Active(NodeId),
+    /// The target is another address of an active node.
+    #[error("{0} is the same server as {1}, which is active: its data would be overwritten")]
+    Twin(NodeId, NodeId),
     /// One of the two nodes is part of another clone, or is parked.
     #[error("{0} or {1} is part of another clone, or is parked")]
     Busy(NodeId, NodeId),
@@ -88,6 +92,11 @@ impl Nodes {
         let known = |id: &NodeId| self.shared.table.load().get(id).map(|entry| entry.node.clone());
         let copied = known(from).ok_or_else(|| CloneError::Unknown(from.clone()))?;
         self.check_table_limit(to)?;
+        let target = known(to).unwrap_or_else(|| Node { tls: copied.tls, ..Node::new(to.clone()) });
+        if let Some(twin) = self.active_twin(&target, self.shared.table.load_full().nodes().iter()).await {
+            return Err(CloneError::Twin(to.clone(), twin).into());
+        }
+
         let is_out_of_sync =
             |id| self.shared.table.load().get(id).is_some_and(|entry| entry.node_state.role.is_out_of_sync());
         match known(to) {
@@ -109,7 +118,7 @@ impl Nodes {
             None => {
                 self.check_source(&copied, to)?;
                 let listed = |nodes: &[Node]| {
-                    let new = Node { active: false, tls: copied.tls, ..Node::new(to.clone()) };
+                    let new = Node { active: false, ..target.clone() };
                     let new = (!nodes.iter().any(|node| node.id == *to)).then_some(new);
                     Ok::<_, E>(NodeChange {
                         nodes: nodes.iter().cloned().chain(new).collect(),
@@ -160,6 +169,11 @@ impl Nodes {
         };
         match self.change(activate).await {
             Err(ChangeError::Clone(error @ CloneError::Changed(_))) => {
+                self.give_up_clone(to, &error.to_string()).await.map_err(CloneError::Log)?;
+                Err(error.into())
+            }
+            // Another attempt would copy over a live server again.
+            Err(ChangeError::Address(error @ AddressError::Twins(..))) => {
                 self.give_up_clone(to, &error.to_string()).await.map_err(CloneError::Log)?;
                 Err(error.into())
             }

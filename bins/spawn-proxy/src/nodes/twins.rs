@@ -46,22 +46,27 @@ impl Nodes {
     ) -> Result<(), AddressError> {
         let leaving =
             || editor.stored.draining.iter().chain(&change.leaving).filter(|draining| draining.leaves);
-        let stays = |node: &&Node| node.active && !leaving().any(|draining| draining.id == node.id);
-        let by_address: Vec<&NodeId> = change
-            .nodes
-            .iter()
-            .filter(stays)
-            .filter(|node| !is_sent_its_name(&self.shared, node))
-            .map(|node| &node.id)
-            .collect();
-        if !by_address.contains(&id) {
-            return Ok(());
-        }
+        let stays = |node: &&Node| !leaving().any(|draining| draining.id == node.id);
+        let Some(node) = change.nodes.iter().filter(stays).find(|node| node.id == *id) else { return Ok(()) };
 
-        match find_twin(id, by_address.into_iter().cloned().collect()).await {
+        match self.active_twin(node, change.nodes.iter().filter(stays)).await {
             Some(twin) => Err(AddressError::Twins(id.clone(), twin)),
             None => Ok(()),
         }
+    }
+
+    /// An active one of the others that is the same server as `node`, and cannot be a virtual host beside it.
+    pub(super) async fn active_twin(
+        &self,
+        node: &Node,
+        others: impl Iterator<Item = &Node>,
+    ) -> Option<NodeId> {
+        if is_sent_its_name(&self.shared, node) {
+            return None;
+        }
+
+        let candidates = others.filter(|other| other.active && !is_sent_its_name(&self.shared, other));
+        find_twin(&node.id, candidates.map(|other| other.id.clone()).collect()).await
     }
 
     /// A node that was listed under another address meanwhile has got the writes that it seems to have missed.

@@ -179,7 +179,7 @@ impl Finding {
             }
             Reason::Lost => format!("It lacks write {write}, which another node has and Redis has lost"),
             Reason::Missed if write == 1 => {
-                "Nothing is known of its data: it is new, a clone to it did not finish, or it left before the first write".to_owned()
+                "Nothing is known of its data: it is new, was listed under another address, left before the first write, or a clone to it did not finish".to_owned()
             }
             Reason::Missed => format!("It was inactive or not in the list of nodes, and has missed the writes from {write} on"),
             Reason::TableFull => format!("Its table of ids was full at write {write}"),

@@ -159,6 +159,8 @@ async fn one_server_under_two_addresses_is_refused_unless_they_can_be_virtual_ho
     let proxy = in_front_of(&copies).start().await;
     let by_name = format!("/nodes/localhost/{}", copies[0].addr.port());
     assert_eq!(ask("PUT", &by_name).body(r#"{"active":true}"#).of(proxy.api).await.status, 409);
+    let clone = format!("{by_name}/clone?from={}", copies[1].addr);
+    assert_eq!(ask("POST", &clone).of(proxy.api).await.status, 409, "it would overwrite a live server");
 
     let mut proxy = twice().settings(&dir, "reads.host = 'node'").spawn().await;
     proxy.process.logs("the same IP address and port").await;
@@ -177,6 +179,7 @@ async fn a_node_gets_no_write_again_that_it_got_under_another_address() {
 
     let sync = proxy.out_of_sync(copies[2].addr).await;
     assert!(!sync["next"].as_str().unwrap().contains("sync?from"), "{sync}");
+    assert_eq!(proxy.act(copies[2].addr, "sync?from=2&repeat=false").await.status, 409);
     assert_eq!(counters(&copies), [1; 3]);
 }
 

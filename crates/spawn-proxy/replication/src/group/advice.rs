@@ -41,7 +41,7 @@ impl Group {
         let stored = ledger.stored(id);
         if let Some(sync) = stored.first_missed.and_then(|first| sync_call(id, first, ledger)) {
             sentences.push(format!(
-                r#"To bring it back with the writes that it has missed: PUT {path} {{"active":true,"maintenance":true}}, {sync}, PUT {path} {{"maintenance":false}}"#
+                r#"If nobody has changed its data, bring it back with the writes that it has missed: PUT {path} {{"active":true,"maintenance":true}}, {sync}, PUT {path} {{"maintenance":false}}"#
             ));
         }
 
@@ -95,7 +95,7 @@ impl Group {
             }
             Reason::TableFull => "Raise translate.max-ids first".to_owned(),
             Reason::Missed => {
-                format!("To send it the writes that it has missed: {}", sync_call(&replica.id, finding.sequence?, ledger)?)
+                format!("If nobody has changed its data, send it the writes that it has missed: {}", sync_call(&replica.id, finding.sequence?, ledger)?)
             }
             _ => return None,
         })
@@ -118,10 +118,11 @@ impl Group {
         let Some(source) = in_sync.iter().find(has_as_much) else {
             let overwrite = overwrite_call(id, &fittest.id);
             let replace = replace_calls(&in_sync, id);
-            let are_others_empty = fittest.is_newcomer() && finding.reason != Reason::Data;
+            let has_higher_ids = finding.is_counter_lower == Some(false);
+            let seems_fuller = has_higher_ids || fittest.is_newcomer() && finding.reason != Reason::Data;
 
             sentences.push(what_it_lacks(fittest));
-            sentences.extend(if are_others_empty { [replace, overwrite] } else { [overwrite, replace] });
+            sentences.extend(if seems_fuller { [replace, overwrite] } else { [overwrite, replace] });
             return sentences;
         };
         sentences.push(overwrite_call(id, &source.id));
@@ -174,7 +175,7 @@ fn replace_calls(others: &[&Replica], id: &NodeId) -> String {
     let pause = if others.len() == 1 {
         "between the first two calls"
     } else {
-        "until in-sync, and one clone runs at a time"
+        "until in-sync, and each clone must end before the next"
     };
     format!("To overwrite {} with this node (no node serves {pause}): {}", names(others), calls.join(", "))
 }
