@@ -86,7 +86,8 @@ impl Step<'_> {
         // Maintenance has begun meanwhile. Only a failed health check says that the node was at fault.
         let is_only_resting = replica.observed.is_up && !replica.is_out_of_sync();
         let may_stand = group.policy.fails_writes && may_have_changed_data(status);
-        (is_only_resting && may_stand && group.is_pending_at_primary(outcomes)).then_some(Decision::Wait)
+        let will_be_decided = replica.observed.in_maintenance || group.is_pending_at_primary(outcomes);
+        (is_only_resting && may_stand && will_be_decided).then_some(Decision::Wait)
     }
 
     pub(super) fn unanswered(&mut self, node: usize, sequence: u64) {

@@ -91,6 +91,9 @@ impl Step<'_> {
         if is_start {
             self.resume_service(node, oldest_pending);
             self.load_sample(probes);
+        } else if arrival == Some(Arrival::Resumed) {
+            // It may have left before its last responses counted, and reads can show those writes from now on.
+            self.raise_floor(newest);
         }
         if !is_start || arrival.is_some() {
             let record = &mut self.group.replicas[node].record;

@@ -96,7 +96,10 @@ fn simulate(weather: Weather) {
     for seed in testkit::seeds(history_count()) {
         match catch_unwind(|| history(seed, weather)) {
             Ok(counts) => all.push(counts),
-            Err(_) => failed.push(seed),
+            Err(_) => {
+                eprintln!("that was SEED={seed}");
+                failed.push(seed);
+            }
         }
         if failed.len() == 16 {
             break;

@@ -179,3 +179,44 @@ fn a_response_that_waits_for_its_verdict_must_still_match_a_primary_that_leaves(
     cluster.wait(Duration::from_secs(1));
     assert!(cluster.is_out_of_sync(B));
 }
+
+#[test]
+fn a_failed_write_is_not_repeated_when_maintenance_leaves_no_node_to_take_it() {
+    let mut cluster = Cluster::new(2, primary_mode(), Weather::Returns);
+    cluster.refuse_writes(B, 429);
+    let row = cluster.write(Write::Create);
+    cluster.wait_until(|cluster| cluster.is_acknowledged(row));
+    cluster.unlist(B);
+
+    cluster.write(Write::FailsLate);
+    cluster.wait_until(|cluster| cluster.data(A).rows.len() == 2);
+    cluster.begin_maintenance(A);
+    cluster.accept_writes(B);
+    cluster.wait(Duration::from_secs(3));
+    cluster.end_maintenance(A);
+
+    cluster.settle();
+    assert_eq!(cluster.data(A).rows.len(), 2);
+}
+
+#[test]
+fn reads_wait_for_a_write_that_a_node_finished_just_before_it_left() {
+    let mut cluster = Cluster::new(2, broadcast_mode(), Weather::Returns);
+    cluster.unlist(A);
+    cluster.settle();
+
+    let row = cluster.write(Write::Create);
+    cluster.wait_until(|cluster| cluster.has_applied(B, row));
+    cluster.begin_maintenance(B);
+    cluster.unlist(B);
+    cluster.wait(Duration::from_secs(1));
+    cluster.end_maintenance(B);
+    cluster.list(B);
+    cluster.wait_until(|cluster| cluster.is_acknowledged(row));
+
+    cluster.unlist(B);
+    cluster.wait(Duration::from_secs(1));
+    cluster.refuse_writes(A, 503);
+    cluster.list(A);
+    assert!(cluster.read().is_none());
+}
