@@ -137,9 +137,10 @@ impl Step<'_> {
     fn prune_sample(&mut self, audit: &Audit) {
         let group = &mut *self.group;
         // What only the target of a clone may have must also forbid the next attempt to overwrite it.
-        // And newcomers lack a resource whether or not it has been deleted.
+        // And a node that never got a resource lacks it whether or not it has been deleted.
+        let may_lack_any = |replica: &Replica| replica.is_newcomer() || replica.is_out_of_sync();
         let is_anyone_unasked =
-            group.healing.has_inactive_target() || group.replicas.iter().all(Replica::is_newcomer);
+            group.healing.has_inactive_target() || group.replicas.iter().all(may_lack_any);
 
         for row in audit.rows.iter().filter(|row| row.is_current) {
             let is_gone = !is_anyone_unasked && group.nodes().all(|node| row.is_lacked_by(node));

@@ -220,3 +220,17 @@ fn reads_wait_for_a_write_that_a_node_finished_just_before_it_left() {
     cluster.list(A);
     assert!(cluster.read().is_none());
 }
+
+#[test]
+fn a_node_that_has_missed_a_write_does_not_show_that_its_resource_is_gone() {
+    let mut cluster = Cluster::new(2, with_healing(), Weather::NewNodes);
+    write_and_settle(&mut cluster, Write::Create);
+    cluster.unlist(A);
+    let row = write_and_settle(&mut cluster, Write::Create);
+
+    cluster.unlist(B);
+    cluster.list(A);
+    cluster.add_empty_node();
+    cluster.settle();
+    assert!(cluster.is_out_of_sync(A) && cluster.has_stored_probe(row));
+}
