@@ -157,8 +157,12 @@ async fn units_are_operated_as_on_one_server() {
 #[tokio::test]
 async fn a_project_keeps_its_data_through_all_faults() {
     let lab = Lab::with_store().await;
-    lab.on_each(&format!("{INSTALL_PROJECT}\ncd /srv/notes && docker-compose up --detach db"));
     let first = &lab.machines[0];
+    lab.on_each(INSTALL_PROJECT);
+    // As after a pull, the image is the same everywhere.
+    first.sh("docker save programs >/beats/image");
+    lab.on_each("docker load </beats/image && cd /srv/notes && docker-compose up --detach db");
+    first.sh("rm /beats/image");
     lab.client.until(&redis_line(&first.ipv4(), "set old data")).await;
 
     configure(&lab, &format!("compose = '/srv/notes/compose.yml'\ndirectories = ['{VOLUME}', '/srv/notes']"));
