@@ -81,12 +81,15 @@ impl World {
 
     pub(crate) fn list(&mut self, node: usize) {
         self.trace(format_args!("{} is listed", IDS[node]));
+        let catches_up = match self.log.queues[node].listing {
+            Listing::Absent { first_lacking } => self.is_retained(first_lacking),
+            _ => false,
+        };
+
         match std::mem::take(&mut self.log.queues[node].listing) {
             Listing::Listed | Listing::Leaving { .. } => return,
             Listing::Unknown => self.log.queues[node].arrival = Some(Arrival::New),
-            Listing::Absent { first_lacking } if self.is_retained(first_lacking) => {
-                self.resume(node, first_lacking)
-            }
+            Listing::Absent { first_lacking } if catches_up => self.resume(node, first_lacking),
             Listing::Absent { first_lacking } => {
                 let queue = &mut self.log.queues[node];
                 queue.writes.clear();
@@ -100,7 +103,11 @@ impl World {
 
     fn is_retained(&self, sequence: u64) -> bool {
         let is_old = self.writes.get(&sequence).is_some_and(|(_, received)| self.now > *received + RETENTION);
-        !is_old || self.weather != Weather::NewNodes
+        // Only the oldest writes leave the log, and none that a node still needs.
+        let mut active = (0..self.machines.len()).filter(|node| self.log.is_active(*node));
+        let is_needed = active.any(|node| self.log.first_pending(node) <= sequence);
+
+        !is_old || is_needed || self.weather != Weather::NewNodes
     }
 
     fn resume(&mut self, node: usize, first_lacking: u64) {

@@ -234,3 +234,20 @@ fn a_node_that_has_missed_a_write_does_not_show_that_its_resource_is_gone() {
     cluster.settle();
     assert!(cluster.is_out_of_sync(A) && cluster.has_stored_probe(row));
 }
+
+#[test]
+fn a_newcomer_that_is_ahead_does_not_pass_the_probe_of_an_earlier_write() {
+    let mut cluster = Cluster::new(1, Policy { fails_writes: false, ..broadcast_mode() }, Weather::NewNodes);
+    cluster.refuse_writes(A, 503);
+    let earlier = cluster.write(Write::Put(1));
+    cluster.add_empty_node();
+    let later = cluster.write(Write::Put(1));
+    cluster.wait_until(|cluster| cluster.has_applied(B, later));
+    cluster.wait(Duration::from_millis(100));
+
+    cluster.accept_writes(A);
+    cluster.wait_until(|cluster| cluster.has_applied(A, earlier));
+    cluster.refuse_writes(A, 503);
+    cluster.wait(Duration::from_secs(2));
+    assert!(!cluster.has_applied(A, later) && !cluster.has_stored_probe(earlier));
+}
