@@ -264,7 +264,10 @@ impl World {
             }
         }
         let states: BTreeSet<_> = self.serving().map(|node| self.acknowledged_state(node)).collect();
-        let is_tie = self.serving().count() == 2 && !self.policy.has_primary;
+        // A primary breaks a tie, unless it is itself one of several new nodes that each lack other writes.
+        let are_all_new = self.weather == Weather::NewNodes
+            && self.serving().all(|node| self.status(node) == Some(Status::Unchecked));
+        let is_tie = self.serving().count() == 2 && !self.policy.has_primary || are_all_new;
         let is_damaged = self.serving().any(|node| self.machines[node].data.is_damaged);
         assert!(
             states.len() == 1 || is_damaged && (self.policy.state_page.is_none() || is_tie),
