@@ -174,9 +174,16 @@ impl<'a> Comparison<'a> {
 
     /// Whether the node has a resource that no write after `sequence` can have given it.
     fn has_resource_from(&self, node: usize, sequence: u64) -> bool {
-        let is_old_and_held =
-            |row: &Row| row.is_current && row.probe.sequence <= sequence && row.is_held_by(node);
-        !self.replicas[node].record.is_suspect && self.rows.iter().any(is_old_and_held)
+        let replica = &self.replicas[node];
+        // A newcomer can be ahead of the older nodes, and have made the same resource by a later write.
+        let may_be_own = |row: &Row| {
+            replica.is_newcomer() && row.probe.since.as_millis() > u128::from(replica.record.joined_ms)
+        };
+        let is_old_and_held = |row: &Row| {
+            row.is_current && row.probe.sequence <= sequence && row.is_held_by(node) && !may_be_own(row)
+        };
+
+        !replica.record.is_suspect && self.rows.iter().any(is_old_and_held)
     }
 
     /// The other nodes that are not out of sync.

@@ -42,8 +42,7 @@ impl Step<'_> {
         let is_late = answer.is_late();
         // A PATCH does not make a resource any younger.
         let is_new = |made: &Probe| answer.method != "PATCH" || !self.group.sample.has_earlier(made);
-        let is_telling = answer.method != "PUT" || !self.is_newcomer_ahead_of(sequence);
-        if let Some(made) = answer.made.filter(|made| is_first && is_telling && is_new(made)) {
+        if let Some(made) = answer.made.filter(|made| is_first && is_new(made)) {
             self.add_probe(made);
 
             // Nodes without a vote may have got the write before it had a probe, but no later than now.
@@ -55,12 +54,6 @@ impl Step<'_> {
         if is_late {
             self.group.sample.delivered_late(&self.group.replicas[node].id, sequence, answer.age);
         }
-    }
-
-    /// Whether a newcomer may have got the resource of this write from a later one, and would pass its probe.
-    fn is_newcomer_ahead_of(&self, sequence: u64) -> bool {
-        let is_ahead = |replica: &Replica| replica.is_newcomer() && replica.writes.newest_answered > sequence;
-        self.group.replicas.iter().any(is_ahead)
     }
 
     /// A crash can keep the probe of a write, and lose the response that it came from. If the write then fails, an

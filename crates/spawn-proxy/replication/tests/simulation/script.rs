@@ -230,6 +230,10 @@ impl Cluster {
         self.world.serving().collect()
     }
 
+    pub(crate) fn is_in_sync(&self, node: usize) -> bool {
+        self.world.status(node) == Some(Status::InSync)
+    }
+
     pub(crate) fn is_out_of_sync(&self, node: usize) -> bool {
         self.world.status(node) == Some(Status::OutOfSync)
     }

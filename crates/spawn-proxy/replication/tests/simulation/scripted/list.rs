@@ -237,17 +237,19 @@ fn a_node_that_has_missed_a_write_does_not_show_that_its_resource_is_gone() {
 
 #[test]
 fn a_newcomer_that_is_ahead_does_not_pass_the_probe_of_an_earlier_write() {
-    let mut cluster = Cluster::new(1, Policy { fails_writes: false, ..broadcast_mode() }, Weather::NewNodes);
-    cluster.refuse_writes(A, 503);
-    let earlier = cluster.write(Write::Put(1));
+    let mut cluster = Cluster::new(2, broadcast_mode(), Weather::NewNodes);
+    cluster.refuse_writes(B, 429);
+    let import = cluster.write(Write::Import);
     cluster.add_empty_node();
-    let later = cluster.write(Write::Put(1));
-    cluster.wait_until(|cluster| cluster.has_applied(B, later));
-    cluster.wait(Duration::from_millis(100));
+    [A, B].into_iter().for_each(|old| cluster.unlist(old));
+    cluster.write(Write::Create);
 
-    cluster.accept_writes(A);
-    cluster.wait_until(|cluster| cluster.has_applied(A, earlier));
-    cluster.refuse_writes(A, 503);
-    cluster.wait(Duration::from_secs(2));
-    assert!(!cluster.has_applied(A, later) && !cluster.has_stored_probe(earlier));
+    cluster.wait_until(|cluster| cluster.is_acknowledged(import));
+    cluster.begin_maintenance(C);
+    cluster.wait(Duration::from_millis(100));
+    cluster.end_maintenance(C);
+    cluster.accept_writes(B);
+
+    cluster.settle();
+    assert!(cluster.serving() == [C] && !cluster.is_in_sync(C));
 }
