@@ -80,7 +80,8 @@ fn its_queue_outlasts_the_segments_in_which_it_left_and_returned() {
 
 #[test]
 fn it_gets_nothing_if_it_could_not_get_each_write_exactly_once() {
-    let ways_to_leave: [(&str, fn(&FileLog)); 6] = [
+    type WayToLeave = fn(&FileLog);
+    let ways_to_leave: [(&str, WayToLeave); 6] = [
         ("it is not awaited", |log| _ = wait(log.unsubscribe(&node("b"), true))),
         ("it is no longer awaited", |log| {
             wait(log.suspend(&node("b"), true)).unwrap();
