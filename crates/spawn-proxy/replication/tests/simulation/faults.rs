@@ -51,8 +51,12 @@ impl World {
             }
             1 => machine.is_upgraded = true,
             2 => machine.has_logged_out = true,
-            // A deploy.
-            3 if self.policy.has_primary && millis < 1000 => machine.refusal = (404, end),
+            // A deploy. Two of them can meet two attempts at one write, and look like one that outlasts the grace.
+            3 if self.policy.has_primary && millis < 1000 => {
+                let is_repeated = std::mem::replace(&mut machine.was_deployed, true);
+                let status = if is_repeated && self.weather == Weather::Returns { 429 } else { 404 };
+                machine.refusal = (status, end);
+            }
             3 if self.policy.has_primary
                 && millis < 2000
                 && self.weather >= Weather::Rough

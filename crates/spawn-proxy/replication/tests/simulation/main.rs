@@ -97,7 +97,7 @@ fn simulate(weather: Weather) {
         match catch_unwind(|| history(seed, weather)) {
             Ok(counts) => all.push(counts),
             Err(_) => {
-                eprintln!("that was SEED={seed}");
+                println!("that was SEED={seed}");
                 failed.push(seed);
             }
         }

@@ -48,6 +48,7 @@ pub(crate) struct Machine {
     pub(crate) loses_next_answer: bool,
     pub(crate) is_upgraded: bool,
     pub(crate) has_logged_out: bool,
+    pub(crate) was_deployed: bool,
     /// When it last lost data, and the last two times that it was probed.
     pub(crate) lost_at: Duration,
     pub(crate) probed_at: [Duration; 2],
