@@ -227,6 +227,21 @@ impl Step<'_> {
             && !self.may_any_have_applied(sequence, outcomes, node)
     }
 
+    /// A denial stands against a node that has accepted the write, which is then out of sync. The denier may have lost
+    /// the account or the resource, so healing must not copy it over that node.
+    pub(super) fn suspect_overruling_denier(
+        &mut self,
+        node: usize,
+        sequence: u64,
+        status: u16,
+        outcomes: &[Outcome],
+    ) {
+        if self.group.opinions(node, sequence, status, outcomes).accepting > 0 {
+            self.group.replicas[node].record.is_suspect = true;
+            self.save_record(node);
+        }
+    }
+
     /// The status that the nodes which have yet to finish a write must match, once there is one.
     pub(super) fn settled_status(&self, sequence: u64, outcomes: &[Outcome]) -> Option<u16> {
         let of_absent_node = || self.absent_response(sequence).map(|(_, response)| response.status);

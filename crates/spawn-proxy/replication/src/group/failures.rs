@@ -151,6 +151,9 @@ impl Step<'_> {
                     || may_fail && !self.may_any_have_applied(sequence, &outcomes, node)
             };
             let decides = is_open && self.group.leader(self.now, sequence, &outcomes) == Some(node);
+            if ends_write && decides && is_denial(status) {
+                self.suspect_overruling_denier(node, sequence, status, &outcomes);
+            }
             return (ends_write && decides).then_some(Decision::Reject);
         }
 

@@ -2,7 +2,7 @@
 //! must cost a write or a node.
 
 use crate::faults::Weather;
-use crate::script::{A, B, C, Cluster, GRACE, primary_mode};
+use crate::script::{A, B, C, Cluster, GRACE, primary_mode, with_healing};
 use crate::service::Write;
 
 /// A deploy that lasts until the node has denied the write once.
@@ -209,4 +209,20 @@ fn no_node_that_serves_has_a_write_that_the_primary_keeps_forbidding() {
     cluster.settle();
     assert!(!cluster.is_acknowledged(row) && !cluster.has_applied(C, row));
     assert_eq!(cluster.serving(), [A, C]);
+}
+
+#[test]
+fn a_primary_whose_denial_stands_is_not_copied_over_the_node_that_accepted() {
+    let mut cluster = Cluster::new(2, with_healing(), Weather::OneLoss);
+    let name = cluster.write(Write::Claim(1));
+    cluster.settle();
+
+    cluster.wipe(A);
+    cluster.refuse_writes(A, 403);
+    cluster.write(Write::Create);
+    cluster.wait_until(|cluster| cluster.is_out_of_sync(B));
+    cluster.accept_writes(A);
+
+    cluster.settle();
+    assert!(cluster.has_applied(B, name));
 }
