@@ -29,6 +29,8 @@ async fn ids_and_cookies_outlive_the_primary_the_proxy_and_a_clone() {
         [0, 100_000].map(|padding| json!({"parent": first, "padding": " ".repeat(padding)}).to_string());
     let children = [proxy.create(&bodies[0]).await, proxy.create(&bodies[1]).await];
     proxy.all_serve().await;
+    // A kill could come before the last response is in the log, and that write would be repeated.
+    proxy.process.stop().await;
     proxy.restart().await;
     assert_eq!(proxy.change_with(copies[1].addr, "?discard=true", r#"{"active":false}"#).await, 202);
     proxy.clone_by_hand(&copies[2], &copies[1]).await;
