@@ -172,7 +172,8 @@ async fn a_project_keeps_its_data_through_all_faults() {
     let db = first.sh("docker ps --format '{{.Names}}'");
     let beat = db.replace("db", "beat");
     first.refuses(&format!("{RUNNER} init"), 1, &format!("the service still runs: stop {db}"));
-    first.sh(&format!("docker stop {db} && {RUNNER} init"));
+    lab.on_each(&format!("docker stop {db}"));
+    first.sh(&format!("{RUNNER} init"));
     lab.start_runners(UNIT);
 
     first.until(&format!("{RUNNER} status | grep 'may write to the volume /beats,'")).await;
