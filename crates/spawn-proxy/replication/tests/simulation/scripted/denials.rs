@@ -226,3 +226,22 @@ fn a_primary_whose_denial_stands_is_not_copied_over_the_node_that_accepted() {
     cluster.settle();
     assert!(cluster.has_applied(B, name));
 }
+
+#[test]
+fn a_node_that_was_away_while_its_response_was_withheld_is_not_called_in_sync() {
+    let mut cluster = Cluster::new(2, primary_mode(), Weather::Losses);
+    cluster.write(Write::Put(1));
+    cluster.settle();
+    let backup = cluster.data(B).clone();
+
+    cluster.refuse_writes(A, 404);
+    let row = cluster.write(Write::Create);
+    cluster.wait_until(|cluster| cluster.has_applied(B, row));
+    cluster.wait(GRACE / 10);
+    cluster.stop(B);
+    cluster.restore(B, backup);
+    cluster.start(B);
+
+    cluster.wait(GRACE / 2);
+    assert!(cluster.serving().contains(&B) && !cluster.is_in_sync(B));
+}
