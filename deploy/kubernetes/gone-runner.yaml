@@ -10,10 +10,10 @@ kind: Role
 metadata:
   name: gone-runner
 rules:
-  # `status` and `send` need only `get`.
+  # Runners need all but `list`. `status`, `send` and `step-down` need only `get`, and `list` needs `get` and `list`.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
-    verbs: [get, watch, create, update]
+    verbs: [get, list, watch, create, update]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -30,7 +30,7 @@ pub struct Config {
     pub compat: bool,
     /// The key that encrypts messages; `None` for plain text.
     pub key: Option<KeyPair>,
-    /// Timeout of `send`, `status` and `once`.
+    /// Timeout of the subcommands other than `run`.
     pub timeout: Duration,
     /// Maximum message size, in bytes.
     pub max_message: usize,
@@ -142,7 +142,8 @@ impl DaemonConfig for Config {
         let lock = lease::lock(values, problems);
         let id = id(values, problems);
         // Other subcommands do not need these secrets, and their user may not be allowed to read them.
-        let (runs, sends) = (values.knows(key!("listen")), values.knows(key!("each-line")));
+        let runs = values.knows(key!("listen"));
+        let sends = values.knows(key!("each-line")) || values.knows(key!("from"));
         let key = if runs || sends { key(values, problems) } else { Some(None) };
         let api = if runs { ApiConfig::from_values(values, problems) } else { Some(None) };
         let compat = values.opt_choice(key!("compat")).is_some();
@@ -197,7 +198,7 @@ impl DaemonConfig for Config {
 }
 
 fn id(values: &Values, problems: &mut Problems) -> Option<Option<Id>> {
-    let needed = [key!("expiry"), key!("wait"), key!("json")].into_iter().any(|key| values.knows(key));
+    let needed = [key!("command"), key!("wait"), key!("from")].into_iter().any(|key| values.knows(key));
     match values.opt_text(key!("id")).map(|text| Id::new(&text)) {
         Some(Ok(id)) => Some(Some(id)),
         Some(Err(error)) => {

@@ -4,6 +4,8 @@
 //! COMMAND UNTIL HOST,...`: while a new version is rolled out, hosts call two. COMMAND is a hash, because a command
 //! line may hold a password. A result also stands for later calls whose token is below UNTIL. Tokens are milliseconds,
 //! so this does for late hosts what holding the lease would do, without keeping anybody waiting.
+//!
+//! The last entry is an [`Ending`], for `status`. Versions that do not know it skip it, since it begins with a word.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -16,6 +18,8 @@ use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
 use crate::config::{Config, OnceConfig};
+use crate::ending::{Cause, Ending};
+use crate::last_success::wall_clock;
 use crate::note;
 
 /// The first and the longest pause between two requests.
@@ -38,8 +42,8 @@ pub struct LastExit {
     is_needed: bool,
     expiry: Duration,
     timeout: Duration,
-    /// The runs in the note when this host acquired the lease.
-    before: Arc<OnceLock<Vec<Run>>>,
+    /// The note when this host acquired the lease.
+    before: Arc<OnceLock<View>>,
     earlier: Arc<OnceLock<OtherRun>>,
 }
 
@@ -139,17 +143,40 @@ impl LastExit {
 
     /// Records the exit code of the run with this token. Returns whether the note now stands for late hosts, so that
     /// the lease may be released.
-    pub async fn record(&self, token: u64, code: u8) -> bool {
-        let until = token.saturating_add(u64::try_from(self.stands_for.as_millis()).unwrap_or(u64::MAX));
+    pub async fn record(&self, token: u64, code: u8, cause: Cause) -> bool {
+        // A late host may well have the command that this one lacks.
+        let stands_for = if cause == Cause::NotStarted { Duration::ZERO } else { self.stands_for };
+        let until = token.saturating_add(millis(stands_for));
         let run = Run { token, code, command: self.command.clone(), until, host: self.host.clone() };
-        self.write(&run).await && until > token
+        let ending = Ending { token, at_ms: millis(wall_clock()), code, cause, host: self.host.clone() };
+
+        self.write(&self.runs_with(run), Some(ending)).await && until > token
+    }
+
+    /// Records that the holder of the lease with this token has started nothing, so that `status` does not take
+    /// it for a run without a result.
+    pub async fn record_skip(&self, token: u64) {
+        let Ok(note) = keeper::look(self.lock.as_ref(), &self.id, false, self.timeout).await else { return };
+        if let Some(ending) = Ending::in_note(&note) {
+            self.write(&Run::all_in(&note), Some(Ending { token, ..ending })).await;
+        }
+    }
+
+    /// `run`, and then the last runs of other commands.
+    fn runs_with(&self, run: Run) -> Vec<Run> {
+        let mut runs = self.before.get().map(Run::all_in).unwrap_or_default();
+        runs.retain(|other| !other.is_of(&run.command));
+        runs.insert(0, run);
+        runs.truncate(COMMANDS);
+        runs
     }
 
     /// Retries until the timeout.
-    async fn write(&self, run: &Run) -> bool {
-        let others = self.before.get().into_iter().flatten().filter(|other| !other.is_of(&run.command));
-        let runs: Vec<_> = [run].into_iter().chain(others).take(COMMANDS).map(Run::text).collect();
-        let (text, remark) = (format!("{} {}", run.token, run.code), runs.join(","));
+    async fn write(&self, runs: &[Run], ending: Option<Ending>) -> bool {
+        let text = runs.first().map(|run| format!("{} {}", run.token, run.code)).unwrap_or_default();
+        let entries: Vec<_> = runs.iter().map(Run::text).chain(ending.as_ref().map(Ending::text)).collect();
+        let remark = entries.join(",");
+
         let attempt =
             || note::write(self.lock.as_ref(), &self.id, (&text, &remark), self.expiry, self.timeout);
         let recording = async {
@@ -180,12 +207,15 @@ impl LastExit {
             }
             Err(_) => return true,
         };
-        let before = self.before.get_or_init(|| Run::all_in(&view));
-        let Some(run) = before.iter().find(|run| token < run.until && run.is_of(&self.command)) else {
+        let note = self.before.get_or_init(|| view);
+        let Some(run) =
+            Run::all_in(note).into_iter().find(|run| token < run.until && run.is_of(&self.command))
+        else {
             return true;
         };
         // Hosts that have seen this lease wait for a note with its token.
-        self.write(&Run { token, ..run.clone() }).await;
+        let ending = Ending::in_note(note).map(|ending| Ending { token, ..ending });
+        self.write(&self.runs_with(Run { token, ..run.clone() }), ending).await;
         self.earlier.get_or_init(|| OtherRun {
             host: run.host.clone(),
             code: Some(run.code),
@@ -222,6 +252,15 @@ impl LastExit {
             tokio::time::sleep(pauses.next(1.0)).await;
         }
     }
+}
+
+/// The token, exit code and host of the newest run in the note. The host is empty if the note has none.
+pub fn newest_run(note: &View) -> Option<(u64, u8, String)> {
+    Run::all_in(note).into_iter().next().map(|run| (run.token, run.code, run.host))
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 fn fingerprint(words: &[String]) -> String {

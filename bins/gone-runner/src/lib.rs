@@ -6,18 +6,24 @@
 //! | [`app`] | the subcommands |
 //! | [`run`] | `run`: the lease, the child under its guard, health checks, messages, API |
 //! | [`once`] | `once`: the same, for jobs that every host starts at the same time |
-//! | [`last_success`], [`last_exit`], [`note`] | when such a job last succeeded, how its last run ended; how both are stored |
+//! | [`last_success`], [`last_exit`], [`ending`], [`note`] | when such a job last succeeded, how its last run ended; how both are stored |
 //! | [`send`] | `send` |
-//! | [`status`], [`keygen`] | `status` and `keygen` |
+//! | [`job`], [`last_run`] | what the store tells of a job |
+//! | [`status`], [`list`], [`step_down`], [`keygen`] | the subcommands of those names |
 
 pub mod app;
 pub mod config;
+pub mod ending;
+pub mod job;
 pub mod keygen;
 pub mod last_exit;
+pub mod last_run;
 pub mod last_success;
+pub mod list;
 pub mod note;
 pub mod once;
 pub mod run;
 pub mod send;
 pub mod settings;
 pub mod status;
+pub mod step_down;

@@ -108,6 +108,7 @@ async fn contend(
         runner,
         command: command(id, once),
         messages: None,
+        step_downs: None,
         last_success: last_success.clone(),
         last_exit: last_exit.clone(),
         at_most: once.at_most,

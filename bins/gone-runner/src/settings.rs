@@ -13,10 +13,12 @@ pub static PROGRAM: Program = Program {
                gone-runner run --id nightly --expiry 10s --check-config -- /usr/local/bin/nightly-job\n\
                gone-runner send --id nightly --lock redis://10.0.0.5 --wait 'rebuild index'\n\
                gone-runner status --id nightly --lock redis://10.0.0.5 --json\n\
+               gone-runner list --lock redis://10.0.0.5\n\
+               gone-runner step-down --id nightly --lock redis://10.0.0.5\n\
                (umask 077; gone-runner keygen > gone.key)",
     settings: SETTINGS,
     shared: &[runner::api::SETTINGS],
-    subcommands: &[RUN, ONCE, SEND, STATUS, KEYGEN],
+    subcommands: &[RUN, ONCE, SEND, STATUS, LIST, STEP_DOWN, KEYGEN],
     subcommand_required: true,
     api: Api::Address { address: "api.address", certificates: &["tls.cert"] },
     routes: &[("/status", "GET, HEAD")],
@@ -49,7 +51,7 @@ const CHILD: &str = "Child";
 const MESSAGES: &str = "Messages";
 
 static SETTINGS: &[Setting] = &[
-    Setting::new("id", Kind::Text, "Name of the job; required by run, once, send and status")
+    Setting::new("id", Kind::Text, "Name of the job; required by run, once, send, status and step-down")
         .flag("id")
         .value_name("ID")
         .group(LEASE)
@@ -82,7 +84,7 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "timeout",
         Kind::WAIT,
-        "How long send waits for an acknowledgement, and status and once wait for the lock store",
+        "How long send and step-down wait for the holder, and status, list and once for the lock store",
     )
     .flag("timeout")
     .group(MESSAGES)
@@ -118,6 +120,7 @@ const WAIT: Setting = Setting::new(
 .flag("wait")
 .group(CHILD)
 .flag_only();
+const JSON: Setting = Setting::new("json", Kind::Switch, "Print JSON").flag("json").group(LEASE).flag_only();
 const WORDS: &[Argument] = &[Argument::command("command", "The command to run, with its arguments")];
 
 const LEASE_FLAGS: &[&str] = &["id", "lock", "compat"];
@@ -265,12 +268,33 @@ const SEND: Subcommand = Subcommand {
 
 const STATUS: Subcommand = Subcommand {
     name: "status",
-    about: "Print who holds the lease",
+    about: "Print who holds the lease, and how the last run of once ended",
     uses: Uses::only(&[LEASE_FLAGS, &["timeout"]]),
-    settings: &[
-        Setting::new("json", Kind::Switch, "Print JSON").flag("json").group(LEASE).flag_only(),
-        COMMAND,
-    ],
+    settings: &[JSON, COMMAND],
+    arguments: &[],
+};
+
+const LIST: Subcommand = Subcommand {
+    name: "list",
+    about: "Print every job in the store, with its holder",
+    uses: Uses::only(&[&["lock", "compat", "timeout"]]),
+    settings: &[JSON],
+    arguments: &[],
+};
+
+const STEP_DOWN: Subcommand = Subcommand {
+    name: "step-down",
+    about: "Move the job to another host; its runner stays as a standby",
+    uses: Uses::only(&[LEASE_FLAGS, &["key-file", "timeout"]]),
+    settings: &[Setting::new(
+        "from",
+        Kind::Text,
+        "Move the job only if this host holds it, as status names it",
+    )
+    .flag("from")
+    .value_name("HOST")
+    .group(LEASE)
+    .flag_only()],
     arguments: &[],
 };
 

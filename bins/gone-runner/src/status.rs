@@ -1,61 +1,35 @@
 //! `status`: reads the lease once, without contending for it.
 
 use std::io::Write;
-use std::time::Duration;
 
-use anyhow::{Context, anyhow};
+use anyhow::Context;
 use gone::lease::rules::{Standing, View};
-use gone::lock::{Id, Lock};
-use gone::{LockError, keeper};
-use serde_json::{Value, json};
+use gone::lock::Id;
 
-/// Reads the lease once and prints it, as text or JSON.
+use crate::config::Config;
+use crate::job::{self, Job};
+
+/// Prints the lease, and for `once` the last run, as text or JSON.
 ///
 /// # Errors
-/// When the lock does not answer within `timeout`, or its directory is missing.
-pub fn run(
-    lock: &dyn Lock,
-    id: &Id,
-    compat: bool,
-    timeout: Duration,
-    as_json: bool,
-    to: &mut impl Write,
-) -> anyhow::Result<()> {
-    if let Some(folder) = lock.address().strip_prefix("file:") {
-        // The driver treats a missing directory as empty, because the first runner creates it.
-        std::fs::metadata(folder).with_context(|| {
-            format!("the lock directory {folder} cannot be read; correct --lock, or start a runner, which creates it")
-        })?;
+/// When the lock does not answer within `--timeout`, or its directory is missing.
+pub fn run(config: &Config, id: &Id, as_json: bool, to: &mut impl Write) -> anyhow::Result<()> {
+    let job = job::with_store(config, async { Job::read(config, id).await.map_err(job::unreadable) })?;
+
+    let text = match &job.last_run {
+        _ if as_json => format!("{}\n", job.json()),
+        Ok(Some(last_run)) => format!("{}last run: {last_run}\n", as_text(id, &job.lease)),
+        _ => as_text(id, &job.lease),
+    };
+    to.write_all(text.as_bytes()).context("writing to standard output")?;
+
+    if let Err(error) = job.last_run {
+        writeln!(
+            std::io::stderr(),
+            "warning: cannot read how the last run ended, in the lease {id}:exit: {error}"
+        )?;
     }
-    let runtime = threads::local_runtime()?;
-    let view = runtime.block_on(keeper::look(lock, id, compat, timeout)).map_err(|error| match error {
-        LockError::File { .. } => anyhow!("cannot read the lock: {error}"),
-        // Other causes say what to do themselves.
-        _ if error.to_string().contains("; ") => anyhow!("cannot read the lock at {error}"),
-        _ => anyhow!("cannot read the lock at {error}. Check that the store is running, and --lock"),
-    })?;
-    // Blocking work that hangs in a lock driver must not delay the output.
-    runtime.shutdown_background();
-    let text = if as_json { format!("{}\n", as_value(id, &view)) } else { as_text(id, &view) };
-    to.write_all(text.as_bytes()).context("writing to standard output")
-}
-
-/// Whether the lease is held, by a runner or a legacy node.
-fn is_held(view: &View) -> bool {
-    matches!(view.standing, Standing::Held | Standing::Foreign)
-}
-
-fn as_value(id: &Id, view: &View) -> Value {
-    let held = is_held(view);
-    let holder = (held && !view.address.is_empty()).then_some(&view.address);
-    let expires = held.then(|| u64::try_from(view.remaining.as_millis()).unwrap_or(u64::MAX));
-    json!({
-        "id": id.as_str(),
-        "state": if held { "held" } else { "free" },
-        "holder": holder,
-        "token": view.token,
-        "expires_in_ms": expires,
-    })
+    Ok(())
 }
 
 fn as_text(id: &Id, view: &View) -> String {
@@ -77,6 +51,8 @@ fn as_text(id: &Id, view: &View) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use gone::lease::rules::Seen;
 
     use super::*;
@@ -95,13 +71,14 @@ mod tests {
 
     #[test]
     fn json_has_the_documented_shape() {
-        let id = Id::new("job").unwrap();
+        let json =
+            |standing| Job { id: Id::new("job").unwrap(), lease: view(standing), last_run: Ok(None) }.json();
         assert_eq!(
-            as_value(&id, &view(Standing::Held)).to_string(),
+            json(Standing::Held).to_string(),
             r#"{"id":"job","state":"held","holder":"tcp://h:1","token":7,"expires_in_ms":1500}"#
         );
         assert_eq!(
-            as_value(&id, &view(Standing::Free)).to_string(),
+            json(Standing::Free).to_string(),
             r#"{"id":"job","state":"free","holder":null,"token":7,"expires_in_ms":null}"#
         );
     }

@@ -14,7 +14,7 @@ use gone::message::{Held, Inbox, Turn};
 use gone::{Handle, Order, clock};
 use runner::health::HealthMonitor;
 use supervise::{Boottime, Child, Error, Exit, Status, Why};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use super::child::{self, ChildCommand};
@@ -22,6 +22,7 @@ use super::messages::MessageDelivery;
 use super::state_machine::{Action, Event, StateMachine};
 use super::status::RunnerStatus;
 use crate::config::{ChildPolicy, ReloadableConfig};
+use crate::ending::Cause;
 use crate::last_exit::LastExit;
 use crate::last_success::LastSuccess;
 
@@ -38,6 +39,8 @@ pub struct EventLoop {
     pub command: ChildCommand,
     /// Messages for the child, if it gets any.
     pub messages: Option<StdinMessages>,
+    /// Requests to step down, if this runner takes any.
+    pub step_downs: Option<mpsc::Receiver<Event>>,
     /// The last-success record, with `once --every`.
     pub last_success: Option<LastSuccess>,
     /// Where `once` records the exit code.
@@ -115,7 +118,11 @@ impl EventLoop {
                 }
                 WakeReason::Spawned(Err(error)) => {
                     tracing::error!(%error, "the child was not started");
-                    child::start_error_event(&error)
+                    let event = child::start_error_event(&error);
+                    if let Event::NotStarted { code } = event {
+                        self.record_ending(current.token, code, Cause::NotStarted).await;
+                    }
+                    event
                 }
                 WakeReason::Ended(exit) => {
                     let Exit { status, why, orphans } = exit;
@@ -154,9 +161,20 @@ impl EventLoop {
         if let (Some(last_success), 0) = (&self.last_success, code) {
             last_success.record().await;
         }
+
+        let cause = match (why, status) {
+            _ if self.runner.has_overrun() => Cause::TimedOut,
+            (Why::Exited, Status::Code(_)) => Cause::Exited,
+            (Why::Exited, _) => Cause::Killed,
+            _ => Cause::Stopped,
+        };
+        self.record_ending(token, code, cause).await;
+    }
+
+    async fn record_ending(&mut self, token: u64, code: u8, cause: Cause) {
         // Without the lease, another host may be writing.
         if let (Some(last_exit), Some(_)) = (&self.last_exit, self.handle.held())
-            && last_exit.record(token, code).await
+            && last_exit.record(token, code, cause).await
         {
             self.runner
                 .set_policy(ChildPolicy { at_least: Duration::ZERO, ..self.reloadable.borrow().policy });
@@ -182,6 +200,7 @@ impl EventLoop {
                 *quit = true;
                 WakeReason::By(Event::Quit)
             }
+            Some(event) = requested(self.step_downs.as_mut()) => WakeReason::By(event),
             spawned = spawned(spawning) => {
                 *spawning = None;
                 WakeReason::Spawned(spawned)
@@ -250,6 +269,7 @@ impl EventLoop {
                     "not exiting yet: holding the lease so that no other host runs the command again"
                 );
             }
+            Action::ReportStepDown => tracing::info!("stepping down on request"),
             Action::CountLoss => {
                 tracing::warn!("lost the lease: the child must not run");
                 self.runner_status.metrics.losses.inc();
@@ -344,6 +364,9 @@ async fn is_due(
         if let Some(last_success) = last_success
             && !matches!(last_success.recent().await, Ok(None))
         {
+            if let Some(last_exit) = last_exit {
+                last_exit.record_skip(token).await;
+            }
             return false;
         }
         let Some(last_exit) = last_exit else { return true };
@@ -354,6 +377,10 @@ async fn is_due(
         is_due = is_due => is_due,
         () = drain.draining() => false,
     }
+}
+
+async fn requested(requests: Option<&mut mpsc::Receiver<Event>>) -> Option<Event> {
+    requests?.recv().await
 }
 
 async fn spawned(spawning: &mut Option<Spawning>) -> Result<Child, Error> {

@@ -6,6 +6,7 @@ pub mod event_loop;
 pub mod messages;
 pub mod state_machine;
 pub mod status;
+pub mod step_down;
 pub mod terminal;
 
 use std::net::SocketAddr;
@@ -163,6 +164,7 @@ impl RunSetup<'_> {
             api.serve(Arc::new(routes), lifecycle.admin.clone(), api_drain.clone())
         });
         let (runner, drain) = (StateMachine::new(run.reloadable.policy), lifecycle.drain.clone());
+        let step_downs = Some(step_down::requests(&inbox, &handle, &command.id, run.timing.expiry));
         let inbox_to_close = inbox.clone();
         let messages = Some(StdinMessages { inbox, form });
         let event_loop = EventLoop {
@@ -170,6 +172,7 @@ impl RunSetup<'_> {
             runner,
             command,
             messages,
+            step_downs,
             last_success: None,
             last_exit: None,
             at_most: None,

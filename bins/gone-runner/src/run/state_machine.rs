@@ -51,6 +51,13 @@ pub enum Event {
     Overran,
     /// The pause after the child's exit has elapsed.
     PauseOver,
+    /// An operator wants the job on another host.
+    StepDown {
+        /// The fencing token of the lease to give up.
+        token: u64,
+        /// How long to leave the lease to the others.
+        pause: Duration,
+    },
     /// The runner must shut down.
     Quit,
     /// Releasing the lease has timed out.
@@ -106,6 +113,8 @@ pub enum Action {
     },
     /// Log that the runner delays its exit to keep the lease.
     ReportHold,
+    /// Log that the lease is released on request.
+    ReportStepDown,
     /// Count a lease that was lost while the child was healthy.
     CountLoss,
     /// Count a lease that is released because health checks failed.
@@ -177,6 +186,11 @@ impl StateMachine {
         if self.overran { OVERRAN } else { exit_code(status) }
     }
 
+    /// Whether the child was stopped because of `--at-most`.
+    pub fn has_overrun(&self) -> bool {
+        self.overran
+    }
+
     /// Handles one event at `now`. `chance`, from 0 to 1, is the jitter of pauses.
     pub fn handle(&mut self, now: Duration, chance: f64, event: Event) -> Vec<Action> {
         match event {
@@ -205,6 +219,12 @@ impl StateMachine {
             }
             Event::PauseOver if self.phase == ChildPhase::Pausing => self.spawn(now, chance),
             Event::PauseOver => {}
+            Event::StepDown { token, pause } if token == self.token && !self.releasing => {
+                self.releasing = true;
+                self.push(Action::ReportStepDown);
+                self.push(Action::GiveUp { pause });
+            }
+            Event::StepDown { .. } => {}
             Event::Quit if self.quitting => {}
             // Releasing now would let a host whose clock is behind run the command again.
             Event::Quit if self.phase == ChildPhase::Pausing && self.code.is_some() => {

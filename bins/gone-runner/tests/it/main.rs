@@ -14,6 +14,7 @@ mod irc;
 mod leases;
 mod messages;
 mod once;
+mod operating;
 mod psql;
 mod role;
 mod secrets;

@@ -37,6 +37,7 @@ async fn every_subcommand_works(lock: &str) {
     assert_eq!(done(&once, "").await, "ran\n");
     assert!(done(&once, "").await.starts_with("Report succeeded on "));
     crate::once::a_result_stands_for_late_hosts(lock).await;
+    crate::operating::jobs_are_listed_and_moved(lock).await;
 }
 
 #[tokio::test]

@@ -8,6 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::{Method, StatusCode};
+use http_fetch::Response;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::or_default;
@@ -16,6 +17,7 @@ use crate::error::ConsulError;
 use crate::query::{Consistency, Query, Reply};
 
 const READING: &str = "reading a key";
+const LISTING: &str = "listing keys";
 const WRITING: &str = "writing a key";
 const CHANGING: &str = "running a KV transaction";
 
@@ -160,18 +162,40 @@ impl Consul {
             Err(error) if refuses_key(&error) => return self.get_refused(key, query).await,
             response => response?,
         };
-        // Consul sends an index with every read. A 404 from some other server does not mean that the key is
-        // missing.
-        if response.header("x-consul-index").is_none() {
-            let what = format!("{} without X-Consul-Index; check the address", response.status);
-            return Err(self.not_understood(READING, what));
-        }
+        self.check_index(READING, &response)?;
         if response.status == StatusCode::NOT_FOUND {
             return Ok(Reply::of(&response, None));
         }
         let read = self.json::<Vec<Read>>(READING, &response)?.into_iter().next();
         let entry = read.map(|read| self.entry(read)).transpose()?;
         Ok(Reply::of(&response, entry))
+    }
+
+    /// The names of the keys and folders directly in `folder`. A folder's name ends with a slash.
+    ///
+    /// # Errors
+    /// [`ConsulError`].
+    pub async fn kv_names(&self, folder: &str) -> Result<Vec<String>, ConsulError> {
+        let call = self.call(Method::GET, LISTING, format!("/v1/kv/{}/", parts(folder)?));
+        let call = call.parameter("keys", "").parameter("separator", "/").query(Query::consistent());
+        let response = self.send(call).await?;
+        self.check_index(LISTING, &response)?;
+        if response.status == StatusCode::NOT_FOUND {
+            return Ok(Vec::new());
+        }
+
+        let keys: Vec<String> = self.json(LISTING, &response)?;
+        let name = |key: &String| Some(key.strip_prefix(folder)?.strip_prefix('/')?.to_owned());
+        Ok(keys.iter().filter_map(name).collect())
+    }
+
+    /// Consul sends an index with every read. A 404 from some other server does not mean that a key is missing.
+    fn check_index(&self, doing: &'static str, response: &Response) -> Result<(), ConsulError> {
+        if response.header("x-consul-index").is_some() {
+            return Ok(());
+        }
+        let what = format!("{} without X-Consul-Index; check the address", response.status);
+        Err(self.not_understood(doing, what))
     }
 
     /// Fallback for [`Consul::kv_get`]. A transaction cannot block and returns no index, so both come from

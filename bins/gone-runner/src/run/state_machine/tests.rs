@@ -216,3 +216,19 @@ fn a_command_that_cannot_be_started_leaves_the_lease_to_others() {
         assert_eq!(at(&mut runner, 1, Event::LeaseOver), [Finish { code }]);
     }
 }
+
+#[test]
+fn stepping_down_ends_only_the_named_lease_and_never_the_runner() {
+    let step_down = |token| Event::StepDown { token, pause: s(10) };
+    let mut runner = running(OnExit::Exit);
+    assert_eq!(at(&mut runner, 5, step_down(6)), []);
+    assert_eq!(at(&mut runner, 5, step_down(7)), [ReportStepDown, GiveUp { pause: s(10) }]);
+    assert_eq!(at(&mut runner, 5, step_down(7)), [], "the request is repeated until the lease is free");
+
+    assert_eq!(at(&mut runner, 5, due(5, 10)), [Close, Stop, Rearm { kill_at: s(10) }]);
+    assert_eq!(at(&mut runner, 6, EXITED), [Close, ChildDead]);
+
+    at(&mut runner, 16, Event::Armed { stop_at: s(36), kill_at: s(41) });
+    assert_eq!(at(&mut runner, 16, Event::Start { token: 8 }), [Spawn { token: 8, kill_at: s(41) }]);
+    assert_eq!(at(&mut runner, 16, step_down(7)), []);
+}

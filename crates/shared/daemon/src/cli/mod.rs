@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 pub use command::{command, parse};
 pub use embedded::Embedded;
 pub use entry::{Start, main};
-pub use running::{Answer, ask_running};
+pub use running::{Answer, ApiRequest, ask_running, call_running};
 pub use service::unit_status;
 
 /// A parsed command line.

@@ -8,8 +8,8 @@ use crate::error::Failure;
 use crate::settings::{Address, Api, Key, Loaded, Program, Values};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum response size in bytes; far more than these requests need.
-const MOST: u64 = 1 << 20;
+/// Maximum response size in bytes. The largest has the replies of a whole cluster.
+const MOST: u64 = 64 << 20;
 /// The first byte of a TLS alert, which is how a TLS server answers plain HTTP.
 const TLS_ALERT: char = '\x15';
 
@@ -34,11 +34,34 @@ pub fn ask_running(
     path: &str,
     token: Option<&str>,
 ) -> Result<Answer, Failure> {
+    call_running(loaded, &ApiRequest { method, path, token, ..ApiRequest::default() })
+}
+
+/// A request to the running daemon.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ApiRequest<'a> {
+    /// Such as `POST`.
+    pub method: &'a str,
+    /// With its query.
+    pub path: &'a str,
+    /// The bearer token.
+    pub token: Option<&'a str>,
+    /// May be empty.
+    pub body: &'a [u8],
+    /// How much longer than usual the response may take.
+    pub wait: Duration,
+}
+
+/// Like [`ask_running`], for a request that has a body or takes long.
+///
+/// # Errors
+/// The same as there.
+pub fn call_running(loaded: &Loaded, call: &ApiRequest<'_>) -> Result<Answer, Failure> {
     let mut api = OwnApi::configured(loaded.program(), loaded.values())?;
     // From the first request on, so that the error names the certificate whatever that server would have said.
-    api.is_pinned = token.is_some() && api.certificate.is_some();
+    api.is_pinned = call.token.is_some() && api.certificate.is_some();
 
-    api.identify(loaded.program())?.ask(method, path, token)
+    api.identify(loaded.program())?.call(call)
 }
 
 /// Where the daemon serves its API.
@@ -102,12 +125,21 @@ impl OwnApi {
     }
 
     pub(super) fn ask(&self, method: &str, path: &str, token: Option<&str>) -> Result<Answer, Failure> {
+        self.call(&ApiRequest { method, path, token, ..ApiRequest::default() })
+    }
+
+    fn call(&self, call: &ApiRequest<'_>) -> Result<Answer, Failure> {
+        let ApiRequest { method, path, token, body, wait } = *call;
         let address = &self.address;
         let silent = |error| Failure::running(format!("{address} does not answer: {error}"));
         let authorization =
             token.map(|token| format!("Authorization: Bearer {token}\r\n")).unwrap_or_default();
-        let request = format!("{method} {path} HTTP/1.0\r\nHost: {address}\r\n{authorization}\r\n");
-        let stream = connect(address).map_err(silent)?;
+        let length =
+            if body.is_empty() { String::new() } else { format!("Content-Length: {}\r\n", body.len()) };
+        let head = format!("{method} {path} HTTP/1.0\r\nHost: {address}\r\n{authorization}{length}\r\n");
+        let request = [head.as_bytes(), body].concat();
+
+        let stream = connect(address, TIMEOUT + wait).map_err(silent)?;
         let text = match self.certificate.as_deref() {
             _ if !self.has_tls => send_and_read(stream, &request),
             None if token.is_some() => {
@@ -143,7 +175,7 @@ impl Answer {
 }
 
 /// Connects to the first address that accepts. A daemon on the wildcard address is reached over loopback.
-fn connect(address: &Address) -> std::io::Result<TcpStream> {
+fn connect(address: &Address, read_timeout: Duration) -> std::io::Result<TcpStream> {
     let candidates: Vec<SocketAddr> = match address.host() {
         None => vec![(Ipv4Addr::LOCALHOST, address.port()).into()],
         Some(host) => (host, address.port()).to_socket_addrs()?.map(reachable).collect(),
@@ -152,7 +184,7 @@ fn connect(address: &Address) -> std::io::Result<TcpStream> {
     for candidate in candidates {
         match TcpStream::connect_timeout(&candidate, TIMEOUT) {
             Ok(stream) => {
-                stream.set_read_timeout(Some(TIMEOUT))?;
+                stream.set_read_timeout(Some(read_timeout))?;
                 stream.set_write_timeout(Some(TIMEOUT))?;
                 return Ok(stream);
             }
@@ -173,8 +205,8 @@ fn reachable(mut address: SocketAddr) -> SocketAddr {
     address
 }
 
-fn send_and_read(mut stream: impl Read + Write, request: &str) -> std::io::Result<String> {
-    stream.write_all(request.as_bytes())?;
+fn send_and_read(mut stream: impl Read + Write, request: &[u8]) -> std::io::Result<String> {
+    stream.write_all(request)?;
     stream.flush()?;
     let mut answer = Vec::new();
     match stream.take(MOST).read_to_end(&mut answer) {

@@ -172,8 +172,12 @@ impl Keeper {
             expiry_ms: u64::try_from(options.timing.expiry.as_millis()).unwrap_or(u64::MAX),
             compat: options.compat,
         };
-        let terms =
-            Terms { timing: options.timing, owner, fresh: options.fresh, look_every: lock.look_every() };
+        let terms = Terms {
+            timing: options.timing,
+            owner: owner.clone(),
+            fresh: options.fresh,
+            look_every: lock.look_every(),
+        };
         let now = clock::now();
         let lease = Lease::new(terms, now).stop_within(stop_grace).above(floor);
         let lease = if once { lease.once() } else { lease };
@@ -184,7 +188,16 @@ impl Keeper {
         let timeout = options.timing.request_timeout();
         let task = renewer::LeaseRenewer::new(lock.clone(), id.clone(), from, lease, timeout, state, outage);
         tokio::spawn(task.run(timer, received, child_sender));
-        Ok(Handle { lock, id, states, outages, inputs, desired_child, delivered: DesiredChild::default() })
+        Ok(Handle {
+            lock,
+            id,
+            owner,
+            states,
+            outages,
+            inputs,
+            desired_child,
+            delivered: DesiredChild::default(),
+        })
     }
 }
 
@@ -193,6 +206,7 @@ impl Keeper {
 pub struct Handle {
     lock: Arc<dyn Lock>,
     id: Id,
+    owner: String,
     states: watch::Receiver<State>,
     outages: watch::Receiver<Option<String>>,
     /// Unbounded: each lease has two or three inputs, and none may be lost.
@@ -206,6 +220,11 @@ impl Handle {
     /// The state of the lease. Each renewal updates [`State::Held`] with a later deadline.
     pub fn watch(&self) -> watch::Receiver<State> {
         self.states.clone()
+    }
+
+    /// This contender's name in the record. It is random, so only those who can read the store know it.
+    pub fn owner(&self) -> &str {
+        &self.owner
     }
 
     /// Why the store cannot be reached; `None` while it is reachable. During an outage, the lease is held

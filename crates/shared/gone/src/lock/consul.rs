@@ -17,7 +17,6 @@ use consul_client::kv::{Change, Put};
 use consul_client::session::{Behavior, NewSession};
 use consul_client::{Consul, ConsulError, ConsulUrl, Limits, Query};
 use http_fetch::url;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::error::{LockError, UrlError};
 use crate::lease::rules::Contender;
@@ -32,8 +31,8 @@ const SHORTEST: Duration = Duration::from_secs(10);
 /// Wait time of a blocking query. The server keeps an abandoned query open for this long, and counts it
 /// against its limit of 200 connections per address.
 const WAIT: Duration = Duration::from_secs(10);
-/// Maximum response size; a record is far smaller.
-const LONGEST_ANSWER: usize = 1 << 20;
+/// Maximum response size. A record is far smaller, but a list has all keys.
+const LONGEST_ANSWER: usize = 8 << 20;
 
 /// Leases in Consul, over TCP or TLS.
 #[derive(Clone)]
@@ -58,7 +57,7 @@ impl ConsulLock {
         let consul = self
             .client(timeout)
             .map_err(|error| LockError::Unreachable { lock: lock.clone(), what: error.to_string() })?;
-        let id = utf8_percent_encode(id.as_str(), NON_ALPHANUMERIC);
+        let id = id.encoded();
         let key = format!("{}/{id}", self.url.prefix);
         Ok(ConsulStore { consul, name: format!("gone {id}"), key, lock })
     }
@@ -127,6 +126,17 @@ impl Lock for ConsulLock {
         }))
     }
 
+    fn ids(&self, timeout: Duration) -> Option<LockFuture<'_, Vec<Id>>> {
+        Some(Box::pin(async move {
+            let lock = self.address();
+            let consul =
+                self.client(timeout).map_err(|error| LockError::unreachable(&lock, &error.to_string()))?;
+            let names =
+                consul.kv_names(&self.url.prefix).await.map_err(|error| failed(&lock, &consul, &error))?;
+            Ok(names.iter().filter_map(|name| Id::decode(name)).collect())
+        }))
+    }
+
     fn descriptor(&self, _: &Id) -> Option<std::os::fd::OwnedFd> {
         None
     }
@@ -147,12 +157,16 @@ impl ConsulStore {
     }
 
     fn failed(&self, error: &ConsulError) -> LockError {
-        let what = match error {
-            ConsulError::NoAnswer { source, .. } => source.to_string(),
-            error => error.to_string().replace(&format!("Consul at {}: ", self.consul.server()), ""),
-        };
-        LockError::unreachable(&self.lock, &what)
+        failed(&self.lock, &self.consul, error)
     }
+}
+
+fn failed(lock: &str, consul: &Consul, error: &ConsulError) -> LockError {
+    let what = match error {
+        ConsulError::NoAnswer { source, .. } => source.to_string(),
+        error => error.to_string().replace(&format!("Consul at {}: ", consul.server()), ""),
+    };
+    LockError::unreachable(lock, &what)
 }
 
 impl CasStore for ConsulStore {

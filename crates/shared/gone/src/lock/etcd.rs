@@ -12,7 +12,6 @@ use std::time::{Duration, Instant};
 
 use etcd_gateway::{Compare, Entry, Etcd, EtcdError, EtcdUrl, LeaseId, Limits, Put, Txn};
 use http_fetch::url;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::error::{LockError, UrlError};
 use crate::lease::rules::Contender;
@@ -24,8 +23,8 @@ use super::{Id, Listener, Lock, LockFuture, Member, Session};
 
 /// etcd's minimum lease TTL with its default election timeout.
 const SHORTEST: Duration = Duration::from_secs(2);
-/// Maximum response size; a record is far smaller.
-const LONGEST_ANSWER: usize = 1 << 20;
+/// Maximum response size. A record is far smaller, but a list has all keys.
+const LONGEST_ANSWER: usize = 8 << 20;
 /// Interval at which a watch checks that requests still go to its member.
 const MEMBER_CHECK: Duration = Duration::from_millis(250);
 /// How long contenders leave a full etcd alone: it stays full until an operator acts.
@@ -59,8 +58,11 @@ impl EtcdLock {
 
     /// The keys of one id, with their own connections.
     fn store(&self, id: &Id, address: &str, timeout: Duration) -> Result<EtcdStore, LockError> {
-        let id = utf8_percent_encode(id.as_str(), NON_ALPHANUMERIC);
-        let (folder, lock) = (format!("{}/{id}/", self.url.prefix), self.address());
+        self.store_in(format!("{}/{}/", self.url.prefix, id.encoded()), address, timeout)
+    }
+
+    fn store_in(&self, folder: String, address: &str, timeout: Duration) -> Result<EtcdStore, LockError> {
+        let lock = self.address();
         let etcd = self
             .etcd
             .reconnected()
@@ -120,6 +122,20 @@ impl Lock for EtcdLock {
         let (lock, id) = (self.clone(), id.clone());
         Some(Reconnecting::boxed(self.address(), timeout, move || {
             std::future::ready(lock.store(&id, "", timeout))
+        }))
+    }
+
+    fn ids(&self, timeout: Duration) -> Option<LockFuture<'_, Vec<Id>>> {
+        Some(Box::pin(async move {
+            let store = self.store_in(format!("{}/", self.url.prefix), "", timeout)?;
+            let found =
+                store.etcd.range_keys(store.folder.as_bytes()).await.map_err(|error| store.failed(&error))?;
+
+            let id_of = |entry: &Entry| {
+                let key = std::str::from_utf8(&entry.key).ok()?;
+                Id::decode(key.strip_prefix(&store.folder)?.strip_suffix("/record")?)
+            };
+            Ok(found.entries.iter().filter_map(id_of).collect())
         }))
     }
 

@@ -26,6 +26,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+
 use crate::error::{LockError, UrlError};
 use crate::lease::rules::{Contender, Reply, Request, Standing};
 use crate::lease::{Failover, Timing, Unsafe};
@@ -104,6 +106,11 @@ pub trait Lock: fmt::Debug + Send + Sync + 'static {
         None
     }
 
+    /// The ids that have a record, in any order. `timeout` bounds each request. `None` if the driver cannot tell.
+    fn ids(&self, _timeout: Duration) -> Option<LockFuture<'_, Vec<Id>>> {
+        None
+    }
+
     /// The servers whose majority the store needs, and how they are. `timeout` bounds each of a few requests.
     /// `None` if the driver cannot tell.
     fn members<'a>(&'a self, _id: &'a Id, _timeout: Duration) -> Option<LockFuture<'a, Vec<Member>>> {
@@ -172,6 +179,17 @@ impl Id {
     /// The id as a string.
     pub fn as_str(&self) -> &str {
         &self.0
+    }
+
+    /// The id as part of a key or a file name: percent-encoded except for letters and digits.
+    fn encoded(&self) -> String {
+        utf8_percent_encode(&self.0, NON_ALPHANUMERIC).to_string()
+    }
+
+    /// The inverse of [`Self::encoded`]. `None` for a name that no id has, such as that of a register.
+    fn decode(name: &str) -> Option<Self> {
+        let id = Self::new(&percent_decode_str(name).decode_utf8().ok()?).ok()?;
+        (id.encoded() == name).then_some(id)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,6 +20,7 @@ use crate::message::frame::{Body, Frame, Refusal};
 use crate::message::holder::{Answer, Delivery, Holder, HolderLimits, NotGiven};
 use crate::message::request::{HolderRequest, InvalidRequest, ReplyRoute};
 use crate::message::stdin::Form;
+use crate::message::step_down::StepDown;
 
 /// How long connections stay open while the inbox closes.
 const REFUSAL_PERIOD: Duration = Duration::from_millis(100);
@@ -39,6 +40,9 @@ pub struct InboxOptions {
 
 /// Whether the lease is held at the moment of the call. It must not block.
 pub type Held = Arc<dyn Fn() -> bool + Send + Sync>;
+
+/// Decides on a request to step down, and returns whether it accepts it.
+type StepDownHandler = Box<dyn Fn(&StepDown) -> bool + Send + Sync>;
 
 /// Receives messages for any number of ids. When dropped, it ends all receivers and accepts no more. Pending
 /// answers may then be lost, which [`Inbox::close`] avoids.
@@ -79,6 +83,7 @@ struct InboxShared {
     sender: RouterSender,
     limits: HolderLimits,
     compat: bool,
+    on_step_down: OnceLock<StepDownHandler>,
     last_receiver: AtomicU64,
     malformed: AtomicU64,
     unanswered: AtomicU64,
@@ -133,6 +138,7 @@ impl Inbox {
             sender: router.sender(),
             limits: options.limits,
             compat: options.compat,
+            on_step_down: OnceLock::new(),
             last_receiver: AtomicU64::new(0),
             malformed: AtomicU64::new(0),
             unanswered: AtomicU64::new(0),
@@ -169,6 +175,12 @@ impl Inbox {
         drop(slots);
         self.shared.capacity.notify_one();
         Turn { shared: Arc::clone(&self.shared), id, number, arrived }
+    }
+
+    /// Lets `accept` decide on requests to step down, which are otherwise ignored. It must not block. Only the
+    /// first call has an effect.
+    pub fn on_step_down(&self, accept: impl Fn(&StepDown) -> bool + Send + Sync + 'static) {
+        self.shared.on_step_down.get_or_init(|| Box::new(accept));
     }
 
     /// Ends all receivers, sends pending answers within `linger`, and closes. For a tenth of a second, it still answers
@@ -310,8 +322,9 @@ impl InboxShared {
         let mut touched: Vec<Arc<str>> = Vec::new();
         let mut all = true;
         while let Some(Incoming { from, message }) = waiting.front() {
-            let request = self.decode_request(&from.id, message);
-            if let Some(request) = request {
+            if let Some(request) = StepDown::decode(message) {
+                self.step_down(&from.id, &request);
+            } else if let Some(request) = self.decode_request(&from.id, message) {
                 let id = request.id();
                 if slots.get(id).is_some_and(|slot| slot.core.is_full()) {
                     all = false;
@@ -334,6 +347,12 @@ impl InboxShared {
             }
         }
         all
+    }
+
+    fn step_down(&self, from: &PeerId, request: &StepDown) {
+        if self.on_step_down.get().is_some_and(|accept| accept(request)) {
+            self.answer(from, request.acceptance());
+        }
     }
 
     fn deliver(&self, slots: &mut HashMap<Arc<str>, HolderSlot>, request: HolderRequest) {

@@ -6,6 +6,7 @@
 //! | [`frame`], [`bson`] | the wire formats: ours, and that of legacy (go-one) nodes |
 //! | [`stdin`], [`acks`] | the formats to and from the child |
 //! | [`Outbox`], [`Inbox`] | both ends with real connections |
+//! | [`step_down`] | asking the holder to give up its lease |
 //! | [`compat`] | sending to a legacy node |
 //!
 //! `docs/design/cluster.md` lists the guarantees and their limits.
@@ -23,6 +24,7 @@ mod request;
 mod send_task;
 pub mod sender;
 pub mod stdin;
+pub mod step_down;
 
 pub use error::{LinkUpError, SendError};
 pub use holder::{Delivery, HolderLimits, NotGiven, Origin};
@@ -40,6 +42,16 @@ pub enum Encryption {
     Key(zmq_link::KeyPair),
     /// Neither encrypted nor authenticated.
     PlainText,
+}
+
+impl Encryption {
+    /// How to connect to a holder.
+    fn towards_holder(&self) -> zmq_link::ServerSecurity {
+        match self {
+            Self::Key(key) => zmq_link::ServerSecurity::Curve { key: key.clone(), server: key.public() },
+            Self::PlainText => zmq_link::ServerSecurity::PlainText,
+        }
+    }
 }
 
 /// Settings of an outbox.

@@ -7,15 +7,13 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, broadcast, mpsc, oneshot};
 use tokio::task::JoinHandle;
-use zmq_link::{
-    Dealer, DealerOptions, Event, EventKind, HandshakeFailure, Incoming, Limits, Link, ServerSecurity,
-};
+use zmq_link::{Dealer, DealerOptions, Event, EventKind, HandshakeFailure, Incoming, Limits, Link};
 
+use crate::message::OutboxOptions;
 use crate::message::error::SendError;
 use crate::message::frame::{Frame, SenderId};
 use crate::message::lookup::Lookup;
 use crate::message::sender::{Action, Delivered, SendOptions, Sender, Whereabouts};
-use crate::message::{Encryption, OutboxOptions};
 
 /// Maximum number of messages handled in one batch.
 const BATCH_SIZE: usize = 1024;
@@ -227,10 +225,7 @@ impl SendTask {
     }
 
     async fn connect(&self, address: &str) -> Result<HolderConnection, zmq_link::LinkError> {
-        let security = match &self.options.encryption {
-            Encryption::Key(key) => ServerSecurity::Curve { key: key.clone(), server: key.public() },
-            Encryption::PlainText => ServerSecurity::PlainText,
-        };
+        let security = self.options.encryption.towards_holder();
         let mut options = DealerOptions::new(format!("to {}", self.id), address, security);
         options.reconnect_max = Duration::from_millis(250);
         options.socket.max_message = self.options.max_message + (1 << 20);

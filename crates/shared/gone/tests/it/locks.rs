@@ -78,6 +78,26 @@ pub(crate) async fn suite(url: &str) {
     a_holder_that_goes_is_replaced(url, expiry).await;
     looking_shows_the_holder_and_changes_nothing(url, expiry).await;
     a_lease_outlives_the_session_it_was_taken_on(url).await;
+    leases_are_listed_once_and_registers_never(url, expiry).await;
+}
+
+async fn leases_are_listed_once_and_registers_never(url: &str, expiry: u64) {
+    let names = ["listed", "listed-register", "listed/record", "listed %2F*.lease"];
+    for name in names {
+        TestContender::new(url, name, "a", expiry).await.try_acquire(0).await.unwrap();
+    }
+    let lock = dial(url).unwrap();
+    for name in ["listed", "listed only as a register"] {
+        if let Some(mut register) = lock.register(&Id::new(name).unwrap(), REQUEST_TIMEOUT) {
+            // Only a read moves on from an endpoint that is down.
+            register.read().await.unwrap();
+            register.write(0, "text").await.unwrap();
+        }
+    }
+
+    let ids = lock.ids(REQUEST_TIMEOUT).unwrap().await.unwrap();
+    let listed: Vec<_> = ids.iter().map(Id::as_str).filter(|id| id.starts_with("listed")).collect();
+    assert!(listed.len() == names.len() && names.iter().all(|name| listed.contains(name)), "{listed:?}");
 }
 
 async fn one_holds_and_the_token_grows(url: &str, expiry: u64) {

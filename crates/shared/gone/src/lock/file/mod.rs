@@ -21,7 +21,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
@@ -71,7 +70,7 @@ impl FileLock {
 
     /// The id's lock file and record, with these extensions.
     fn files(&self, id: &Id, lock: &str, record: &str) -> LeaseFiles {
-        let name = utf8_percent_encode(id.as_str(), NON_ALPHANUMERIC).to_string();
+        let name = id.encoded();
         LeaseFiles {
             lock: self.folder.join(format!("{name}.{lock}")),
             record: self.folder.join(format!("{name}.{record}")),
@@ -121,9 +120,25 @@ impl Lock for FileLock {
         Some(Reconnecting::boxed(self.address(), timeout, move || std::future::ready(Ok(files.clone()))))
     }
 
+    fn ids(&self, _: Duration) -> Option<LockFuture<'_, Vec<Id>>> {
+        let folder = self.folder.clone();
+        Some(Box::pin(threads::blocking(move || {
+            ids_in(&folder).map_err(|error| file_error("listing", &folder, error))
+        })))
+    }
+
     fn descriptor(&self, id: &Id) -> Option<OwnedFd> {
         lock(&self.held).get(id)?.file.try_clone().ok().map(OwnedFd::from)
     }
+}
+
+fn ids_in(folder: &Path) -> io::Result<Vec<Id>> {
+    let mut ids = Vec::new();
+    for entry in fs::read_dir(folder)? {
+        let name = entry?.file_name();
+        ids.extend(name.to_str().and_then(|name| Id::decode(name.strip_suffix(".lease")?)));
+    }
+    Ok(ids)
 }
 
 /// The files of one id.

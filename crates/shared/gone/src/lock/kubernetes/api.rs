@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, StatusCode};
 use http_fetch::{Fetch, FetchError, Limits, Lines};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -16,6 +17,8 @@ use crate::lock::cas_store::millis;
 
 /// Maximum size of an answer; the annotations of an object have 256 KiB at most.
 const LONGEST_ANSWER: usize = 1 << 20;
+/// So many ordinary Leases are far below that size.
+const PAGE_SIZE: usize = 100;
 /// The server ends a watch after this time.
 pub(super) const WATCH_TIME: Duration = Duration::from_secs(300);
 
@@ -49,6 +52,13 @@ impl Api {
 
     pub(super) async fn get(&self, name: &str) -> Result<Answer, LockError> {
         self.send("get", Method::GET, &format!("/{name}"), Bytes::new()).await
+    }
+
+    /// A page of all Leases in the namespace, from where the last page said to continue.
+    pub(super) async fn list(&self, from: &str) -> Result<Value, LockError> {
+        let query = format!("?limit={PAGE_SIZE}&continue={}", utf8_percent_encode(from, NON_ALPHANUMERIC));
+        let answer = self.send("list", Method::GET, &query, Bytes::new()).await?;
+        answer.object.ok_or_else(|| self.failed("the server has no Leases; check the address"))
     }
 
     pub(super) async fn create(&self, object: &Value) -> Result<Answer, LockError> {
@@ -102,7 +112,7 @@ impl Api {
         // For `create`, 404 is about the namespace.
         let is_absent = status == StatusCode::CONFLICT || status == StatusCode::NOT_FOUND && verb != "create";
         match body["kind"].as_str() {
-            Some("Lease") if status.is_success() => Ok(Answer { object: Some(body), clock_ms }),
+            Some("Lease" | "LeaseList") if status.is_success() => Ok(Answer { object: Some(body), clock_ms }),
             Some("Status") if is_absent => Ok(Answer { object: None, clock_ms }),
             Some("Status") => Err(self.refused(verb, status, body["message"].as_str().unwrap_or_default())),
             _ => {

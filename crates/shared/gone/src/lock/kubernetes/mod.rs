@@ -89,6 +89,24 @@ impl Lock for KubernetesLock {
         Some(Reconnecting::boxed(self.address(), timeout, connect))
     }
 
+    fn ids(&self, timeout: Duration) -> Option<LockFuture<'_, Vec<Id>>> {
+        Some(Box::pin(async move {
+            let api = Api::new(&self.url, &self.throttle, timeout)
+                .map_err(|what| LockError::unreachable(&self.address(), &what))?;
+
+            let mut ids = Vec::new();
+            let mut from = String::new();
+            loop {
+                let page = api.list(&from).await?;
+                ids.extend(page["items"].as_array().into_iter().flatten().filter_map(object::id));
+                match page["metadata"]["continue"].as_str() {
+                    None | Some("") => return Ok(ids),
+                    Some(next) => next.clone_into(&mut from),
+                }
+            }
+        }))
+    }
+
     fn descriptor(&self, _: &Id) -> Option<std::os::fd::OwnedFd> {
         None
     }

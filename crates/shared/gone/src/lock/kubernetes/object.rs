@@ -25,6 +25,12 @@ pub(super) fn name(id: &Id) -> String {
     format!("gone-{readable}-{hash}")
 }
 
+/// The id whose lease this object is; `None` for a register, and for the Leases of other programs.
+pub(super) fn id(object: &Value) -> Option<Id> {
+    let id = Id::new(object["metadata"]["annotations"][ID].as_str()?).ok()?;
+    (object["metadata"]["name"] == name(&id)).then_some(id)
+}
+
 pub(super) fn empty(name: &str) -> Value {
     json!({ "apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": { "name": name } })
 }

@@ -104,6 +104,14 @@ impl Lock for PostgresLock {
         }))
     }
 
+    fn ids(&self, timeout: Duration) -> Option<LockFuture<'_, Vec<Id>>> {
+        Some(Box::pin(async move {
+            let row = self.row(String::new(), timeout).await?;
+            let ids = tokio::time::timeout(timeout, row.ids_in_table()).await;
+            ids.map_err(|_| LockError::Silent { lock: self.address(), within: timeout })?
+        }))
+    }
+
     fn descriptor(&self, _: &Id) -> Option<std::os::fd::OwnedFd> {
         None
     }

@@ -19,6 +19,7 @@ use super::connection::{Connection, IS_STANDBY, describe};
 use super::schema;
 use super::url::PostgresUrl;
 use crate::error::LockError;
+use crate::lock::Id;
 use crate::lock::cas_store::{CasStore, LeaseRecord, StoredState, WriteMode};
 use crate::lock::register::{RegisterStore, Versioned};
 
@@ -71,6 +72,16 @@ impl LeaseRow {
         Ok(found
             .map_err(|what| LockError::unreachable(&self.lock, &what))?
             .map(|name| known.get_or_init(|| name)))
+    }
+
+    /// The ids of all leases. The rows of registers are left out, because their ids are not valid.
+    pub(super) async fn ids_in_table(&self) -> Result<Vec<Id>, LockError> {
+        let Some(table) = self.table().await? else { return Ok(Vec::new()) };
+        let rows = match self.connection.client.query_typed(&format!("SELECT id FROM {table}"), &[]).await {
+            Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => Vec::new(),
+            rows => rows.map_err(|error| self.failed(&error))?,
+        };
+        Ok(rows.iter().filter_map(|row| Id::new(row.try_get(0).ok()?).ok()).collect())
     }
 
     fn unexpected(&self, what: impl ToString) -> LockError {

@@ -23,13 +23,7 @@ pub(super) async fn open(
         PushKind::Disconnection => listener(News::Broken),
         _ => {}
     };
-    let mut connection = redis_link::dial(url, timeout, on_push).await.map_err(|error| {
-        // Without Sentinel, the lock's address already names the server.
-        let direct = error.what.strip_prefix("connecting to ").filter(|_| url.sentinel.is_none());
-        let cause = direct.and_then(|rest| rest.split_once(": "));
-        let what = cause.map_or(error.what.clone(), |(_, cause)| format!("cannot connect: {cause}"));
-        LockError::unreachable(&url.to_string(), &what)
-    })?;
+    let mut connection = dial(url, timeout, on_push).await?;
     let server = Server::query(&mut connection).await;
     let server = server.map_err(|error| unreachable(url, "querying the server version", &error))?;
     check(url, &server)?;
@@ -47,6 +41,20 @@ pub(super) async fn open(
         tracing::debug!(lock = %url, %error, "Redis does not report changed keys, polling instead");
     }
     Ok((connection, server))
+}
+
+pub(super) async fn dial(
+    url: &RedisUrl,
+    timeout: Duration,
+    on_push: impl Fn(PushInfo) + Send + Sync + 'static,
+) -> Result<MultiplexedConnection, LockError> {
+    redis_link::dial(url, timeout, on_push).await.map_err(|error| {
+        // Without Sentinel, the lock's address already names the server.
+        let direct = error.what.strip_prefix("connecting to ").filter(|_| url.sentinel.is_none());
+        let cause = direct.and_then(|rest| rest.split_once(": "));
+        let what = cause.map_or(error.what.clone(), |(_, cause)| format!("cannot connect: {cause}"));
+        LockError::unreachable(&url.to_string(), &what)
+    })
 }
 
 /// Older versions ignore `min-replicas-to-write` in scripts.

@@ -9,6 +9,7 @@
 //! The braces put the keys of one id into one slot of Redis Cluster.
 
 mod connect;
+mod list;
 mod reply;
 
 use std::fmt;
@@ -115,6 +116,10 @@ impl Lock for RedisLock {
             };
             Ok(Box::new(session) as Box<dyn Session>)
         })
+    }
+
+    fn ids(&self, timeout: Duration) -> Option<LockFuture<'_, Vec<Id>>> {
+        Some(Box::pin(list::ids(&self.url, timeout)))
     }
 
     fn descriptor(&self, _: &Id) -> Option<std::os::fd::OwnedFd> {

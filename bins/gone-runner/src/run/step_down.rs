@@ -1,0 +1,41 @@
+//! Receives the requests of `gone-runner step-down`.
+
+use std::time::Duration;
+
+use gone::Handle;
+use gone::lease::State;
+use gone::message::Inbox;
+use subtle::ConstantTimeEq as _;
+use tokio::sync::mpsc;
+
+use super::state_machine::Event;
+
+/// How long a runner that has stepped down leaves the lease to the others. If none takes it, the job is down
+/// for this time.
+#[must_use]
+pub fn pause(expiry: Duration) -> Duration {
+    expiry.clamp(Duration::from_secs(2), Duration::from_secs(10))
+}
+
+/// Turns the requests that name the current lease of `handle` into events.
+pub fn requests(inbox: &Inbox, handle: &Handle, id: &str, expiry: Duration) -> mpsc::Receiver<Event> {
+    let (events, received) = mpsc::channel(1);
+    let id = id.to_owned();
+    let owner = handle.owner().to_owned();
+    let states = handle.watch();
+
+    inbox.on_step_down(move |request| {
+        let (State::Held { token, .. } | State::Stopping { token, .. }) = *states.borrow() else {
+            return false;
+        };
+        let knows_owner = bool::from(request.owner.as_bytes().ct_eq(owner.as_bytes()));
+        let is_accepted = knows_owner && request.id == id && request.token == token;
+
+        if is_accepted {
+            // The sender repeats its request until the lease is free, so a full queue loses nothing.
+            let _ = events.try_send(Event::StepDown { token, pause: pause(expiry) });
+        }
+        is_accepted
+    });
+    received
+}
