@@ -46,6 +46,7 @@ NEEDS_MORE = any_of(
     # Root, or namespaces.
     f"kind(test) & (package(mirror) | package(standby-runner)) - test(/^fuzz::/) - {FUSE}",
     tests_of("gone-runner", "children::as_pid_1"),
+    tests_of("reception-agent", "rights::as_root"),
     tests_of("spawn-proxy", "machines::", "copies::real::"),
     tests_of("supervise", "the_child_has_its_user"),
     tests_of("update-log", "real::.*file_system"),
@@ -60,6 +61,7 @@ NEEDS_MORE = any_of(
     # A browser, other servers, and the tools that check our files.
     "package(daemon) & test(/^systemd::unit::tests::(any_text_reaches|systemd_reads)/)",
     tests_of("gone-runner", "irc::"),
+    tests_of("keyrouter", "ketama::peers::"),
     tests_of("reception-agent", "templates::", "a_file_that_nginx"),
     tests_of("spawn-proxy", "(panel|auth::directory|shared_log::balanced)::"),
     tests_of("system-tests", "(alerts|package|pages|recipes)::", "units::systemd_finds"),

@@ -58,7 +58,7 @@ pub(crate) fn batch(data: &[u8]) {
 
 /// Parses `data` as a services file.
 pub(crate) fn services(data: &[u8]) {
-    for default in Algorithm::ALL {
+    for default in Algorithm::KINDS {
         let mut problems = Problems::default();
         let Some(spec) = Spec::parse("f", data, default, &mut problems) else {
             assert!(!problems.is_empty(), "refused without a reason");

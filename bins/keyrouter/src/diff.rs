@@ -186,7 +186,8 @@ impl<'a> ServiceComparison<'a> {
             // A named node takes its data to a new address. A shard's data has to be moved there.
             Comparison::new([&old.rings, &new.rings], |side, name| {
                 let is_shard = old.spec.shards.contains(name) || new.spec.shards.contains(name);
-                (name, is_shard.then(|| [old, new][side].address(name)))
+                let service = [old, new][side];
+                (service.identity(name), is_shard.then(|| service.address(name)))
             })
         });
         Self { sides, keys }

@@ -1,5 +1,6 @@
 //! All of keyrouter's flags, environment variables and configuration keys, in one table.
 
+use common::ring::Algorithm;
 use daemon::http::LISTENER_SETTINGS;
 use daemon::settings::{Api, Argument, Kind, Program, Setting, Subcommand, Unit, Uses};
 
@@ -42,7 +43,7 @@ static SETTINGS: &[Setting] = &[
         .at_start(),
     Setting::new(
         "algorithm",
-        Kind::Choice(&["ring", "keyrouter-0.2", "rendezvous"]),
+        Kind::Choice(&Algorithm::NAMES),
         "Hashing algorithm, unless the services file sets one",
     )
     .flag("algorithm")

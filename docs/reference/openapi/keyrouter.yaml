@@ -451,6 +451,17 @@ components:
             - ring
             - rendezvous
             - keyrouter-0.2
+            - ketama
+            - ketama-fnv1a_64
+            - ketama-fnv1_64
+            - ketama-fnv1a_32
+            - ketama-fnv1_32
+            - ketama-murmur
+            - ketama-crc32a
+            - ketama-one_at_a_time
+        hash_tag:
+          type: string
+          description: The two characters that enclose the hashed part of a key. Present only if the file sets them.
         generation:
           type: integer
           format: int64

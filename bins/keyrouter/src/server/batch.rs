@@ -177,7 +177,9 @@ impl Pieces {
         let overhead = match self.service.algorithm {
             // Rendezvous scores every node, but scoring one is cheaper than ranking one.
             Algorithm::Rendezvous => self.service.rings.len() / 16 + 20,
-            Algorithm::Ring | Algorithm::Keyrouter02 => 20,
+            // With uneven weights, the walk to a further node passes many points of the heavy ones.
+            Algorithm::Ketama(_) if self.count > 1 => self.service.rings.len() + 20,
+            Algorithm::Ring | Algorithm::Keyrouter02 | Algorithm::Ketama(_) => 20,
         };
         let mut spent = 0;
         while spent <= NODES_PER_SLICE {

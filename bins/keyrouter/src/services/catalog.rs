@@ -12,7 +12,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::error::Error;
 use super::json::escape_into;
-use super::spec::{ServiceSpec, Spec};
+use super::spec::{ServiceSpec, Spec, implied_name};
 
 /// All services from one load of the file.
 #[derive(Debug)]
@@ -130,14 +130,16 @@ impl Service {
         let loaded_at = same_set.map_or(now, |service| service.loaded_at);
         let nodes: Vec<_> = spec.with_keys().collect();
         let alike = previous.into_iter().chain(others.get(&generation));
-        let rings = match alike.map(|service| &service.rings).find(|rings| has_nodes(rings, &nodes)) {
+        let fits = |rings: &&Arc<Rings>| rings.hash_tag() == spec.hash_tag && has_nodes(rings, &nodes);
+        let rings = match alike.map(|service| &service.rings).find(fits) {
             Some(rings) => Arc::clone(rings),
             None => {
                 let built = match previous {
                     Some(previous) => previous.rings.rebuild(&nodes),
                     None => Rings::build(algorithm, &nodes),
                 };
-                Arc::new(built.map_err(|source| Error::Roster { service: spec.name.clone(), source })?)
+                let built = built.map_err(|source| Error::Roster { service: spec.name.clone(), source })?;
+                Arc::new(built.with_hash_tag(spec.hash_tag))
             }
         };
         let has_places = !(spec.zones.is_empty() && spec.shards.is_empty());
@@ -184,6 +186,12 @@ impl Service {
         self.spec.address(name)
     }
 
+    /// What the node `name` is called under every algorithm: its address, if only ketama gave it that name.
+    pub fn identity<'a>(&'a self, name: &'a str) -> &'a str {
+        let address = self.address(name);
+        if implied_name(self.algorithm, address) == Some(name) { address } else { name }
+    }
+
     /// Node names and weights, in file order but with drained nodes last.
     pub fn nodes(&self) -> impl Iterator<Item = (&str, f64)> {
         self.spec.with_keys().chain(self.spec.drained())
@@ -192,6 +200,7 @@ impl Service {
     fn has_in_order(&self, spec: &Arc<ServiceSpec>) -> bool {
         Arc::ptr_eq(&self.spec, spec)
             || self.nodes().eq(spec.with_keys().chain(spec.drained()))
+                && self.spec.hash_tag == spec.hash_tag
                 && self.spec.addresses == spec.addresses
                 && self.spec.zones == spec.zones
                 && self.spec.shards == spec.shards
@@ -239,9 +248,14 @@ impl Service {
         // Writing to a vector cannot fail.
         let _ = write!(
             out,
-            ",\"algorithm\":\"{}\",\"generation\":{},\"loaded_at\":\"{}\",\"nodes\":[",
+            ",\"algorithm\":\"{}\",\"generation\":{},\"loaded_at\":\"{}\"",
             self.algorithm, self.generation, self.loaded_at
         );
+        if let Some(tag) = self.spec.hash_tag {
+            out.extend_from_slice(b",\"hash_tag\":");
+            escape_into(&String::from_iter(tag.characters()), &mut out);
+        }
+        out.extend_from_slice(b",\"nodes\":[");
         for (name, weight) in self.nodes() {
             out.push(b'{');
             let is_shard = self.spec.shards.contains(name);
@@ -275,6 +289,10 @@ fn generation(algorithm: Algorithm, spec: &ServiceSpec) -> u64 {
     nodes.sort_unstable_by(|one, other| one.0.cmp(&other.0));
     let mut hash = Sha256::new();
     hash.update(algorithm.name());
+    if let Some(tag) = spec.hash_tag {
+        hash.update([3]);
+        hash.update(String::from_iter(tag.characters()));
+    }
     for (name, weight) in nodes {
         hash.update([0]);
         hash.update(name.as_bytes());

@@ -43,6 +43,8 @@ impl Source for Catalog {
     fn service(&self, query: &str) -> Result<Value, String> {
         let name =
             query.strip_prefix("keyrouter.").ok_or(format!("{query} is for instances without the tag"))?;
+        let name =
+            name.strip_suffix("|passing,warning").ok_or(format!("{query} takes a warning for a failure"))?;
         let known = |sign: char| sign.is_ascii_alphanumeric() || "_-".contains(sign);
         assert!(name.chars().all(known), "consul-template cannot ask for {name:?}");
         let found =

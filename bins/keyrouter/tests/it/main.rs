@@ -11,6 +11,7 @@ mod consul_template;
 mod fuzz;
 mod golden;
 mod harness;
+mod ketama;
 mod load;
 mod placement;
 mod reference;

@@ -19,7 +19,7 @@ const STRIDE: u64 = 256;
 fn main() {
     let millis = std::env::args().nth(1).map(|text| text.parse().expect("MILLISECONDS is a number"));
     let limit = Duration::from_millis(millis.unwrap_or(500));
-    for algorithm in Algorithm::ALL {
+    for algorithm in Algorithm::KINDS {
         for count in SIZES {
             let nodes: Vec<_> =
                 (0..count).map(|i| (format!("10.0.{}.{}:8080", i / 250, i % 250), 1.0)).collect();

@@ -25,7 +25,7 @@ fn main() -> ExitCode {
     let keys = arguments.next().unwrap_or(1000);
     let mut random = Random::new(seed("ring_quality"));
     let mut broken = Vec::new();
-    for algorithm in Algorithm::ALL.into_iter().filter(|_| sets > 0) {
+    for algorithm in Algorithm::KINDS.into_iter().filter(|_| sets > 0) {
         let sizes = if algorithm == Algorithm::Ring { &SIZES[..] } else { &[3, 10, 65, 100] };
         tables(algorithm, sizes, sets, keys, &mut random, &mut broken);
     }
@@ -143,7 +143,7 @@ fn costs(random: &mut Random) {
     println!("\ncost on one core; lookups of 16-byte keys\n");
     println!("| algorithm | nodes | build | memory | lookups/s, first | first 3 | all: time of one |");
     println!("| --- | --- | --- | --- | --- | --- | --- |");
-    for algorithm in Algorithm::ALL {
+    for algorithm in Algorithm::KINDS {
         for n in [3, 100, 1000, 10_000] {
             cost(algorithm, "", &random.nodes(n));
         }

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use common::ring::Algorithm;
+use common::ring::{Algorithm, HashTag};
 use toml::de::{DeTable, DeValue};
 
 use super::super::quote::quoted;
@@ -48,11 +48,23 @@ impl Reader<'_, '_> {
         let text = self.text("Algorithm", field)?;
         let known = Algorithm::ALL.into_iter().find(|algorithm| algorithm.name().eq_ignore_ascii_case(text));
         if known.is_none() {
-            let message =
-                format!("{} is not an algorithm: choose ring, keyrouter-0.2 or rendezvous", quoted(text));
+            let message = format!(
+                "{} is not an algorithm: choose one of {}",
+                quoted(text),
+                Algorithm::NAMES.join(", ")
+            );
             self.findings.error(field.line, message);
         }
         known
+    }
+
+    fn hash_tag(&mut self, field: Field<'_>) -> Option<HashTag> {
+        let hash_tag = HashTag::new(self.text("HashTag", field)?);
+        if hash_tag.is_none() {
+            let message = "'HashTag' must be two ASCII characters, such as \"{}\"";
+            self.findings.error(field.line, message.to_owned());
+        }
+        hash_tag
     }
 
     fn services(&mut self, field: Field<'_>, default: Option<Algorithm>) -> Vec<Arc<ServiceSpec>> {
@@ -97,16 +109,26 @@ impl Reader<'_, '_> {
         line: usize,
         default: Option<Algorithm>,
     ) -> Option<(&'t str, ServiceSpec)> {
-        let [name, algorithm, nodes] = self.fields(table, ["Name", "Algorithm", "Nodes"]);
+        let [name, algorithm, hash_tag, nodes] =
+            self.fields(table, ["Name", "Algorithm", "HashTag", "Nodes"]);
         if name.is_none() && !self.findings.has_syntax_errors() {
             let message = "service has no name: write Name = \"...\" (Name = \"\" is allowed)";
             self.findings.error(line, message.to_owned());
         }
         let name = name.and_then(|field| self.text("Name", field));
         let own = algorithm.map(|field| self.algorithm(field));
+        let hash_tag = hash_tag.and_then(|field| self.hash_tag(field));
         let called = name.unwrap_or("without a name");
         let nodes = nodes.map(|field| self.nodes(called, field, own.unwrap_or(default)));
         let name = name?;
-        Some((name, ServiceSpec { name: name.into(), algorithm: own.flatten(), ..nodes.unwrap_or_default() }))
+        Some((
+            name,
+            ServiceSpec {
+                name: name.into(),
+                algorithm: own.flatten(),
+                hash_tag,
+                ..nodes.unwrap_or_default()
+            },
+        ))
     }
 }

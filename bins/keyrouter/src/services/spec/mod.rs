@@ -26,7 +26,7 @@ use daemon::settings::Problems;
 use findings::Findings;
 use reader::Reader;
 pub use sections::Sections;
-pub use types::{ServiceSpec, Spec};
+pub use types::{ServiceSpec, Spec, implied_name};
 
 impl Spec {
     /// Parses `content`. `file` is its name in messages; `default` is the algorithm for services that do not

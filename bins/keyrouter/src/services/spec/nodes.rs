@@ -10,7 +10,7 @@ use super::super::quote::quoted;
 use super::findings::Findings;
 use super::reader::Reader;
 use super::table::{Field, noun};
-use super::types::ServiceSpec;
+use super::types::{ServiceSpec, implied_name};
 
 /// Whether `text` looks like several addresses in one string.
 fn is_list(text: &str) -> bool {
@@ -88,7 +88,9 @@ impl Reader<'_, '_> {
             if self.findings.is_full() {
                 break;
             }
-            let Some(node) = self.node(item) else { continue };
+            let Some(mut node) = self.node(item) else { continue };
+            node.name = node.name.or_else(|| implied_name(algorithm?, node.address));
+
             let known = node.claims().filter_map(|text| seen.get(text).copied());
             // Prefer a match with a different node, because that is an error.
             match known.max_by_key(|(first, _)| !first.is_repeated_by(&node)) {

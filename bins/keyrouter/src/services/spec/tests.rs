@@ -156,7 +156,13 @@ fn problems_name_their_line() {
         ("Algorithm = 1", &["f:1: 'Algorithm' must be a string, not a whole number"]),
         (
             "\nAlgorithm = 'rung'",
-            &["f:2: \"rung\" is not an algorithm: choose ring, keyrouter-0.2 or rendezvous"],
+            &["f:2: \"rung\" is not an algorithm: choose one of ring, keyrouter-0.2, rendezvous, ketama, \
+               ketama-fnv1a_64, ketama-fnv1_64, ketama-fnv1a_32, ketama-fnv1_32, ketama-murmur, \
+               ketama-crc32a, ketama-one_at_a_time"],
+        ),
+        (
+            "[[Services]]\nName = 'a'\nHashTag = '{'",
+            &["f:3: 'HashTag' must be two ASCII characters, such as \"{}\""],
         ),
         ("[[Services]]\nName = 'a'\nNode = []", &["f:3: unknown key 'Node': did you mean 'Nodes'?"]),
         ("[[Servces]]\nName = 'a'", &["f:1: unknown key 'Servces': did you mean 'Services'?"]),
@@ -369,7 +375,7 @@ fn first_of_many_problems_are_reported() {
     assert_eq!(problems[100], "f:100: and 900 more from here on");
     let long = "x".repeat(100_000);
     let (_, problems, _) = read(format!("{long} = 1\nAlgorithm = '{long}'"), Algorithm::Ring);
-    assert!(problems.iter().all(|problem| problem.len() < 200), "{problems:?}");
+    assert!(problems.iter().all(|problem| problem.len() < 300), "{problems:?}");
 }
 
 #[test]

@@ -3,7 +3,14 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use common::ring::Algorithm;
+use common::ring::{Algorithm, HashTag};
+
+/// The name under which twemproxy and libmemcached hash a node that has none, if that is not its address:
+/// they leave out memcached's usual port.
+#[must_use]
+pub fn implied_name(algorithm: Algorithm, address: &str) -> Option<&str> {
+    address.strip_suffix(":11211").filter(|_| matches!(algorithm, Algorithm::Ketama(_)))
+}
 
 /// A parsed services file.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -21,6 +28,8 @@ pub struct ServiceSpec {
     pub name: Box<str>,
     /// Overrides the default algorithm.
     pub algorithm: Option<Algorithm>,
+    /// Encloses the part of a key that is hashed.
+    pub hash_tag: Option<HashTag>,
     /// Each node's name and weight, in file order. Names are unique; an unnamed node uses its address.
     pub nodes: Vec<(Box<str>, f64)>,
     /// Addresses of the named nodes, by name. Only shards share an address.

@@ -14,6 +14,8 @@ pub struct Ranking {
     pub(super) list: Shortlist,
     /// The best score found for each node, by rank. All infinite between lookups.
     pub(super) nearest: Vec<f64>,
+    /// By rank, whether a walk around a circle has met the node. All false between lookups.
+    pub(super) is_ranked: Vec<bool>,
     pub(super) spread: SpreadScratch,
 }
 

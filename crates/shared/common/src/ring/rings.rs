@@ -4,6 +4,8 @@ use std::fmt;
 use std::str::FromStr;
 
 use super::bounded::BoundedRing;
+use super::hash_tag::HashTag;
+use super::ketama::{Ketama, KetamaHash};
 use super::keyrouter02::{Keyrouter02, MAX_NODES_KEYROUTER_02};
 use super::ranking::Ranking;
 use super::rendezvous::Rendezvous;
@@ -37,11 +39,40 @@ pub enum Algorithm {
     Keyrouter02,
     /// Highest random weight. A lookup scores every node.
     Rendezvous,
+    /// The owners of twemproxy and libmemcached, with this hash of the keys.
+    Ketama(KetamaHash),
 }
 
 impl Algorithm {
     /// All of them, the default first.
-    pub const ALL: [Self; 3] = [Self::Ring, Self::Keyrouter02, Self::Rendezvous];
+    pub const ALL: [Self; 11] = [
+        Self::Ring,
+        Self::Keyrouter02,
+        Self::Rendezvous,
+        Self::Ketama(KetamaHash::Md5),
+        Self::Ketama(KetamaHash::Fnv1a64),
+        Self::Ketama(KetamaHash::Fnv164),
+        Self::Ketama(KetamaHash::Fnv1a32),
+        Self::Ketama(KetamaHash::Fnv132),
+        Self::Ketama(KetamaHash::Murmur),
+        Self::Ketama(KetamaHash::Crc32a),
+        Self::Ketama(KetamaHash::OneAtATime),
+    ];
+
+    /// One of each way to rank nodes. The others differ from one of these only in their hash of keys.
+    pub const KINDS: [Self; 4] =
+        [Self::Ring, Self::Keyrouter02, Self::Rendezvous, Self::Ketama(KetamaHash::Md5)];
+
+    /// The names of [`Self::ALL`].
+    pub const NAMES: [&str; Self::ALL.len()] = {
+        let mut names = [""; Self::ALL.len()];
+        let mut index = 0;
+        while index < names.len() {
+            names[index] = Self::ALL[index].name();
+            index += 1;
+        }
+        names
+    };
 
     /// The name in flags and files.
     #[must_use]
@@ -50,6 +81,14 @@ impl Algorithm {
             Self::Ring => "ring",
             Self::Keyrouter02 => "keyrouter-0.2",
             Self::Rendezvous => "rendezvous",
+            Self::Ketama(KetamaHash::Md5) => "ketama",
+            Self::Ketama(KetamaHash::Fnv1a64) => "ketama-fnv1a_64",
+            Self::Ketama(KetamaHash::Fnv164) => "ketama-fnv1_64",
+            Self::Ketama(KetamaHash::Fnv1a32) => "ketama-fnv1a_32",
+            Self::Ketama(KetamaHash::Fnv132) => "ketama-fnv1_32",
+            Self::Ketama(KetamaHash::Murmur) => "ketama-murmur",
+            Self::Ketama(KetamaHash::Crc32a) => "ketama-crc32a",
+            Self::Ketama(KetamaHash::OneAtATime) => "ketama-one_at_a_time",
         }
     }
 }
@@ -66,7 +105,7 @@ pub struct UnknownAlgorithm(Box<str>);
 
 impl fmt::Display for UnknownAlgorithm {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?} is not an algorithm: choose ring, keyrouter-0.2 or rendezvous", self.0)
+        write!(f, "{:?} is not an algorithm: choose one of {}", self.0, Algorithm::NAMES.join(", "))
     }
 }
 
@@ -88,6 +127,7 @@ impl FromStr for Algorithm {
 pub struct Rings {
     roster: Roster,
     table: Table,
+    hash_tag: Option<HashTag>,
 }
 
 #[derive(Debug)]
@@ -95,6 +135,7 @@ enum Table {
     Ring(BoundedRing),
     Keyrouter02(Keyrouter02),
     Rendezvous(Rendezvous),
+    Ketama(Ketama),
 }
 
 impl Rings {
@@ -134,17 +175,31 @@ impl Rings {
             Algorithm::Ring => Table::Ring(ring(&roster)),
             Algorithm::Keyrouter02 => Table::Keyrouter02(Keyrouter02::new(&roster)?),
             Algorithm::Rendezvous => Table::Rendezvous(Rendezvous::new(&roster)),
+            Algorithm::Ketama(key_hash) => Table::Ketama(Ketama::new(&roster, key_hash)),
         };
-        Ok(Self { roster, table })
+        Ok(Self { roster, table, hash_tag: None })
+    }
+
+    /// Routes each key by the part that `hash_tag` encloses. [`Self::rebuild`] does not carry this over.
+    #[must_use]
+    pub fn with_hash_tag(self, hash_tag: Option<HashTag>) -> Self {
+        Self { hash_tag, ..self }
+    }
+
+    /// What [`Self::with_hash_tag`] has set.
+    #[must_use]
+    pub fn hash_tag(&self) -> Option<HashTag> {
+        self.hash_tag
     }
 
     /// The algorithm that it was built for.
     #[must_use]
     pub fn algorithm(&self) -> Algorithm {
-        match self.table {
+        match &self.table {
             Table::Ring(_) => Algorithm::Ring,
             Table::Keyrouter02(_) => Algorithm::Keyrouter02,
             Table::Rendezvous(_) => Algorithm::Rendezvous,
+            Table::Ketama(circle) => Algorithm::Ketama(circle.key_hash),
         }
     }
 
@@ -178,6 +233,7 @@ impl Rings {
             Table::Ring(ring) => ring.memory(),
             Table::Keyrouter02(partitions) => partitions.memory(),
             Table::Rendezvous(nodes) => nodes.memory(),
+            Table::Ketama(circle) => circle.memory(),
         };
         size_of::<Self>() + roster + table
     }
@@ -194,10 +250,13 @@ impl Router for Rings {
         if max == 0 {
             return;
         }
+
+        let key = self.hash_tag.map_or(key, |tag| tag.hashed_part(key));
         match &self.table {
             Table::Ring(ring) => ring.rank(key, max, ranking),
             Table::Keyrouter02(partitions) => partitions.rank(key, max, ranking),
             Table::Rendezvous(nodes) => nodes.rank(key, max, ranking),
+            Table::Ketama(circle) => circle.rank(key, max, ranking),
         }
         self.roster.unrank(&mut ranking.nodes);
     }

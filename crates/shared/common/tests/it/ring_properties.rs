@@ -23,6 +23,11 @@ fn some_nodes(random: &mut Random, algorithm: Algorithm, most: usize) -> Vec<(St
     nodes
 }
 
+/// The others imitate programs in which a change of one node also moves keys between the rest.
+fn scores_nodes_independently(algorithm: Algorithm) -> bool {
+    matches!(algorithm, Algorithm::Ring | Algorithm::Rendezvous)
+}
+
 fn build(algorithm: Algorithm, nodes: &[(String, f64)]) -> Rings {
     Rings::build(algorithm, nodes).expect("a good set")
 }
@@ -36,7 +41,7 @@ fn key(random: &mut Random) -> Vec<u8> {
 fn each(name: &str, check: impl Fn(Algorithm, &mut Random, &mut Ranking)) {
     let seed = seed(name);
     let mut ranking = Ranking::new();
-    for algorithm in Algorithm::ALL {
+    for algorithm in Algorithm::KINDS {
         for round in 0..40 {
             let mut random = Random::new(seed.wrapping_add(round << 32));
             check(algorithm, &mut random, &mut ranking);
@@ -100,7 +105,7 @@ fn nodes_are_distinct_and_a_longer_ranking_begins_with_the_shorter() {
 fn a_ranking_without_a_node_is_the_ranking_of_the_set_without_it() {
     each("removal", |algorithm, random, ranking| {
         let mut nodes = some_nodes(random, algorithm, 60);
-        if algorithm == Algorithm::Keyrouter02 || nodes.len() == 1 {
+        if !scores_nodes_independently(algorithm) || nodes.len() == 1 {
             return;
         }
         let rings = build(algorithm, &nodes);
@@ -121,7 +126,7 @@ fn a_ranking_without_a_node_is_the_ranking_of_the_set_without_it() {
 fn more_weight_only_draws_keys_to_its_node() {
     each("weight", |algorithm, random, _| {
         let mut nodes = some_nodes(random, algorithm, 20);
-        if algorithm == Algorithm::Keyrouter02 {
+        if !scores_nodes_independently(algorithm) {
             return;
         }
         let old = build(algorithm, &nodes);
@@ -157,7 +162,7 @@ fn weights_have_no_unit() {
 #[test]
 fn no_node_is_an_empty_ranking_and_one_node_is_every_ranking() {
     let mut ranking = Ranking::new();
-    for algorithm in Algorithm::ALL {
+    for algorithm in Algorithm::KINDS {
         let none = Rings::build::<&str>(algorithm, &[]).expect("an empty set");
         none.route(b"key", 3, &mut ranking);
         assert!(none.is_empty() && ranking.nodes().is_empty() && ranking.owner().is_none());

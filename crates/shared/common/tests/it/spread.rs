@@ -81,7 +81,7 @@ fn each(name: &str, algorithms: &[Algorithm], check: impl Fn(Algorithm, &mut Ran
 
 #[test]
 fn copies_cover_all_zones_and_distinct_hosts_and_the_owner_stays() {
-    each("spread", &Algorithm::ALL, |algorithm, random, ranking| {
+    each("spread", &Algorithm::KINDS, |algorithm, random, ranking| {
         let fleet = Fleet::random(algorithm, random);
         let all = || 0..fleet.nodes.len();
         let (hosts, zones) =

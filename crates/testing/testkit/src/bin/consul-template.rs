@@ -4,7 +4,7 @@
 //! Like the real one, it runs the command with `sh -c`, signals the whole process group, starts the command
 //! only once every file exists, and exits with the command's exit code.
 
-use std::net::SocketAddr;
+use std::net::ToSocketAddrs;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -42,7 +42,9 @@ fn main() -> ExitCode {
 }
 
 struct Options {
-    consul: SocketAddr,
+    /// `HOST:PORT`.
+    consul: String,
+    token: Option<String>,
     templates: Vec<(PathBuf, PathBuf)>,
     /// How long the data must be stable before a file is written, and the maximum delay.
     wait: (Duration, Duration),
@@ -56,7 +58,8 @@ impl Options {
     fn parse(words: impl Iterator<Item = String>) -> Result<Self, String> {
         let consul = std::env::var("CONSUL_HTTP_ADDR").unwrap_or_else(|_| "127.0.0.1:8500".to_owned());
         let mut options = Self {
-            consul: address(&consul)?,
+            consul,
+            token: None,
             templates: Vec::new(),
             wait: (Duration::ZERO, Duration::ZERO),
             exec: String::new(),
@@ -73,7 +76,8 @@ impl Options {
             };
             let value = value.ok_or(format!("flag needs an argument: -{flag}"))?;
             match flag {
-                "consul-addr" => options.consul = address(&value)?,
+                "consul-addr" => options.consul = value,
+                "consul-token-file" => options.token = Some(read_token(&value)?),
                 "consul-retry-attempts" => retries_for_ever = value == "0",
                 "template" => {
                     let (from, to) = value.split_once(':').ok_or(format!("{value}: where to?"))?;
@@ -98,8 +102,9 @@ impl Options {
     }
 }
 
-fn address(text: &str) -> Result<SocketAddr, String> {
-    text.trim_start_matches("http://").parse().map_err(|error| format!("{text}: {error}"))
+fn read_token(path: &str) -> Result<String, String> {
+    let text = std::fs::read_to_string(path).map_err(|error| format!("{path}: {error}"))?;
+    Ok(text.trim().to_owned())
 }
 
 fn duration(text: &str) -> Result<Duration, String> {
@@ -182,7 +187,7 @@ impl Runner {
 
     /// Writes changed files, then starts or signals the command.
     fn follow(&mut self) -> Result<(), String> {
-        let consul = Consul { address: self.options.consul, runtime: &self.runtime };
+        let consul = Consul { options: &self.options, runtime: &self.runtime };
         let mut written = false;
         for file in &mut self.files {
             let text = file.template.render(&consul)?;
@@ -221,14 +226,22 @@ fn replace(path: &std::path::Path, text: &str) -> std::io::Result<()> {
 }
 
 struct Consul<'a> {
-    address: SocketAddr,
+    options: &'a Options,
     runtime: &'a tokio::runtime::Runtime,
 }
 
 impl Consul<'_> {
     fn get(&self, path: &str) -> Result<Option<String>, String> {
-        let request = ask("GET", path).within(Duration::from_secs(2)).try_of(self.address);
-        let answer = self.runtime.block_on(request).map_err(|error| error.to_string())?;
+        let host = self.options.consul.trim_start_matches("http://");
+        let mut addresses = host.to_socket_addrs().map_err(|error| format!("{host}: {error}"))?;
+        let address = addresses.next().ok_or(format!("{host} has no address"))?;
+
+        let mut request = ask("GET", path).within(Duration::from_secs(2));
+        if let Some(token) = &self.options.token {
+            request = request.header("x-consul-token", token);
+        }
+
+        let answer = self.runtime.block_on(request.try_of(address)).map_err(|error| error.to_string())?;
         match answer.status {
             200 => Ok(Some(answer.text())),
             404 => Ok(None),
@@ -242,6 +255,14 @@ impl Consul<'_> {
     }
 }
 
+/// The worst status among the checks of an instance and of its machine.
+fn health(entry: &Value) -> &'static str {
+    let has = |status: &&str| {
+        entry["Checks"].as_array().into_iter().flatten().any(|check| check["Status"] == *status)
+    };
+    ["critical", "warning"].into_iter().find(has).unwrap_or("passing")
+}
+
 impl Source for Consul<'_> {
     fn services(&self) -> Result<Value, String> {
         let all = self.json("/v1/catalog/services")?;
@@ -253,8 +274,9 @@ impl Source for Consul<'_> {
         let (name, filter) = query.split_once('|').unwrap_or((query, "passing"));
         let (tag, name) =
             name.rsplit_once('.').map_or((String::new(), name), |(tag, name)| (format!("&tag={tag}"), name));
-        let passing = if filter == "any" { "" } else { "&passing" };
-        let all = self.json(&format!("/v1/health/service/{name}?stale{tag}{passing}"))?;
+        let all = self.json(&format!("/v1/health/service/{name}?stale{tag}"))?;
+        let is_wanted =
+            |entry: &&Value| filter.split(',').any(|wanted| ["any", health(entry)].contains(&wanted));
         let one = |entry: &Value| {
             let (node, service) = (&entry["Node"], &entry["Service"]);
             let own = service["Address"].as_str().filter(|address| !address.is_empty());
@@ -263,7 +285,7 @@ impl Source for Consul<'_> {
                 "Address": own.or(node["Address"].as_str()), "Port": service["Port"],
             })
         };
-        let mut all: Vec<Value> = all.as_array().into_iter().flatten().map(one).collect();
+        let mut all: Vec<Value> = all.as_array().into_iter().flatten().filter(is_wanted).map(one).collect();
         all.sort_by_key(|one| (one["Node"].to_string(), one["ID"].to_string()));
         Ok(all.into())
     }

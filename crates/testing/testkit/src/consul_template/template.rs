@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 pub trait Source {
     /// Every service, by name: `Name`, `Tags`.
     fn services(&self) -> Result<Value, String>;
-    /// The instances of `[TAG.]NAME[|any]`: `ID`, `Node`, `Name`, `Address`, `Port`, `Tags`. Only healthy
-    /// ones, unless `any` is given.
+    /// The instances of `[TAG.]NAME[|STATUS,...]`: `ID`, `Node`, `Name`, `Address`, `Port`, `Tags`. The default
+    /// status is `passing`, and `any` stands for all.
     fn service(&self, query: &str) -> Result<Value, String>;
     /// The KV value at `path`; `None` if it does not exist.
     fn key(&self, path: &str) -> Result<Option<String>, String>;
