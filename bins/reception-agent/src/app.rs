@@ -24,7 +24,7 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
         Some("watch") => watch::run(start, &checked()?, json),
         Some("list") => {
             let scope = if start.loaded.values().switch(key!("all")) { Scope::All } else { Scope::Passing };
-            answer(&start, &Query::List(checked()?, scope), json)
+            answer(&start, &Query::List(checked()?, scope, start.config.with_tags.clone()), json)
         }
         Some("services") => answer(&start, &Query::Services, json),
         Some("leader") => answer(&start, &Query::Leader(checked()?), json),

@@ -1,7 +1,6 @@
 //! Builds the typed configuration from setting values, and reports all problems at once.
 
 use std::fs::Metadata;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,11 +8,13 @@ use std::time::Duration;
 use daemon::http::{BodyLimits, Guard, Limits, Token};
 use daemon::settings::{Address, Config as DaemonConfig, Problems, Values, key};
 use daemon::tls::{ClientAuth, ListenerTls, TlsKeys};
-use reception::{Attributes, Client, ConsulCheck, ConsulOptions, Error, Options, Service};
+use reception::{Attributes, Client, Error, Options, Service, Tag};
 use rustix::process::Uid;
 
+use crate::checks::{self, OwnCheck};
 use crate::render::{self, RenderSpec};
 use crate::spawn::{self, SpawnSpec};
+use crate::tags;
 use crate::term_times::TermTimes;
 
 /// Default time between SIGTERM and SIGKILL for the command of `register`.
@@ -32,6 +33,10 @@ pub struct Config {
     pub instance: Option<Instance>,
     /// Only for `register`.
     pub on_disconnect: Option<OnDisconnect>,
+    /// Only for `register`, and only if the store does not run the check.
+    pub own_check: Option<OwnCheck>,
+    /// The tags by which `list` and `watch` select.
+    pub with_tags: Vec<Tag>,
     /// Only for `serve`.
     pub serve: Option<ServeConfig>,
     /// The `[[render]]` files; only for the `render` subcommand.
@@ -49,6 +54,8 @@ pub struct Instance {
     pub port: u16,
     /// The `--attr` pairs.
     pub attributes: Attributes,
+    /// The `--tag` values.
+    pub tags: Vec<Tag>,
     /// The command from the configuration file; may be empty.
     pub command: Vec<String>,
     /// Time between SIGTERM and SIGKILL.
@@ -130,7 +137,7 @@ impl Instance {
             Some(id) => service.with_id(id)?,
             None => service,
         };
-        service.with_attributes(self.attributes.clone())
+        service.with_attributes(self.attributes.clone())?.with_tags(&self.tags)
     }
 }
 
@@ -153,6 +160,9 @@ impl DaemonConfig for Config {
         let instance =
             values.knows(key!("attr")).then(|| instance(values, problems, client.as_ref(), registers));
         let on_disconnect = registers.then(|| OnDisconnect::of(&values.text(key!("on-disconnect"))));
+        let own_check = if registers { checks::own(values, problems) } else { Some(None) };
+        let with_tags =
+            values.knows(key!("with-tag")).then(|| tags::read(values, key!("with-tag"), problems));
         let serve = values.knows(key!("max-watches")).then(|| serve(values, problems));
         let render = values.knows(key!("dry-run")).then(|| render::specs(values, problems));
         Some(Self {
@@ -161,6 +171,8 @@ impl DaemonConfig for Config {
             timeout: values.opt_duration(key!("timeout"))?,
             instance: required(instance)?,
             on_disconnect,
+            own_check: own_check?,
+            with_tags: required(with_tags)?.unwrap_or_default(),
             serve: required(serve)?,
             render: required(render)?,
         })
@@ -208,7 +220,7 @@ fn client(values: &Values, problems: &mut Problems) -> Option<Client> {
         ttl: values.opt_duration(key!("ttl"))?,
         timeout: values.opt_duration(key!("timeout"))?,
         prefix: values.opt_text(key!("prefix")).map(|prefix| prefix.trim_matches('/').to_owned()),
-        consul: consul(values, problems)?,
+        consul: checks::in_consul(values, problems)?,
     };
     let url = values.opt_text(key!("backend")).unwrap_or_else(|| {
         let dir = default_directory();
@@ -220,14 +232,6 @@ fn client(values: &Values, problems: &mut Problems) -> Option<Client> {
         }
         format!("file:{dir}")
     });
-    if !url.starts_with("consul:") && options.consul.check != ConsulCheck::Ttl {
-        let key = if values.is_set(key!("check.http")) { key!("check.http") } else { key!("check.host") };
-        problems.report_combination(
-            values,
-            key,
-            "only Consul runs health checks: remove this setting, or use --backend consul://HOST",
-        );
-    }
     match reception::dial(&url, options) {
         Ok(client) => Some(client),
         Err(Error::Refused { what, .. }) => {
@@ -260,52 +264,6 @@ fn default_directory() -> String {
 /// directory and then control its content. Root's default is not there, so its owner is not checked.
 fn is_untrusted(found: &Metadata, user: Uid) -> bool {
     !found.is_dir() || !user.is_root() && found.uid() != user.as_raw()
-}
-
-fn consul(values: &Values, problems: &mut Problems) -> Option<ConsulOptions> {
-    let (http, host, port) = (
-        values.opt_text(key!("check.http")),
-        values.opt_text(key!("check.host")),
-        values.opt_integer::<u16>(key!("check.port")),
-    );
-    let check = match (http, host) {
-        (Some(_), Some(_)) => {
-            problems.report_combination(
-                values,
-                key!("check.http"),
-                "use --check-http or --check-host, not both",
-            );
-            return None;
-        }
-        (Some(url), None) => ConsulCheck::Http(url),
-        (None, Some(host)) => {
-            ConsulCheck::Own { listen: SocketAddr::new(health_address(&host), port.unwrap_or(0)), host }
-        }
-        (None, None) => ConsulCheck::Ttl,
-    };
-    if port.is_some() && !matches!(check, ConsulCheck::Own { .. }) {
-        problems.report_combination(
-            values,
-            key!("check.port"),
-            "sets the health server's port and requires --check-host",
-        );
-    }
-    Some(ConsulOptions {
-        check,
-        check_interval: values.opt_duration(key!("check.interval"))?,
-        check_timeout: values.opt_duration(key!("check.timeout"))?,
-        deregister_after: values.opt_duration(key!("deregister-after"))?,
-        lock_delay: values.opt_duration(key!("lock-delay"))?,
-    })
-}
-
-/// The address that the health server must bind to be reachable at `host`.
-fn health_address(host: &str) -> IpAddr {
-    match host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>() {
-        Ok(address) if address.is_loopback() => address,
-        Ok(IpAddr::V6(_)) => Ipv6Addr::UNSPECIFIED.into(),
-        _ => Ipv4Addr::UNSPECIFIED.into(),
-    }
 }
 
 fn instance(
@@ -344,6 +302,7 @@ fn instance(
         address: address.unwrap_or_default(),
         port: port.unwrap_or(0),
         attributes: attributes(values, problems)?,
+        tags: if registers { tags::read(values, key!("tag"), problems)? } else { Vec::new() },
         command: values.texts(key!("command")),
         grace,
     };
@@ -354,6 +313,7 @@ fn instance(
                 key!("id")
             }
             _ if Service::new("name", &instance.address, instance.port).is_err() => key!("address"),
+            _ if (Instance { tags: Vec::new(), ..instance.clone() }).service("name").is_ok() => key!("tag"),
             _ => key!("attr"),
         };
         problems.report(values, key, error.to_string());
@@ -434,20 +394,6 @@ mod tests {
         assert_eq!(OnDisconnect::of("exit"), OnDisconnect::Exit);
         assert_eq!(OnDisconnect::of("log"), OnDisconnect::Log);
         assert_eq!(OnDisconnect::of("exit 1"), OnDisconnect::Command("exit 1".into()));
-    }
-
-    #[test]
-    fn the_health_server_listens_where_its_host_is_reached() {
-        for (host, address) in [
-            ("127.0.0.1", "127.0.0.1"),
-            ("10.0.0.7", "0.0.0.0"),
-            ("web-1", "0.0.0.0"),
-            ("::1", "::1"),
-            ("[::1]", "::1"),
-            ("2001:db8::7", "::"),
-        ] {
-            assert_eq!(health_address(host).to_string(), address, "{host}");
-        }
     }
 
     #[test]

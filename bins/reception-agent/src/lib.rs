@@ -2,7 +2,7 @@
 //!
 //! | module | what it does |
 //! | --- | --- |
-//! | [`settings`], [`config`] | the settings table; the typed, validated configuration |
+//! | [`settings`], [`config`], [`checks`] | the settings table; the typed, validated configuration |
 //! | [`app`] | the subcommands |
 //! | [`query`], [`watch`], [`output`] | `list`, `services`, `leader` and `watch`; their output formats |
 //! | [`render_now`] | `render --dry-run` and `render --once` |
@@ -13,6 +13,7 @@
 //! | [`service_views`] | the latest known instances of services |
 //! | [`last_good_list`] | keeps the last good list of a service while the latest one is in doubt |
 //! | [`unknown_service`] | reports services that are not registered, with similar names |
+//! | [`tags`] | tags in settings and messages |
 //! | [`timer`] | sleeps until an optional deadline |
 //! | [`task_set`] | runs one task for each entry of the configuration |
 //! | [`render`] | `[[render]]`: files with lists of services |
@@ -21,6 +22,7 @@
 #![forbid(unsafe_code)]
 
 pub mod app;
+pub mod checks;
 pub mod child;
 pub mod config;
 pub mod elect;
@@ -36,6 +38,7 @@ pub mod service_views;
 pub mod settings;
 pub mod shutdown;
 pub mod spawn;
+pub mod tags;
 pub mod task_set;
 pub mod term_times;
 pub mod timer;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use reception::backend::{Leader, Names};
-use reception::{Name, Service, Snapshot, View};
+use reception::{Name, Service, Snapshot, Tag, View};
 use serde_json::{Value, json};
 
 /// `{"name","services":[..],"index","stale","age_ms"}`.
@@ -34,6 +34,11 @@ pub fn leader(name: &Name, leader: Option<&Leader>) -> Value {
         "leader": leader.map(|leader| &leader.service),
         "token": leader.map_or(0, |leader| leader.token),
     })
+}
+
+/// The view of only those instances that have all of `tags`.
+pub fn with_tags(view: View<Snapshot>, tags: &[Tag]) -> View<Snapshot> {
+    if tags.is_empty() { view } else { View { value: view.value.with_tags(tags).into(), ..view } }
 }
 
 /// Wraps a value that was just read as an up-to-date view.

@@ -4,15 +4,15 @@ use std::io::Write;
 
 use anyhow::Context;
 use daemon::Failure;
-use reception::{Client, Error, Name, Scope};
+use reception::{Client, Error, Name, Scope, Tag};
 
-use crate::{output, unknown_service};
+use crate::{output, tags, unknown_service};
 
 /// A query to the store.
 #[derive(Clone, Debug)]
 pub enum Query {
-    /// The instances of a service.
-    List(Name, Scope),
+    /// The instances of a service that have all of these tags.
+    List(Name, Scope, Vec<Tag>),
     /// The names of all services.
     Services,
     /// The leader of an election.
@@ -41,7 +41,7 @@ pub fn run(client: &Client, query: &Query, as_json: bool, to: &mut impl Write) -
 
 /// Explains why instances are missing from the result. Best effort: a failed lookup only drops the note.
 async fn notes(client: &Client, query: &Query, is_empty: bool) -> Vec<String> {
-    let Query::List(name, scope) = query else {
+    let Query::List(name, scope, tags) = query else {
         let blind = matches!(query, Query::Services) && client.hides_names();
         return if blind {
             vec!["the ACL token has no permission to read any of the existing services".to_owned()]
@@ -53,11 +53,16 @@ async fn notes(client: &Client, query: &Query, is_empty: bool) -> Vec<String> {
     if left_out.is_some() || !is_empty {
         return Vec::from_iter(left_out);
     }
-    let unwell =
-        if *scope == Scope::Passing { client.list_services(name, Scope::All).await.ok() } else { None };
-    if let Some(unwell) = unwell.map(|list| list.instances.len()).filter(|count| *count > 0) {
+
+    let all = client.list_services(name, Scope::All).await.unwrap_or_default();
+    let unwell = all.with_tags(tags).instances.len();
+    if *scope == Scope::Passing && unwell > 0 {
         return vec![format!("instances of {name} with failing health checks: {unwell}; --all lists them")];
     }
+    if !tags.is_empty() && !all.instances.is_empty() {
+        return vec![format!("{name} has instances, but none with {}", tags::describe(tags))];
+    }
+
     let names = client.names().await;
     names
         .iter()
@@ -67,8 +72,8 @@ async fn notes(client: &Client, query: &Query, is_empty: bool) -> Vec<String> {
 
 async fn answer(client: &Client, query: &Query, as_json: bool) -> Result<(String, bool), Error> {
     let (json, lines): (_, Vec<String>) = match query {
-        Query::List(name, scope) => {
-            let view = output::fresh(client.list_services(name, *scope).await?);
+        Query::List(name, scope, tags) => {
+            let view = output::with_tags(output::fresh(client.list_services(name, *scope).await?), tags);
             let lines = view.services().into_iter().map(output::line).collect();
             (output::list(name, &view), lines)
         }
@@ -96,7 +101,7 @@ const CONNECT_ADVICE: &str = "Check that the store is running, or select another
 /// Builds the error message: query, store, cause and advice.
 pub(crate) fn describe_failure(query: &Query, backend: &str, error: Error) -> Failure {
     let subject = match query {
-        Query::List(name, _) => format!("the instances of {name}"),
+        Query::List(name, ..) => format!("the instances of {name}"),
         Query::Services => "the service names".to_owned(),
         Query::Leader(name) => format!("the leader of {name}"),
     };
@@ -182,7 +187,7 @@ mod tests {
         let refused = "etcd: x: http://h:1: cannot connect: y: Connection refused (os error 111)".to_owned();
         assert_eq!(
             of(
-                &Query::List(name.clone(), Scope::All),
+                &Query::List(name.clone(), Scope::All, Vec::new()),
                 Error::Disconnected { backend: store.clone(), what: refused }
             ),
             "cannot read the instances of web from etcd://h:1: connection refused. Check that the store is \

@@ -1,6 +1,6 @@
 //! `render`: prints what `serve` would write now, or writes it once.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -147,11 +147,18 @@ async fn read(client: &Client, specs: &[&RenderSpec]) -> Result<ServiceViews, Fa
     }
     let lists = stream::iter(selected).map(async |name| {
         let list = client.list_services(&name, Scope::Passing).await;
-        let list = list.map_err(failed(Query::List(name.clone(), Scope::Passing)))?;
+        let list = list.map_err(failed(Query::List(name.clone(), Scope::Passing, Vec::new())))?;
         let instances = list.instances.into_iter().map(|instance| instance.service).collect();
         Ok((name.to_string(), Arc::new(ServiceView::confirmed(instances))))
     });
-    Ok(ServiceViews { names, services: lists.buffer_unordered(AT_ONCE).try_collect().await? })
+    let services = lists.buffer_unordered(AT_ONCE).try_collect().await?;
+
+    let mut leaders = BTreeMap::new();
+    for name in specs.iter().flat_map(|spec| &spec.rule.elections).filter_map(|name| Name::new(name).ok()) {
+        let leader = client.leader(&name).await.map_err(failed(Query::Leader(name.clone())))?;
+        leaders.insert(name.to_string(), ServiceView::of_leader(leader, true));
+    }
+    Ok(ServiceViews { names, services, leaders })
 }
 
 /// Has the rules of `serve`, without its debouncing.
@@ -209,10 +216,11 @@ fn snapshot(
     }
     let lacking = schedule.lacking().join(", ");
     Err(Failure::running(format!(
-        "{} cannot be rendered yet: there is no good list of {}; check the names, and that enough instances \
+        "{} cannot be rendered yet: there is no good list of {}{}; check the names, and that enough instances \
          are registered",
         spec.path.display(),
-        if lacking.is_empty() { "any service" } else { &lacking }
+        if lacking.is_empty() { "any service" } else { &lacking },
+        spec.rule.with_tags()
     )))
 }
 

@@ -1,9 +1,11 @@
 //! The latest known instances of all watched services.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use reception::Service;
+use reception::backend::Leader;
+use reception::{Service, Tag};
 use tokio::sync::watch;
 
 /// The latest known instances of one service.
@@ -23,6 +25,11 @@ impl ServiceView {
         Self { instances, confirmed: true }
     }
 
+    /// An election as a list: it has the leader, or is empty. A leader need not have an address.
+    pub fn of_leader(leader: Option<Leader>, confirmed: bool) -> Self {
+        Self { instances: leader.into_iter().map(|leader| leader.service).collect(), confirmed }
+    }
+
     /// The list, if the store confirms it.
     pub fn certain(&self) -> Option<&[Service]> {
         self.confirmed.then_some(self.instances.as_slice())
@@ -36,12 +43,33 @@ pub struct ServiceViews {
     pub names: Option<Arc<BTreeSet<String>>>,
     /// Views by service name. Services that have not been read yet are absent.
     pub services: BTreeMap<String, Arc<ServiceView>>,
+    /// Views by the name of an election.
+    pub leaders: BTreeMap<String, ServiceView>,
 }
 
 impl ServiceViews {
     /// The list of a service, if the store confirms it.
     pub fn certain(&self, name: &str) -> Option<&[Service]> {
         self.services.get(name).and_then(|view| view.certain())
+    }
+
+    /// Only the instances that have all of `tags`. A service that has none of those is no longer named.
+    pub fn with_tags(&self, tags: &[Tag]) -> Cow<'_, Self> {
+        if tags.is_empty() {
+            return Cow::Borrowed(self);
+        }
+
+        let mut selected = self.clone();
+        for view in selected.services.values_mut() {
+            let instances =
+                view.instances.iter().filter(|instance| instance.has_tags(tags)).cloned().collect();
+            *view = Arc::new(ServiceView { instances, confirmed: view.confirmed });
+        }
+
+        let may_have_some = |name: &&String| selected.certain(name).is_none_or(|list| !list.is_empty());
+        let names =
+            self.names.as_ref().map(|names| Arc::new(names.iter().filter(may_have_some).cloned().collect()));
+        Cow::Owned(Self { names, ..selected })
     }
 }
 

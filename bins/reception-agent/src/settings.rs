@@ -47,6 +47,7 @@ pub static PROGRAM: Program = Program {
 };
 
 const STORE: &str = "Store";
+const CHECKS: &str = "Health check";
 const CONSUL: &str = "Consul";
 const INSTANCE: &str = "Instance";
 const COMMAND: &str = "Command";
@@ -87,9 +88,9 @@ static SETTINGS: &[Setting] = &[
         .group(STORE)
         .default("5s")
         .at_start(),
-    Setting::new("check.http", Kind::Url, "URL for the Consul agent to poll, instead of a TTL check")
+    Setting::new("check.http", Kind::Url, "List the instance only while this URL responds with 2xx")
         .flag("check-http")
-        .group(CONSUL)
+        .group(CHECKS)
         .at_start(),
     Setting::new("check.host", Kind::Host, "Host at which the Consul agent polls the built-in health server")
         .flag("check-host")
@@ -100,14 +101,14 @@ static SETTINGS: &[Setting] = &[
         .group(CONSUL)
         .default_note("0")
         .at_start(),
-    Setting::new("check.interval", Kind::WAIT, "Interval between the Consul agent's health checks")
+    Setting::new("check.interval", Kind::WAIT, "Interval between health checks")
         .flag("check-interval")
-        .group(CONSUL)
+        .group(CHECKS)
         .default("5s")
         .at_start(),
-    Setting::new("check.timeout", Kind::WAIT, "Timeout for each of the Consul agent's health checks")
+    Setting::new("check.timeout", Kind::WAIT, "Timeout for each health check")
         .flag("check-timeout")
-        .group(CONSUL)
+        .group(CHECKS)
         .default("10s")
         .at_start(),
     Setting::new(
@@ -184,6 +185,14 @@ const WORDS: Setting =
         .group(COMMAND)
         .at_start();
 const JSON: Setting = Setting::new("json", Kind::Switch, "Print JSON").flag("json").group(OUTPUT).flag_only();
+const WITH_TAG: Setting =
+    Setting::new("with-tag", Kind::Texts, "Only instances with this tag; if repeated, with all")
+        .flag("tag")
+        // In the environment of a registered command, RECEPTION_AGENT_TAG has that command's own tags.
+        .env("RECEPTION_AGENT_WITH_TAG")
+        .value_name("TAG")
+        .group(OUTPUT)
+        .flag_only();
 
 const NAME: Argument = Argument::required("name", "The service's name");
 const AFTER_DASHES: Argument = Argument::command("command", "The command to run, with its arguments");
@@ -203,6 +212,16 @@ const REGISTER: Subcommand = Subcommand {
         ADDRESS,
         PORT,
         ATTR,
+        Setting::new("tag", Kind::Texts, "Tag to advertise; can be repeated")
+            .flag("tag")
+            .value_name("TAG")
+            .group(INSTANCE)
+            .at_start(),
+        Setting::new("check.cmd", Kind::Text, "List the instance only while `sh -c LINE` exits with 0")
+            .flag("check-cmd")
+            .value_name("LINE")
+            .group(CHECKS)
+            .at_start(),
         Setting::new(
             "on-disconnect",
             Kind::Text,
@@ -233,6 +252,7 @@ const LIST: Subcommand = Subcommand {
             .flag("all")
             .group(OUTPUT)
             .flag_only(),
+        WITH_TAG,
         JSON,
     ],
     arguments: &[NAME],
@@ -242,7 +262,7 @@ const WATCH: Subcommand = Subcommand {
     name: "watch",
     about: "Print the instances of a service, then each change",
     uses: Uses::only(&[STORE_FLAGS, &["drain-delay"]]),
-    settings: &[JSON],
+    settings: &[WITH_TAG, JSON],
     arguments: &[NAME],
 };
 

@@ -111,7 +111,7 @@ mod tests {
     fn a_service_with_instances_is_not_missing_even_if_the_store_does_not_name_it() {
         let web = ServiceView::confirmed(vec![Service::new("web", "h", 80).unwrap()]);
         let services = [("web".to_owned(), Arc::new(web))].into();
-        let views = ServiceViews { names: Some(Arc::default()), services };
+        let views = ServiceViews { names: Some(Arc::default()), services, ..ServiceViews::default() };
         let (selected, mut missing_services) = (["web"].into(), MissingServices::default());
         for now in [0, 10] {
             assert!(missing_services.update(Duration::from_secs(now), &selected, &views).is_empty());

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::Context;
 use daemon::lifecycle::Lifecycle;
 use daemon::{Failure, Start};
-use reception::{Name, Service, Snapshot, View, Watcher};
+use reception::{Name, Service, Snapshot, Tag, View, Watcher};
 use tokio::time::Instant;
 
 use crate::config::Config;
@@ -27,10 +27,11 @@ pub fn run(start: Start<Config>, name: &Name, as_json: bool) -> anyhow::Result<(
         let drain = lifecycle.drain.clone();
         let printing = tokio::spawn({
             let (watcher, name) = (start.config.client.watcher(name), name.clone());
+            let tags = start.config.with_tags.clone();
             async move {
                 let stop = drain.draining();
                 let ended = tokio::select! {
-                    ended = print(watcher, name, as_json) => ended,
+                    ended = print(watcher, name, &tags, as_json) => ended,
                     () = stop => Ok(()),
                 };
                 drain.begin();
@@ -48,14 +49,20 @@ pub fn run(start: Start<Config>, name: &Name, as_json: bool) -> anyhow::Result<(
     }
 }
 
-async fn print(mut watcher: Watcher<Snapshot>, name: Name, as_json: bool) -> io::Result<()> {
+async fn print(mut watcher: Watcher<Snapshot>, name: Name, tags: &[Tag], as_json: bool) -> io::Result<()> {
     let what = format!("watching {name}");
     let (begin, mut failures, mut before) = (Instant::now(), OutageLog::default(), None);
     loop {
         tokio::select! {
             view = watcher.next() => {
                 let Some(view) = view else { return Ok(()) };
-                let lines = if as_json { vec![output::list(&name, &view).to_string()] } else { changed_lines(before.as_ref(), &view) };
+                let view = output::with_tags(view, tags);
+                let lines = match &before {
+                    // Only instances without the tags have changed.
+                    Some(before) if *before == view => Vec::new(),
+                    _ if as_json => vec![output::list(&name, &view).to_string()],
+                    before => changed_lines(before.as_ref(), &view),
+                };
                 print_lines(&lines)?;
                 before = Some(view);
             }

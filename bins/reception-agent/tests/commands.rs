@@ -100,6 +100,8 @@ impl Agent {
 fn spec(path: &Path, on_change: OnChange) -> RenderSpec {
     let rule = RenderRule {
         selection: ServiceSelection::Named(vec!["web".to_owned()]),
+        tags: Vec::new(),
+        elections: Vec::new(),
         held: last_good_list::Rule { min_instances: 0, empty_grace: Duration::from_secs(2) },
         debounce: Duration::from_millis(20),
         debounce_max: Duration::from_millis(200),
@@ -109,6 +111,7 @@ fn spec(path: &Path, on_change: OnChange) -> RenderSpec {
         rule,
         format: Format::Keyrouter { names: false },
         check: None,
+        rights: Default::default(),
         in_place: false,
         on_change,
     }

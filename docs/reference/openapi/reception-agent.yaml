@@ -56,6 +56,13 @@ paths:
           description: The name of the service
           schema:
             type: string
+        - name: tag
+          in: query
+          description: Only the instances that have all of these tags. The index is then that of those instances.
+          schema:
+            type: array
+            items:
+              type: string
         - name: wait
           in: query
           description: How long to wait for the index to change, such as `30s`
@@ -588,6 +595,14 @@ components:
           type: object
           additionalProperties:
             type: string
+        tags:
+          type: array
+          description: Added to the attribute `tags`, where lists show them with commas between them.
+          maxItems: 64
+          items:
+            type: string
+            minLength: 1
+            maxLength: 255
         ttl:
           type: string
     Registered:

@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use daemon::drain::Drain;
 use daemon::forward::Forwarded;
-use reception::{Presence, Registration};
+use reception::Presence;
 use supervise::{Child, Exit};
 use tokio::time::Instant;
 
 use super::disconnect::hook;
+use super::listing::{Listing, ListingEvent};
 use crate::config::OnDisconnect;
 use crate::outage_log::{self, OutageLog};
 use crate::{child, timer};
@@ -34,8 +35,8 @@ pub enum End {
 
 /// The state of the loop.
 pub struct EventLoop {
-    /// The instance's registration in the store.
-    pub registration: Registration,
+    /// The instance in the store.
+    pub listing: Listing,
     /// The running command, if any.
     pub child: Option<Child>,
     /// Whether the id is printed once it is registered.
@@ -75,14 +76,22 @@ impl EventLoop {
     }
 
     async fn run_until_end(&mut self) -> End {
-        let service = self.registration.service().clone();
+        let service = self.listing.service.clone();
         let what = format!("registering {} of {}", service.id, service.name);
         let (begin, mut failures, mut hooks) = (Instant::now(), OutageLog::default(), Hooks::default());
-        let (mut changes, mut printed, mut there) = (self.registration.changes(), false, false);
+        let (mut printed, mut there) = (false, false);
         loop {
             let due = failures.due().map(|due| begin + due);
             let presence = tokio::select! {
-                Some(presence) = changes.next() => presence,
+                event = self.listing.next() => match event {
+                    ListingEvent::Changed(presence) => presence,
+                    // This is no loss of the registration, so `--on-disconnect` does not apply.
+                    ListingEvent::Withdrawn => {
+                        there = false;
+                        failures = OutageLog::default();
+                        continue;
+                    }
+                },
                 () = self.drain.draining() => return End::Stopped,
                 exit = child::ended(self.child.as_ref()) => {
                     let Exit { status, why, orphans } = exit;
@@ -138,9 +147,9 @@ impl EventLoop {
 
     /// Deregisters, waits for the drain delay, then stops the command. A slow store does not hold up the rest.
     async fn leave(self) {
-        let Self { registration, child, timeout, drain_delay, mut forwarded, .. } = self;
+        let Self { listing, child, timeout, drain_delay, mut forwarded, .. } = self;
         let end = Instant::now() + timeout * 2;
-        let mut leaving = tokio::spawn(registration.leave());
+        let mut leaving = tokio::spawn(listing.leave());
         let left = tokio::time::timeout(LEAVE_FIRST.min(timeout), &mut leaving).await.is_ok();
         let (child, mut stop_at) = (child.as_ref(), Some(Instant::now() + drain_delay));
         while child.is_some() || stop_at.is_some() {

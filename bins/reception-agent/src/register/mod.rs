@@ -2,6 +2,8 @@
 
 pub mod disconnect;
 pub mod event_loop;
+pub mod health;
+pub mod listing;
 
 use anyhow::Context;
 use daemon::drain::Drain;
@@ -17,6 +19,7 @@ use crate::config::Config;
 use crate::shutdown;
 
 use event_loop::{End, EventLoop};
+use listing::Listing;
 
 /// Keeps the instance registered until shutdown, or until the command exits.
 ///
@@ -50,13 +53,14 @@ pub fn run(start: Start<Config>, name: &str) -> anyhow::Result<()> {
         if let Some(child) = &child {
             tracing::info!(pid = child.pid(), guard = child.guard_pid(), "the command is running");
         }
-        let registration = start.config.client.register(service);
+        let is_healthy = health::watch(start.config.own_check.clone(), &service);
+        let listing = Listing::new(start.config.client.clone(), service, is_healthy);
         // The drain is over when the registration is removed and the command is dead.
         lifecycle.own_end = shutdown::longest(command.as_ref(), timeout * 2 + drain_delay);
         let (drain, running) = (lifecycle.drain.clone(), lifecycle.drain.guard());
         let prints_id = !start.loaded.values().switch(key!("quiet"));
         let event_loop = EventLoop {
-            registration,
+            listing,
             child,
             prints_id,
             on_disconnect,

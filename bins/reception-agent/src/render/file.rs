@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{Access, XattrFlags, access, fremovexattr, fsetxattr, getxattr};
 
+use super::rights::Rights;
+
 /// Mode of a newly created file, before the umask.
 const MODE: u32 = 0o644;
 /// The extended attribute that holds a Linux access control list, and its maximum size.
@@ -21,6 +23,7 @@ const LONGEST_ACL: usize = 65_536;
 pub struct TargetFile {
     path: PathBuf,
     in_place: bool,
+    rights: Rights,
 }
 
 /// A temporary file with the new content, which has not replaced the target yet. Deleted on drop.
@@ -50,7 +53,26 @@ impl TargetFile {
     /// Targets `path`, following symlinks without replacing them. `in_place` keeps the inode, as a
     /// single-file mount requires; a reader may then see a partial write.
     pub fn new(path: &Path, in_place: bool) -> Self {
-        Self { path: path.to_owned(), in_place }
+        Self { path: path.to_owned(), in_place, rights: Rights::default() }
+    }
+
+    /// Every write gives the file these rights, or fails.
+    #[must_use]
+    pub fn with_rights(self, rights: Rights) -> Self {
+        Self { rights, ..self }
+    }
+
+    /// Whether the file has this content and its rights.
+    ///
+    /// # Errors
+    /// Any I/O error but a missing file.
+    pub fn is_current(&self, content: &[u8]) -> io::Result<bool> {
+        Ok(self.read()?.as_deref() == Some(content) && self.rights.hold_for(&fs::metadata(&self.path)?))
+    }
+
+    /// Whether there is a file at all.
+    pub fn exists(&self) -> bool {
+        self.path.exists()
     }
 
     /// Reads the content; `None` if the file does not exist.
@@ -66,14 +88,14 @@ impl TargetFile {
     }
 
     /// Writes new content to a temporary file, with the target's mode, owner and access control list as far
-    /// as permissions allow.
+    /// as permissions allow, and as far as the settings name no others.
     ///
     /// # Errors
     /// Any I/O error.
     pub fn prepare(&self, bytes: &[u8]) -> io::Result<PreparedFile> {
         let target = self.real();
         let beside = hidden(&target, "new");
-        let made = write_new(&beside, &target, bytes);
+        let made = write_new(&beside, &target, bytes, self.rights);
         // The directory of a single-file mount may be read-only, so fall back to the temporary directory. The
         // hash separates files with the same name in different directories.
         let mut hasher = DefaultHasher::new();
@@ -81,7 +103,9 @@ impl TargetFile {
         let name = hidden(&target, &format!("{:x}.new", hasher.finish()));
         let elsewhere = std::env::temp_dir().join(name.file_name().unwrap_or_default());
         let (path, lost) = match made {
-            Err(_) if self.in_place => (elsewhere.clone(), write_new(&elsewhere, &target, bytes)?),
+            Err(_) if self.in_place => {
+                (elsewhere.clone(), write_new(&elsewhere, &target, bytes, self.rights)?)
+            }
             made => (beside, made?),
         };
         Ok(PreparedFile { path, target, lost })
@@ -114,8 +138,10 @@ impl TargetFile {
         if notifies && let Err(error) = self.set_pending() {
             tracing::debug!(path = %self.path.display(), %error, "cannot create the marker file for a pending notification");
         }
+        let mode = initial_mode(self.rights);
         let mut file =
-            OpenOptions::new().write(true).create(true).truncate(false).mode(MODE).open(&self.path)?;
+            OpenOptions::new().write(true).create(true).truncate(false).mode(mode).open(&self.path)?;
+        self.rights.apply(&file)?;
         file.write_all(bytes)?;
         file.set_len(bytes.len() as u64)?;
         file.sync_all()
@@ -189,12 +215,18 @@ fn hidden(path: &Path, suffix: &str) -> PathBuf {
     path.with_file_name(name)
 }
 
-/// Writes a new file with the old one's owner and permissions. Returns what could not be preserved.
-fn write_new(path: &Path, old: &Path, bytes: &[u8]) -> io::Result<Option<String>> {
+/// Whoever opens a file while its mode allows that can read it later, so one with a mode of its own starts closed.
+fn initial_mode(rights: Rights) -> u32 {
+    if rights.mode.is_some() { 0o600 } else { MODE }
+}
+
+/// Writes a new file with `rights`, and otherwise with the old one's. Returns what could not be preserved.
+fn write_new(path: &Path, old: &Path, bytes: &[u8], rights: Rights) -> io::Result<Option<String>> {
     // Remove a leftover from a crash, or a planted symlink.
     let _ = fs::remove_file(path);
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(MODE).open(path)?;
-    let written = keep_rights(old, &file).and_then(|lost| {
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(initial_mode(rights)).open(path)?;
+    let written = keep_rights(old, &file, rights).and_then(|lost| {
+        rights.apply(&file)?;
         file.write_all(bytes)?;
         file.sync_all()?;
         Ok(lost)
@@ -205,19 +237,22 @@ fn write_new(path: &Path, old: &Path, bytes: &[u8]) -> io::Result<Option<String>
     written
 }
 
-fn keep_rights(old: &Path, new: &File) -> io::Result<Option<String>> {
+fn keep_rights(old: &Path, new: &File, set: Rights) -> io::Result<Option<String>> {
     let found = match fs::metadata(old) {
         Ok(found) => found,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error),
     };
     let own = new.metadata()?;
+    let was = (set.owner.unwrap_or(found.uid()), set.group.unwrap_or(found.gid()));
+    let mode = set.mode.unwrap_or(found.mode() & 0o7777);
+
     // Only root can change the owner. Ignore a failure: the new content matters more.
-    if own.uid() != found.uid() {
-        let _ = fchown(new, Some(found.uid()), None);
+    if own.uid() != was.0 {
+        let _ = fchown(new, Some(was.0), None);
     }
-    if own.gid() != found.gid() {
-        let _ = fchown(new, None, Some(found.gid()));
+    if own.gid() != was.1 {
+        let _ = fchown(new, None, Some(was.1));
     }
     let mut list = vec![0; LONGEST_ACL];
     let kept = match getxattr(old, ACL, &mut list) {
@@ -228,19 +263,12 @@ fn keep_rights(old: &Path, new: &File) -> io::Result<Option<String>> {
             true
         }
     };
-    new.set_permissions(Permissions::from_mode(found.mode() & 0o7777))?;
+    new.set_permissions(Permissions::from_mode(mode))?;
+
     let own = new.metadata()?;
-    let (was, is) = ((found.uid(), found.gid()), (own.uid(), own.gid()));
-    let owner = (was != is).then(|| {
-        format!(
-            "its owner changed from {}:{} to {}:{}, mode {:o}",
-            was.0,
-            was.1,
-            is.0,
-            is.1,
-            found.mode() & 0o7777
-        )
-    });
+    let is = (own.uid(), own.gid());
+    let owner = (was != is)
+        .then(|| format!("its owner changed from {}:{} to {}:{}, mode {mode:o}", was.0, was.1, is.0, is.1));
     let list = (!kept).then(|| "its access control list could not be preserved".to_owned());
     let lost: Vec<String> = owner.into_iter().chain(list).collect();
     Ok((!lost.is_empty()).then(|| lost.join("; ")))

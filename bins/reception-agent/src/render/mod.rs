@@ -7,7 +7,7 @@
 //! | [`keyrouter`], [`template`], `address` | the two output formats, and address formatting; pure |
 //! | [`template_newlines`], [`filters`] | whitespace control; escaping of attributes; pure |
 //! | [`template_check`] | tests a template with sample instances |
-//! | [`file`](mod@file), [`saved_lists`] | atomic file replacement; lists saved for the next start |
+//! | [`file`](mod@file), [`rights`], [`saved_lists`] | atomic file replacement; owner and mode; lists saved for the next start |
 //! | [`check`](mod@check), [`notify`], [`command`] | the check before a write, the signal or command after it |
 //! | [`shared_readers`] | one notification for files that belong together |
 //! | [`run`](mod@run) | the task that keeps one file up to date |
@@ -22,6 +22,7 @@ pub mod input_files;
 pub mod keyrouter;
 pub mod metrics;
 pub mod notify;
+pub mod rights;
 pub mod run;
 pub mod saved_lists;
 pub mod schedule;
@@ -49,6 +50,8 @@ pub struct RenderSpec {
     pub format: Format,
     /// The command that checks new content.
     pub check: Option<check::Check>,
+    /// Its owner, group and mode.
+    pub rights: rights::Rights,
     /// Overwrite the file instead of replacing it.
     pub in_place: bool,
     /// How its readers are notified.

@@ -121,7 +121,7 @@ struct FileTask {
 
 impl FileTask {
     async fn new(spec: RenderSpec, counters: &Counters, readers: &SharedReaders) -> Self {
-        let target = TargetFile::new(&spec.path, spec.in_place);
+        let target = TargetFile::new(&spec.path, spec.in_place).with_rights(spec.rights);
         let notifies = spec.on_change != OnChange::None;
         let found = target.clone();
         let before = blocking(move || {
@@ -207,7 +207,7 @@ impl FileTask {
             (self.target.clone(), bytes.to_vec(), self.spec.on_change != OnChange::None);
         let has_to_be_new = self.spec.check.is_some() || !self.spec.in_place;
         let prepared = blocking(move || {
-            if target.read()?.as_ref() == Some(&content) {
+            if target.is_current(&content)? {
                 return Ok(None);
             }
             let new = has_to_be_new.then(|| target.prepare(&content)).transpose()?;
@@ -316,14 +316,14 @@ impl FileTask {
     /// because the latest lists may fail to render.
     async fn check_file(&mut self, now: Duration) {
         let Some(held) = &self.held else { return };
-        let target = self.target.clone();
-        let found = blocking(move || target.read()).await;
+        let (target, content) = (self.target.clone(), held.clone());
+        let found = blocking(move || Ok((target.is_current(&content)?, target.exists()))).await;
         let path = self.spec.path.display();
         match found {
-            Ok(found) if found.as_ref() == Some(held) => self.look_failed = false,
-            Ok(found) => {
+            Ok((true, _)) => self.look_failed = false,
+            Ok((false, exists)) => {
                 if !self.look_failed {
-                    let what = if found.is_none() { "removed" } else { "changed" };
+                    let what = if exists { "changed" } else { "removed" };
                     tracing::warn!(%path, "the file was {what} externally, rewriting it");
                 }
                 self.look_failed = self.write(held).await.is_err();
@@ -353,7 +353,9 @@ impl FileTask {
         if !begun {
             let lacking = some(&self.schedule.lacking());
             let lacking = if lacking.is_empty() { "its services" } else { &lacking };
-            self.metrics.set_problem(Some(&format!("{NOT_WRITTEN}: waiting for instances of {lacking}")));
+            let with_tags = self.spec.rule.with_tags();
+            self.metrics
+                .set_problem(Some(&format!("{NOT_WRITTEN}: waiting for instances of {lacking}{with_tags}")));
         }
         if !behind && self.logged_failure.take().is_some() {
             // The lists match the file again.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use reception::{Attributes, Name, Service};
 use serde::Deserialize;
 
-use super::schedule::ServicesSnapshot;
+use super::schedule::{ServicesSnapshot, election_of};
 
 #[derive(Deserialize)]
 struct Instance {
@@ -29,7 +29,7 @@ pub fn encode(snapshot: &ServicesSnapshot) -> Vec<u8> {
 pub fn decode(bytes: &[u8]) -> Option<ServicesSnapshot> {
     let lists: BTreeMap<String, Vec<Instance>> = serde_json::from_slice(bytes).ok()?;
     let list = |(name, list): (String, Vec<Instance>)| {
-        let of = Name::new(&name).ok()?;
+        let of = Name::new(election_of(&name).unwrap_or(&name)).ok()?;
         let service = |Instance { id, address, port, attributes }| Service {
             name: of.clone(),
             id,

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use common::Backoff;
-use reception::Service;
+use reception::{Service, Tag};
 
 use crate::last_good_list::{self, HoldReason, LastGoodList};
 use crate::service_views::{ServiceSelection, ServiceViews};
@@ -19,20 +19,49 @@ use crate::service_views::{ServiceSelection, ServiceViews};
 /// The longest pause before a retry.
 const LONGEST_WAIT: Duration = Duration::from_secs(30);
 
-/// The data of a file: the instances of each service.
+/// The data of a file: the instances of each service, and the leader of each election as a list of at most one.
 pub type ServicesSnapshot = BTreeMap<String, Arc<Vec<Service>>>;
+
+/// A leader that is gone must not stay in the file, because it no longer has the right to lead.
+const LEADER_RULE: last_good_list::Rule =
+    last_good_list::Rule { min_instances: 0, empty_grace: Duration::ZERO };
+
+/// The key of an election in a snapshot. No service has it, because their names have no slash.
+fn leader_key(election: &str) -> String {
+    format!("{election}/leader")
+}
+
+/// The name of the election, if this key of a snapshot is one.
+pub fn election_of(key: &str) -> Option<&str> {
+    key.strip_suffix("/leader")
+}
 
 /// Which services a file contains, and when it is rendered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RenderRule {
     /// The services to include.
     pub selection: ServiceSelection,
+    /// Only their instances that have all of these tags.
+    pub tags: Vec<Tag>,
+    /// The elections to include.
+    pub elections: Vec<String>,
     /// When an empty or shorter list replaces the last good one.
     pub held: last_good_list::Rule,
     /// How long the snapshot must stay unchanged before it is rendered.
     pub debounce: Duration,
     /// How long rendering can be delayed by further changes.
     pub debounce_max: Duration,
+}
+
+impl RenderRule {
+    /// What follows the name of a service in a message: the tags, if any are required.
+    pub fn with_tags(&self) -> String {
+        if self.tags.is_empty() {
+            String::new()
+        } else {
+            format!(" with {}", crate::tags::describe(&self.tags))
+        }
+    }
 }
 
 /// State of the file when the agent started.
@@ -74,6 +103,8 @@ pub struct RenderSchedule {
     rule: RenderRule,
     before: PreviousFile,
     services: BTreeMap<String, LastGoodList>,
+    /// By their keys in a snapshot.
+    leaders: BTreeMap<String, LastGoodList>,
     /// The service names that the store lists.
     listed: BTreeSet<String>,
     names_known: bool,
@@ -111,12 +142,19 @@ impl RenderSchedule {
                 .snapshot
                 .iter()
                 .flatten()
+                .filter(|(key, _)| election_of(key).is_none())
                 .map(|(name, list)| (name.clone(), LastGoodList::remembering(gone, list.clone())))
                 .collect(),
             ServiceSelection::Named(names) => names.iter().map(|name| (name.clone(), held(name))).collect(),
         };
+        let leader = |key: String| match before.snapshot.as_ref().and_then(|lists| lists.get(&key)) {
+            Some(list) => (key, LastGoodList::remembering(LEADER_RULE, list.clone())),
+            None => (key, LastGoodList::new(LEADER_RULE, false)),
+        };
+
         Self {
             services,
+            leaders: rule.elections.iter().map(|name| leader(leader_key(name))).collect(),
             listed: BTreeSet::new(),
             names_known: false,
             none_since: None,
@@ -137,6 +175,11 @@ impl RenderSchedule {
 
     /// Records the latest views. `now` must be monotonic.
     pub fn update(&mut self, now: Duration, views: &ServiceViews) {
+        for (key, held) in &mut self.leaders {
+            held.update(now, election_of(key).and_then(|name| views.leaders.get(name)?.certain()));
+        }
+
+        let views = &*views.with_tags(&self.rule.tags);
         if self.rule.selection == ServiceSelection::All {
             self.update_names(now, views);
         }
@@ -168,6 +211,11 @@ impl RenderSchedule {
         }
     }
 
+    /// The services, and then the elections.
+    fn lists(&self) -> impl Iterator<Item = (&String, &LastGoodList)> {
+        self.services.iter().chain(&self.leaders)
+    }
+
     /// Whether the existing file may contain services for which there are no saved lists.
     fn has_unknown_lists(&self) -> bool {
         self.before.full && self.before.snapshot.is_none() && !self.begun
@@ -187,8 +235,7 @@ impl RenderSchedule {
         if !self.begun {
             return;
         }
-        let lists =
-            self.services.iter().filter_map(|(name, held)| Some((name.clone(), held.shared()?.clone())));
+        let lists = self.lists().filter_map(|(name, held)| Some((name.clone(), held.shared()?.clone())));
         let snapshot: ServicesSnapshot = lists.collect();
         if self.applied.as_ref() == Some(&snapshot) {
             self.changed = None;
@@ -212,7 +259,7 @@ impl RenderSchedule {
         let late = self.reads_until.is_none();
         let may_join_later = self.rule.selection == ServiceSelection::All && !self.has_unknown_lists();
         named
-            && self.services.values().all(|held| match held.list() {
+            && self.lists().all(|(_, held)| match held.list() {
                 Some(_) => held.has_answer() || late,
                 None => held.has_answer() && may_join_later,
             })
@@ -222,7 +269,7 @@ impl RenderSchedule {
     fn knows_a_service(&self) -> bool {
         let is_saved = |name| self.before.snapshot.as_ref().is_some_and(|lists| lists.contains_key(name));
         let has_instances = |held: &LastGoodList| held.list().is_some_and(|list| !list.is_empty());
-        self.services.iter().any(|(name, held)| is_saved(name) || has_instances(held))
+        self.lists().any(|(name, held)| is_saved(name) || has_instances(held))
     }
 
     fn none_at(&self) -> Option<Duration> {
@@ -285,7 +332,7 @@ impl RenderSchedule {
 
     /// The services whose latest list is ignored.
     pub fn held(&self) -> BTreeMap<&str, HoldReason> {
-        self.services.iter().filter_map(|(name, held)| Some((name.as_str(), held.why()?))).collect()
+        self.lists().filter_map(|(name, held)| Some((name.as_str(), held.why()?))).collect()
     }
 
     /// The services that have instances in the file, and none in the next snapshot.
@@ -293,7 +340,7 @@ impl RenderSchedule {
         let (Some(old), Some(new)) = (&self.applied, &self.snapshot) else { return Vec::new() };
         let gone = |name: &String| new.get(name).is_none_or(|list| list.is_empty());
         old.iter()
-            .filter(|(name, list)| !list.is_empty() && gone(name))
+            .filter(|(name, list)| !list.is_empty() && gone(name) && election_of(name).is_none())
             .map(|(name, _)| name.as_str())
             .collect()
     }
@@ -306,7 +353,7 @@ impl RenderSchedule {
     /// The services without a good list that has instances.
     pub fn lacking(&self) -> Vec<&str> {
         let lacks = |held: &LastGoodList| held.list().is_none_or(<[_]>::is_empty) || !held.has_answer();
-        self.services.iter().filter(|(_, held)| lacks(held)).map(|(name, _)| name.as_str()).collect()
+        self.lists().filter(|(_, held)| lacks(held)).map(|(name, _)| name.as_str()).collect()
     }
 
     /// Whether a change waits for its first attempt to be written.

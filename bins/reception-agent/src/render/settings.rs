@@ -9,12 +9,13 @@ use reception::Name;
 
 use super::check::{self, Check};
 use super::notify::OnChange;
+use super::rights::Rights;
 use super::schedule::RenderRule;
 use super::template::Template;
 use super::{Format, RenderSpec, input_files, template_check};
-use crate::last_good_list;
 use crate::service_views::ServiceSelection;
 use crate::settings::SIGNALS;
+use crate::{last_good_list, tags};
 
 /// The wildcard that selects all services.
 const ALL: &str = "*";
@@ -62,12 +63,30 @@ fn spec(row: &Values, problems: &mut Problems) -> Option<RenderSpec> {
     let path = path.filter(|path| path.file_name().is_some());
     let selection = selection(row, problems);
     let format = format(row, problems);
+    let tags = tags::read(row, key!("tags"), problems);
+    let elections = elections(row, problems);
+    let rights = Rights::read(row, problems);
     let on_change = on_change(row, problems);
     let (debounce, debounce_max) = debounce(row, problems)?;
-    let rule = RenderRule { selection: selection?, held: held_rule(row)?, debounce, debounce_max };
+    let rule = RenderRule {
+        selection: selection?,
+        tags: tags?,
+        elections: elections?,
+        held: held_rule(row)?,
+        debounce,
+        debounce_max,
+    };
     let check = check_line(row, problems)?;
     let in_place = row.switch(key!("in_place"));
-    Some(RenderSpec { path: path?, rule, format: format?, check, in_place, on_change: on_change? })
+    Some(RenderSpec {
+        path: path?,
+        rule,
+        format: format?,
+        check,
+        rights: rights?,
+        in_place,
+        on_change: on_change?,
+    })
 }
 
 /// `None` if the check is invalid; `Some(None)` if there is no check.
@@ -94,7 +113,7 @@ pub(crate) fn held_rule(row: &Values) -> Option<last_good_list::Rule> {
 
 fn selection(row: &Values, problems: &mut Problems) -> Option<ServiceSelection> {
     let names = row.texts(key!("services"));
-    if names.is_empty() {
+    if names.is_empty() && row.texts(key!("elections")).is_empty() {
         problems.report(row, key!("services"), "'services' is required: a list of names, or [\"*\"] for all");
         return None;
     }
@@ -116,6 +135,22 @@ fn selection(row: &Values, problems: &mut Problems) -> Option<ServiceSelection> 
         }
     }
     good.then_some(ServiceSelection::Named(names))
+}
+
+fn elections(row: &Values, problems: &mut Problems) -> Option<Vec<String>> {
+    let names = row.texts(key!("elections"));
+    let problem = match names.iter().find_map(|name| Name::new(name).err()) {
+        Some(error) => error.to_string(),
+        None if names.iter().any(|name| name == ALL) => {
+            "elections cannot be listed: give their names".to_owned()
+        }
+        None if !names.is_empty() && row.is_set(key!("format")) => {
+            "only a 'template' can use leaders: remove 'elections' or 'format'".to_owned()
+        }
+        None => return Some(names),
+    };
+    problems.report(row, key!("elections"), problem);
+    None
 }
 
 fn format(row: &Values, problems: &mut Problems) -> Option<Format> {
@@ -231,7 +266,8 @@ fn check_template(row: &Values, problems: &mut Problems) {
     let (mut ignored, template) =
         (Problems::default(), row.opt_path(key!("template")).map(|path| Template::read(&path)));
     let (Some(Ok(template)), Some(selection)) = (template, selection(row, &mut ignored)) else { return };
-    let Err(template_check::CheckFailure { error, certain }) = template_check::check(&template, &selection)
+    let Err(template_check::CheckFailure { error, certain }) =
+        template_check::check(&template, &selection, &row.texts(key!("elections")))
     else {
         return;
     };

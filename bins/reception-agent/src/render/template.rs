@@ -12,7 +12,7 @@ use serde::Serialize;
 use sha2::{Digest, Sha256};
 
 use super::address::authority;
-use super::schedule::ServicesSnapshot;
+use super::schedule::{ServicesSnapshot, election_of};
 use super::{filters, template_newlines};
 
 /// Maximum template size, in bytes.
@@ -43,6 +43,7 @@ pub struct Template {
 #[derive(Serialize)]
 struct Context<'a> {
     services: BTreeMap<&'a str, Vec<Instance<'a>>>,
+    leaders: BTreeMap<&'a str, Option<Instance<'a>>>,
     index: u64,
 }
 
@@ -54,6 +55,7 @@ struct Instance<'a> {
     /// Address and port in URL form.
     authority: String,
     attributes: &'a BTreeMap<String, String>,
+    tags: Vec<&'a str>,
 }
 
 impl Template {
@@ -86,12 +88,17 @@ impl Template {
     pub fn render(&self, snapshot: &ServicesSnapshot) -> Result<String, TemplateError> {
         let environment = self.environment()?;
         let template = self.compiled(&environment)?;
-        let services =
-            snapshot.iter().map(|(name, list)| (name.as_str(), list.iter().map(instance).collect()));
-        let context = Context {
-            services: services.collect(),
-            index: if self.source.contains("index") { index(snapshot) } else { 0 },
-        };
+
+        let index = if self.source.contains("index") { index(snapshot) } else { 0 };
+        let mut context = Context { services: BTreeMap::new(), leaders: BTreeMap::new(), index };
+        for (key, list) in snapshot {
+            if let Some(election) = election_of(key) {
+                context.leaders.insert(election, list.first().map(instance));
+            } else {
+                context.services.insert(key, list.iter().map(instance).collect());
+            }
+        }
+
         template.render(Serde(context)).map_err(|error| self.wrong(&error))
     }
 
@@ -139,6 +146,7 @@ fn instance(service: &Service) -> Instance<'_> {
         port: service.port,
         authority: authority(service),
         attributes: &service.attributes,
+        tags: service.tags().collect(),
     }
 }
 

@@ -14,7 +14,7 @@ use crate::service_views::ServiceSelection;
 /// The methods of every map.
 const METHODS: [&str; 4] = ["get", "items", "keys", "values"];
 /// The fields of an instance.
-const FIELDS: [&str; 5] = ["id", "address", "port", "authority", "attributes"];
+const FIELDS: [&str; 6] = ["id", "address", "port", "authority", "attributes", "tags"];
 
 /// Why a template could not be rendered with sample instances.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,10 +29,17 @@ pub struct CheckFailure {
 ///
 /// # Errors
 /// The error that `serve` would hit later, with its line.
-pub fn check(template: &Template, selection: &ServiceSelection) -> Result<(), CheckFailure> {
+pub fn check(
+    template: &Template,
+    selection: &ServiceSelection,
+    elections: &[String],
+) -> Result<(), CheckFailure> {
     let environment = template.environment().map_err(|error| CheckFailure { error, certain: true })?;
     let unknown_fields = UnknownFields::default();
     let instances = instances(&unknown_fields);
+    let leader = instances.get_item_by_index(0).unwrap_or_default();
+    let leaders: BTreeMap<&str, Value> =
+        elections.iter().map(|name| (name.as_str(), leader.clone())).collect();
     let services = match selection {
         ServiceSelection::All => Value::from_object(Anything(instances)),
         ServiceSelection::Named(names) => {
@@ -42,7 +49,7 @@ pub fn check(template: &Template, selection: &ServiceSelection) -> Result<(), Ch
         }
     };
     let compiled = template.compiled(&environment).map_err(|error| CheckFailure { error, certain: true })?;
-    let rendered = compiled.render(context! { services, index => 1 });
+    let rendered = compiled.render(context! { services, leaders => Value::from(leaders), index => 1 });
     if let Some(field) = unknown_fields.first() {
         // Filters such as `join` and `default` hide the error, but their output is never what was meant.
         let undefined = rendered.err().filter(|error| error.kind() == ErrorKind::UndefinedError);
@@ -51,9 +58,12 @@ pub fn check(template: &Template, selection: &ServiceSelection) -> Result<(), Ch
     }
     let globals: HashSet<&str> = environment.globals().map(|(name, _)| name).collect();
     let mut unknown = compiled.undeclared_variables(true).into_iter().collect::<Vec<_>>();
-    unknown.retain(|name| is_unknown(name, selection, &globals));
+    unknown.retain(|name| is_unknown(name, selection, elections, &globals));
     unknown.sort_unstable();
-    let nothing = format!("undefined variable: {}", unknown.join(", "));
+    let mut nothing = format!("undefined variable: {}", unknown.join(", "));
+    if unknown.iter().any(|name| name.starts_with("leaders.")) {
+        nothing += "; name each election in `elections`";
+    }
     let Err(error) = rendered else {
         // `is defined`, `default` and `length` accept undefined variables.
         let error =
@@ -78,13 +88,21 @@ pub fn check(template: &Template, selection: &ServiceSelection) -> Result<(), Ch
 }
 
 /// Whether a variable such as `services.web` is undefined in templates.
-fn is_unknown(name: &str, selection: &ServiceSelection, globals: &HashSet<&str>) -> bool {
+fn is_unknown(
+    name: &str,
+    selection: &ServiceSelection,
+    elections: &[String],
+    globals: &HashSet<&str>,
+) -> bool {
     let mut parts = name.split('.');
     match (parts.next().unwrap_or_default(), parts.next(), selection) {
         ("services", Some(name), ServiceSelection::Named(names)) => {
             !METHODS.contains(&name) && !names.iter().any(|known| known == name)
         }
-        ("services" | "index", ..) => false,
+        ("leaders", Some(name), _) => {
+            !METHODS.contains(&name) && !elections.iter().any(|known| known == name)
+        }
+        ("services" | "leaders" | "index", ..) => false,
         (name, ..) => !globals.contains(name),
     }
 }
@@ -104,7 +122,8 @@ fn no_field(name: &str) -> String {
 fn instances(unknown_fields: &UnknownFields) -> Value {
     let one = |id: &str, address: &str, authority: &str| {
         let attributes = Value::from_object(Anything(Value::from("1")));
-        let fields = [id.into(), address.into(), 80.into(), authority.into(), attributes];
+        let fields =
+            [id.into(), address.into(), 80.into(), authority.into(), attributes, vec!["example"].into()];
         Value::from_object(Example { fields, unknown_fields: unknown_fields.clone() })
     };
     [one("example-1", "192.0.2.1", "192.0.2.1:80"), one("example-2", "2001:db8::1", "[2001:db8::1]:80")]
@@ -169,7 +188,7 @@ mod tests {
 
     fn tried(source: &str) -> Result<(), (bool, usize, String)> {
         let selection = ServiceSelection::Named(vec!["web".to_owned()]);
-        let failed = check(&Template::of("t", source), &selection);
+        let failed = check(&Template::of("t", source), &selection, &["db".to_owned()]);
         failed.map_err(|CheckFailure { error, certain }| (certain, error.line, error.what))
     }
 
@@ -180,6 +199,10 @@ mod tests {
         for (source, what) in [
             ("{{ servces }}", "undefined variable: servces"),
             ("{% for i in services.wbe %}{% endfor %}", "undefined variable: services.wbe"),
+            (
+                "{{ leaders.db.id }}{{ leaders.bd.id }}",
+                "undefined variable: leaders.bd.id; name each election",
+            ),
             ("{{ index | hex }}", "hex"),
             ("{{ index is even_more }}", "even_more"),
             ("{{ now() }}", "now"),
@@ -196,7 +219,10 @@ mod tests {
             ("{% for i in services.web %}{{ i['prot'] }}{% endfor %}", "did you mean \"port\"?"),
             // These hide the error, but their output is never what was meant.
             ("{{ services.web | map(attribute='authorty') | join(',') }}", "did you mean \"authority\"?"),
-            ("{{ services.web[0].weight | default(1) }}", "only id, address, port, authority, attributes;"),
+            (
+                "{{ services.web[0].weight | default(1) }}",
+                "only id, address, port, authority, attributes, tags;",
+            ),
             ("{{ services.web[0].ip }}", "only id, address,"),
             ("{{ services.web[0].get('zone') }}", "attributes.get('zone', '')"),
         ] {
@@ -219,6 +245,6 @@ mod tests {
     #[test]
     fn any_service_may_be_used_where_all_are_selected() {
         let source = "{% for name, list in services.items() %}{{ name }}{{ list[1].port }}{% endfor %}{{ services.db[0].id }}";
-        assert_eq!(check(&Template::of("t", source), &ServiceSelection::All), Ok(()));
+        assert_eq!(check(&Template::of("t", source), &ServiceSelection::All, &[]), Ok(()));
     }
 }

@@ -13,6 +13,7 @@ pub mod keyed_tasks;
 pub mod metrics;
 pub mod registrations;
 pub mod sync_tasks;
+mod watched_leaders;
 pub mod watched_lists;
 
 use std::convert::Infallible;

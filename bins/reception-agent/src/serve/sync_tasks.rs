@@ -15,6 +15,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 use tokio::time::Instant;
 
+use super::watched_leaders::WatchedLeaders;
 use super::watched_lists::{ListHandle, WatchedLists};
 use crate::render::{self, RenderSpec};
 use crate::service_views::{self, ServiceSelection, ServiceView};
@@ -33,11 +34,18 @@ const GATHER: Duration = Duration::from_millis(20);
 pub struct SyncTasks {
     files: TaskSet<RenderSpec>,
     proxies: TaskSet<(SpawnSpec, SharedStateDir)>,
-    selections: watch::Sender<Vec<ServiceSelection>>,
+    selections: watch::Sender<Selections>,
     dir: PathBuf,
     state_dir: Option<SharedStateDir>,
     readiness: Readiness,
     counters: render::Counters,
+}
+
+/// What the files and proxies need to have watched.
+#[derive(Clone, Debug, Default)]
+struct Selections {
+    services: Vec<ServiceSelection>,
+    elections: BTreeSet<String>,
 }
 
 /// The state directory for proxy nodes. There is only one, so all values compare equal.
@@ -53,7 +61,7 @@ impl PartialEq for SharedStateDir {
 impl SyncTasks {
     /// Starts without file or proxy tasks. Must be called within a tokio runtime.
     pub fn start(lists: &WatchedLists, dir: PathBuf, lifecycle: &Lifecycle) -> Self {
-        let (selections, selected) = watch::channel(Vec::new());
+        let (selections, selected) = watch::channel(Selections::default());
         let (publisher, views) = watch::channel(Arc::default());
         tokio::spawn(follow(lists.clone(), selected, publisher));
         let (files, proxies) = (render::Counters::default(), spawn::Counters::default());
@@ -96,7 +104,9 @@ impl SyncTasks {
         }
         let of_files = files.iter().map(|spec| spec.rule.selection.clone());
         let of_proxies = proxies.iter().map(|spec| ServiceSelection::Named(vec![spec.service.clone()]));
-        self.selections.send_replace(of_files.chain(of_proxies).collect());
+        let elections = files.iter().flat_map(|spec| spec.rule.elections.iter().cloned()).collect();
+        self.selections
+            .send_replace(Selections { services: of_files.chain(of_proxies).collect(), elections });
         if !files.is_empty() {
             self.counters.report_to(self.readiness.condition("files", false));
         }
@@ -115,9 +125,10 @@ impl SyncTasks {
 /// Watches the selected services, which a reload can change. Ends when [`SyncTasks`] is dropped.
 async fn follow(
     lists: WatchedLists,
-    mut selections: watch::Receiver<Vec<ServiceSelection>>,
+    mut selections: watch::Receiver<Selections>,
     publisher: watch::Sender<Arc<service_views::ServiceViews>>,
 ) {
+    let mut leaders = WatchedLeaders::new(lists.client().clone());
     let mut subscriptions = Subscriptions::new(lists);
     let mut all = selections.borrow_and_update().clone();
     let mut names: Option<ListHandle<Names>> = None;
@@ -126,17 +137,19 @@ async fn follow(
     let (begin, mut missing) = (Instant::now(), MissingServices::default());
     loop {
         if others {
-            if all.is_empty() {
+            if all.services.is_empty() {
                 (names, known) = (None, None);
             } else {
                 names.get_or_insert_with(|| subscriptions.lists.names());
             }
-            subscriptions.pin(&selected_names(&all, known.as_ref()));
+            subscriptions.pin(&selected_names(&all.services, known.as_ref()));
+            leaders.select(&all.elections);
             others = false;
         }
         subscriptions.update_names(known.as_ref());
+        subscriptions.now.leaders = leaders.views();
         missing
-            .update(begin.elapsed(), &names_of(&all), &subscriptions.now)
+            .update(begin.elapsed(), &names_of(&all.services), &subscriptions.now)
             .iter()
             .for_each(|what| tracing::warn!("{what}"));
         let look = missing.due().map(|due| begin + due);
@@ -149,6 +162,7 @@ async fn follow(
                 all = selections.borrow_and_update().clone();
                 others = true;
             }
+            () = leaders.changed() => {}
             view = next_names(&mut names) => {
                 others = known.as_ref().is_none_or(|known| known.value != view.value);
                 known = Some(view);

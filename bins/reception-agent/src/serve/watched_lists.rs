@@ -204,6 +204,11 @@ impl WatchedLists {
         lists.names.is_in_use(now, self.idle);
     }
 
+    /// The client of the store.
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+
     /// Whether ACLs may be hiding services behind an empty list of names.
     pub fn hides_names(&self) -> bool {
         self.client.hides_names()

@@ -17,11 +17,14 @@ const EMPTY_GRACE: Setting = Setting::new(
     "How long a list must stay empty before it replaces a non-empty one",
 )
 .default("30s");
+const TAGS: Setting = Setting::new("tags", Kind::Texts, "Use only the instances that have all of these tags");
 
 /// The keys of one `[[render]]`.
 pub(super) static RENDER: &[Setting] = &[
     Setting::new("path", Kind::Path, "The file to write"),
     Setting::new("services", Kind::Texts, "Names of the services to include, or \"*\" for all"),
+    TAGS,
+    Setting::new("elections", Kind::Texts, "Names of the elections whose leaders the template uses"),
     Setting::new(
         "format",
         Kind::Choice(&["keyrouter", "keyrouter-names"]),
@@ -39,6 +42,9 @@ pub(super) static RENDER: &[Setting] = &[
         Kind::Text,
         "Shell command that must succeed on the new file, `%s`, before it replaces the old one",
     ),
+    Setting::new("owner", Kind::Text, "User who owns the file, by name or number"),
+    Setting::new("group", Kind::Text, "Group of the file, by name or number"),
+    Setting::new("mode", Kind::Text, "Permissions of the file in octal, such as \"0640\""),
     Setting::new(
         "in_place",
         Kind::Switch,
@@ -59,6 +65,7 @@ pub(super) static RENDER: &[Setting] = &[
 /// The keys of one `[[spawn]]`.
 pub(super) static SPAWN: &[Setting] = &[
     Setting::new("service", Kind::Text, "The service whose instances become nodes"),
+    TAGS,
     Setting::new("api", Kind::Url, "A spawn-proxy's API: http://HOST:PORT or https://HOST:PORT"),
     Setting::new(
         "token_file",

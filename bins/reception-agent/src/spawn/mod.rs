@@ -34,6 +34,8 @@ pub use settings::{check, specs};
 pub struct SpawnSpec {
     /// The service whose instances become nodes.
     pub service: String,
+    /// Only those that have all of these tags.
+    pub tags: Vec<reception::Tag>,
     /// The proxy's API: `http://H:P` or `https://H:P`, without a trailing slash.
     pub api: String,
     /// The file with the API's token.

@@ -144,7 +144,7 @@ impl ProxyTask {
     }
 
     fn update(&mut self, views: &ServiceViews) {
-        self.held.update(self.now(), views.certain(&self.spec.service));
+        self.held.update(self.now(), views.with_tags(&self.spec.tags).certain(&self.spec.service));
         let why = self.held.why();
         self.metrics.held(why);
         // Log nothing before the first list: the watcher already reports an unreachable store.

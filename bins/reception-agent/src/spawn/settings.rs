@@ -12,6 +12,7 @@ use super::SpawnSpec;
 use super::api::Api;
 use super::plan::OnLeave;
 use crate::render::settings::held_rule;
+use crate::tags;
 
 /// Parses the proxies to keep in sync. Returns `None` after reporting to `problems`.
 pub fn specs(values: &Values, problems: &mut Problems) -> Option<Vec<SpawnSpec>> {
@@ -49,6 +50,7 @@ pub fn specs(values: &Values, problems: &mut Problems) -> Option<Vec<SpawnSpec>>
 
 fn spec(row: &Values, problems: &mut Problems) -> Option<SpawnSpec> {
     let service = service(row, problems);
+    let tags = tags::read(row, key!("tags"), problems);
     let api = api(row, problems);
     let tls = tls(row, problems, api.as_deref().is_some_and(|api| api.starts_with("https")));
     let token_file = row.opt_path(key!("token_file"));
@@ -64,7 +66,7 @@ fn spec(row: &Values, problems: &mut Problems) -> Option<SpawnSpec> {
         return None;
     }
     token.ok()?;
-    Some(SpawnSpec { service: service?, api, token_file, tls, on_leave: on_leave?, held })
+    Some(SpawnSpec { service: service?, tags: tags?, api, token_file, tls, on_leave: on_leave?, held })
 }
 
 fn service(row: &Values, problems: &mut Problems) -> Option<String> {

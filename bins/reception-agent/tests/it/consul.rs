@@ -1,9 +1,9 @@
 //! Health checks run by Consul: `--check-http` and `--check-host`.
 
 use testkit::http::{ask, get};
-use testkit::{Program, RecorderNode, Share, Store, eventually};
+use testkit::{ConsulServer, Program, RecorderNode, Share, Store, eventually};
 
-use crate::harness::{SOON, agent, done, prints};
+use crate::harness::{SOON, agent, done, prints, registered};
 
 /// The catalog knows no prefixes, so the share's is both the name and the id of the instance.
 fn checked(consul: &Share, flags: &[&str]) -> Program {
@@ -59,4 +59,30 @@ async fn consul_asks_the_agents_own_health_server() {
     // Consul would go on asking the port, which another test may get next.
     let deregister = format!("/v1/agent/service/deregister/{}", consul.prefix());
     assert_eq!(ask("PUT", &deregister).of(consul.addr()).await.status, 200);
+}
+
+#[tokio::test]
+async fn a_warning_of_the_machine_keeps_its_instances_and_a_failure_does_not() {
+    let consul = ConsulServer::start().await;
+    let store = format!("consul://{}", consul.addr());
+    let _web = registered(&store, "web", 80, &[]).await;
+    let watch = agent(&store, &["watch", "web"]).start();
+    let disk_becomes = async |status: &str| {
+        let check = format!(r#"{{"Name":"disk-{status}","TTL":"10m","Status":"{status}"}}"#);
+        assert_eq!(ask("PUT", "/v1/agent/check/register").body(check).of(consul.addr()).await.status, 200);
+        eventually("the servers to know", SOON, async || {
+            get(consul.addr(), "/v1/health/service/web").await.text().contains(status).then_some(())
+        })
+        .await;
+    };
+
+    disk_becomes("warning").await;
+    assert_eq!(done(&store, &["list", "web"]).await, "web-80 10.0.0.7:80\n");
+    let _second = registered(&store, "web", 81, &[]).await;
+    prints(&watch, "the second", |lines| lines.iter().find(|line| line.starts_with("+ web-81")).cloned())
+        .await;
+    assert!(!watch.stdout().contains(&"- web-80".to_owned()));
+
+    disk_becomes("critical").await;
+    assert_eq!(done(&store, &["list", "web"]).await, "");
 }

@@ -10,7 +10,7 @@ use reception_agent::app;
 use reception_agent::settings::PROGRAM;
 use serde_json::Value;
 use testkit::http::{Response, ask};
-use testkit::{Beats, Process, Program, TempDir, eventually};
+use testkit::{Beats, Process, Program, Share, Store, TempDir, eventually};
 
 use crate::role;
 
@@ -122,4 +122,33 @@ pub(crate) fn signal(pid: i32, signal: rustix::process::Signal) {
 
 pub(crate) fn is_gone(pid: i32) -> bool {
     !Path::new(&format!("/proc/{pid}")).exists()
+}
+
+/// A share in each store that needs a server.
+pub(crate) async fn served_stores() -> [Share; 3] {
+    [Store::Consul.share().await, Store::Etcd.share().await, Store::ZooKeeper.share().await]
+}
+
+/// Registers an instance at `10.0.0.7:PORT`, and waits until the store has it. Consul's ids and names are shared
+/// with other tests, so the id is `NAME-PORT`.
+pub(crate) async fn registered(store: &str, name: &str, port: u16, flags: &[&str]) -> Process {
+    let instance = registering(store, name, port, flags);
+    prints(&instance, "the id", |lines| lines.first().cloned()).await;
+    instance
+}
+
+/// Like [`registered`], without waiting.
+pub(crate) fn registering(store: &str, name: &str, port: u16, flags: &[&str]) -> Process {
+    let (id, port) = (format!("{name}-{port}"), port.to_string());
+    agent(store, &["register", name, "--id", &id, "--address", "10.0.0.7", "--port", &port])
+        .args(flags)
+        .start()
+}
+
+/// Waits until the file has this content.
+pub(crate) async fn file_becomes(path: &Path, content: &str) {
+    eventually(format!("{} to be {content:?}", path.display()), SOON, async || {
+        (std::fs::read_to_string(path).ok()? == content).then_some(())
+    })
+    .await;
 }

@@ -4,6 +4,7 @@
 
 mod api;
 mod bounds;
+mod checks;
 mod commands;
 mod composed;
 mod consul;
@@ -11,11 +12,14 @@ mod elections;
 mod faults;
 mod harness;
 mod held;
+mod leaders;
 mod outages;
 mod proxies;
 mod reference;
 mod reload;
 mod render;
+mod rights;
 mod role;
 mod secrets;
+mod tags;
 mod templates;

@@ -95,6 +95,7 @@ struct Agent {
 fn spec(proxy: &Proxy, on_leave: OnLeave) -> SpawnSpec {
     SpawnSpec {
         service: "web".to_owned(),
+        tags: Vec::new(),
         api: format!("http://{}", proxy.api),
         token_file: None,
         tls: None,

@@ -146,6 +146,11 @@ impl Client {
         Watcher::start(self.backend.watch(name), self.outages.clone())
     }
 
+    /// Watches who leads an election. Needs a tokio runtime.
+    pub fn leader_watcher(&self, name: &Name) -> Watcher<Option<Leader>> {
+        Watcher::start(self.backend.watch_leader(name), self.outages.clone())
+    }
+
     /// Watches the names that have instances. Needs a tokio runtime.
     pub fn names_watcher(&self) -> Watcher<Names> {
         Watcher::start(self.backend.follow_names(), self.outages.clone())

@@ -45,6 +45,7 @@ mod record;
 pub mod registration;
 pub mod registration_state;
 pub mod service;
+mod tags;
 mod throttle;
 pub mod watcher;
 
@@ -57,4 +58,5 @@ pub use registration::{Presence, Registration};
 #[deprecated(note = "renamed to `registration_state`")]
 pub use registration_state as course;
 pub use service::{Attributes, Instance, Name, Scope, Service, Snapshot};
+pub use tags::Tag;
 pub use watcher::{View, Watcher};

@@ -177,7 +177,7 @@ pub struct Snapshot {
 /// Which instances to list.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Scope {
-    /// Those that pass their checks.
+    /// Those without a failing check. In Consul a warning is no failure, as in its DNS.
     #[default]
     Passing,
     /// Also those that fail their checks in Consul; other stores have no checks.

@@ -11,7 +11,14 @@ fn at(millis: u64) -> Duration {
 
 fn rule(selection: ServiceSelection) -> RenderRule {
     let held = last_good_list::Rule { min_instances: 0, empty_grace: at(30_000) };
-    RenderRule { selection, held, debounce: at(100), debounce_max: at(2000) }
+    RenderRule {
+        selection,
+        tags: Vec::new(),
+        elections: Vec::new(),
+        held,
+        debounce: at(100),
+        debounce_max: at(2000),
+    }
 }
 
 fn named(names: &[&str]) -> RenderRule {
@@ -31,7 +38,7 @@ fn views(all: &[(&str, &[u16])]) -> ServiceViews {
         .map(|(name, ports)| ((*name).to_owned(), Arc::new(ServiceView::confirmed(instances(name, ports)))))
         .collect();
     let names = all.iter().map(|(name, _)| (*name).to_owned()).collect();
-    ServiceViews { names: Some(Arc::new(names)), services }
+    ServiceViews { names: Some(Arc::new(names)), services, ..ServiceViews::default() }
 }
 
 fn ports(act: Option<Action>, name: &str) -> Option<Vec<u16>> {

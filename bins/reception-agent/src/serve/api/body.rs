@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use daemon::http::Refusal;
 use daemon::settings::parse_duration;
-use reception::{Attributes, Service};
+use reception::{Attributes, Service, Tag};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -21,6 +21,7 @@ struct PutBody {
     address: String,
     port: u16,
     attributes: Option<Attributes>,
+    tags: Option<Vec<String>>,
     ttl: Option<String>,
 }
 
@@ -40,10 +41,12 @@ struct CandidateBody {
 /// 400 for an invalid body.
 pub fn put(key: &InstanceKey, body: &[u8], default: Duration) -> Result<(Service, Duration), Refusal> {
     let body: PutBody = json(body)?;
+    let tags: Vec<Tag> = body.tags.iter().flatten().map(|text| tag(text)).collect::<Result<_, _>>()?;
     let (name, id) = key;
     let service = Service::new(name.as_str(), &body.address, body.port)
         .and_then(|service| service.with_id(id))
         .and_then(|service| service.with_attributes(body.attributes.unwrap_or_default()))
+        .and_then(|service| service.with_tags(&tags))
         .map_err(|error| Refusal::bad(error.to_string()))?;
     if service.address.is_empty() {
         return Err(Refusal::bad(
@@ -66,6 +69,14 @@ pub fn candidate(name: &str, body: &[u8], default: Duration) -> Result<(Service,
         .and_then(|service| service.with_attributes(body.attributes.unwrap_or_default()))
         .map_err(|error| Refusal::bad(error.to_string()))?;
     Ok((service, brief, ttl(body.ttl.as_deref(), default)?))
+}
+
+/// Parses a tag from a query or body.
+///
+/// # Errors
+/// 400 for an invalid tag.
+pub fn tag(text: &str) -> Result<Tag, Refusal> {
+    Tag::new(text).map_err(|error| Refusal::bad(error.to_string()))
 }
 
 /// Parses a duration from a query or body, such as `10s`.

@@ -8,16 +8,20 @@ use daemon::drain::Drain;
 use daemon::http::Refusal;
 use futures_util::StreamExt;
 use http::Response;
-use reception::{View, Watcher};
+use percent_encoding::percent_decode_str;
+use reception::{Tag, View, Watcher};
 use serde_json::Value;
 use tokio::time::Instant;
 
 use super::answer::{Content, events, text};
-use super::body::time;
+use super::body::{tag, time};
 use crate::serve::watched_lists::ListHandle;
 
 /// Renders a list as JSON.
 type Render<T> = Arc<dyn Fn(&View<T>) -> Value + Send + Sync>;
+
+/// Narrows a list to what one caller has asked for.
+pub type Select<T> = Box<dyn Fn(View<T>) -> View<T> + Send + Sync>;
 
 /// How a list is rendered as a response.
 pub struct ListFormat<T> {
@@ -25,15 +29,36 @@ pub struct ListFormat<T> {
     pub index: fn(&T) -> u64,
     /// Builds the response body.
     pub render: Render<T>,
+    /// `None` for the whole list.
+    pub select: Option<Select<T>>,
+}
+
+impl<T> ListFormat<T> {
+    fn selected(&self, view: View<T>) -> View<T> {
+        match &self.select {
+            Some(select) => select(view),
+            None => view,
+        }
+    }
+
+    /// Only the text of a whole list is shared with other callers.
+    fn text(&self, handle: &ListHandle<T>, view: &View<T>) -> Bytes {
+        match self.select {
+            Some(_) => format!("{}\n", (self.render)(view)).into(),
+            None => handle.text(view, &*self.render),
+        }
+    }
 }
 
 /// The parameters of a query.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Query {
     /// The index of the list that the caller already has.
     pub index: Option<u64>,
     /// How long to wait for a different index.
     pub wait: Duration,
+    /// Only instances that have all of these.
+    pub tags: Vec<Tag>,
 }
 
 impl Query {
@@ -52,15 +77,21 @@ impl Query {
                     query.index = Some(index);
                 }
                 ("wait", value) => query.wait = time("wait", value)?.min(longest),
+                ("tag", value) => query.tags.push(tag(&form_decoded(value))?),
                 (other, _) => {
                     return Err(Refusal::bad(format!(
-                        "unknown query parameter '{other}': expected wait or index"
+                        "unknown query parameter '{other}': expected wait, index or tag"
                     )));
                 }
             }
         }
         Ok(query)
     }
+}
+
+/// HTTP libraries write a space in a query as `+`.
+fn form_decoded(value: &str) -> String {
+    percent_decode_str(&value.replace('+', " ")).decode_utf8_lossy().into_owned()
 }
 
 /// Returns the current view of a list, waiting for the first one if necessary.
@@ -100,14 +131,14 @@ where
     T: Clone + PartialEq + Send + Sync + 'static,
 {
     let ends = Instant::now() + query.wait;
-    let mut view = first(&mut handle.watcher, timeout).await?;
+    let mut view = list_format.selected(first(&mut handle.watcher, timeout).await?);
     let known = |view: &View<T>| query.index == Some((list_format.index)(&view.value));
     if known(&view) && !query.wait.is_zero() {
         let _permit = permit()?;
         loop {
             tokio::select! {
                 Some(next) = handle.watcher.next() => {
-                    view = next;
+                    view = list_format.selected(next);
                     if !known(&view) {
                         break;
                     }
@@ -117,7 +148,7 @@ where
             }
         }
     }
-    Ok(text(handle.text(&view, &*list_format.render)))
+    Ok(text(list_format.text(&handle, &view)))
 }
 
 /// Streams an event for the current list and one for each change, until the caller disconnects or the agent
@@ -138,23 +169,42 @@ where
 {
     first(&mut handle.watcher, timeout).await?;
     // A cloned watcher yields the current list first.
-    let watcher = handle.watcher.clone();
-    let updates =
-        futures_util::stream::unfold((watcher, handle, permit), move |(mut watcher, handle, permit)| {
-            let (drain, render, index) = (drain.clone(), list_format.render.clone(), list_format.index);
-            async move {
-                let pieces = tokio::select! {
-                    view = watcher.next() => {
-                        let view = view?;
-                        event(handle.text(&view, &*render), index(&view.value))
-                    }
-                    () = tokio::time::sleep(heartbeat) => vec![Bytes::from_static(b":\n\n")],
-                    () = drain.draining() => return None,
-                };
-                Some((futures_util::stream::iter(pieces), (watcher, handle, permit)))
-            }
-        });
+    handle.watcher = handle.watcher.clone();
+    let subscriber = Subscriber { handle, list_format, sent: None };
+
+    let state = (subscriber, drain, permit);
+    let updates = futures_util::stream::unfold(state, move |(mut subscriber, drain, permit)| async move {
+        let pieces = tokio::select! {
+            pieces = subscriber.next_event() => pieces?,
+            () = tokio::time::sleep(heartbeat) => vec![Bytes::from_static(b":\n\n")],
+            () = drain.draining() => return None,
+        };
+        Some((futures_util::stream::iter(pieces), (subscriber, drain, permit)))
+    });
     Ok(events(updates.flatten()))
+}
+
+/// The list of one event stream.
+struct Subscriber<T> {
+    handle: ListHandle<T>,
+    list_format: ListFormat<T>,
+    /// The index of the last event, and whether that list was stale.
+    sent: Option<(u64, bool)>,
+}
+
+impl<T: Clone + PartialEq + Send + Sync + 'static> Subscriber<T> {
+    /// Skips the changes of instances that the caller has not selected. Cancel safe.
+    async fn next_event(&mut self) -> Option<Vec<Bytes>> {
+        loop {
+            let view = self.list_format.selected(self.handle.watcher.next().await?);
+            let index = (self.list_format.index)(&view.value);
+
+            let state = Some((index, view.is_stale()));
+            if std::mem::replace(&mut self.sent, state) != state {
+                return Some(event(self.list_format.text(&self.handle, &view), index));
+            }
+        }
+    }
 }
 
 /// Builds an event in chunks, so that all streams share the JSON line. An empty line ends the event.
@@ -171,10 +221,11 @@ mod tests {
     fn queries_are_read_and_waits_are_cut() {
         let parse = |text| Query::parse(Some(text), Duration::from_secs(60));
         let wait = Duration::from_secs(30);
-        assert_eq!(parse("wait=30s&index=7").unwrap(), Query { index: Some(7), wait });
+        assert_eq!(parse("wait=30s&index=7").unwrap(), Query { index: Some(7), wait, tags: Vec::new() });
+        assert_eq!(parse("tag=a+b&tag=c%2B").unwrap().tags, ["a b", "c+"].map(|text| tag(text).unwrap()));
         assert_eq!(parse("wait=2h").unwrap().wait, Duration::from_secs(60));
         assert_eq!(Query::parse(None, wait).unwrap(), Query::default());
-        for bad in ["index=x", "wait=5", "wiat=5s"] {
+        for bad in ["index=x", "wait=5", "wiat=5s", "tag=", "tag=a%0Ab"] {
             assert_eq!(parse(bad).unwrap_err().status, 400, "{bad}");
         }
     }

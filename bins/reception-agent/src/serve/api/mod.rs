@@ -34,7 +34,7 @@ use super::watched_lists::{ListHandle, TooManyLists, WatchedLists};
 use crate::config::Bounds;
 use crate::output::{self, millis};
 use answer::Content;
-use lists::{ListFormat, Query};
+use lists::{ListFormat, Query, Select};
 use route::Route;
 
 /// Memory budget for all request bodies, in bytes.
@@ -111,6 +111,12 @@ impl Api {
         Refusal::check_method(&head.method, route.allow())?;
         self.allow(&head.method, &head.headers, caller)?;
         let query = Query::parse(head.uri.query(), self.bounds.wait)?;
+        if !query.tags.is_empty() && !matches!(route, Route::Service(_)) {
+            return Err(Refusal::bad(
+                "the parameter 'tag' selects instances: use it with GET /v1/services/NAME",
+            ));
+        }
+
         match (route, &head.method) {
             (Route::Services, _) => self.names(&head.headers, query).await,
             (Route::Service(name), _) => self.services(&name, &head.headers, query).await,
@@ -143,7 +149,7 @@ impl Api {
 
     async fn names(&self, headers: &HeaderMap, query: Query) -> Result<Response<Content>, Refusal> {
         let index = |names: &reception::backend::Names| names.index;
-        let list_format = ListFormat { index, render: Arc::new(output::names) };
+        let list_format = ListFormat { index, render: Arc::new(output::names), select: None };
         self.respond_list(self.lists.names(), list_format, headers, query).await
     }
 
@@ -160,7 +166,10 @@ impl Api {
         })?;
         let of = name.clone();
         let index = |list: &reception::Snapshot| list.index;
-        let list_format = ListFormat { index, render: Arc::new(move |view| output::list(&of, view)) };
+        let tags = query.tags.clone();
+        let select =
+            (!tags.is_empty()).then(|| Box::new(move |view| output::with_tags(view, &tags)) as Select<_>);
+        let list_format = ListFormat { index, render: Arc::new(move |view| output::list(&of, view)), select };
         self.respond_list(handle, list_format, headers, query).await
     }
 

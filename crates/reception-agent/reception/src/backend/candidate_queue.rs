@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use supervise::Boottime;
+
 use super::{
     Backend, BackendFuture, Candidacy, Leader, Presence, Renewal, Source, Standing, StoredRecord, Turn,
 };
@@ -23,12 +25,37 @@ pub(crate) fn without_suffix(id: &str) -> &str {
 
 /// The leader of a name whose candidates were created with [`QueuedCandidate::in_own_queue`].
 pub(crate) async fn leader(backend: &dyn Backend, name: &Name) -> Result<Option<Leader>, Error> {
-    let first = backend.list(&name.candidate_queue(), Scope::All).await?.instances.into_iter().next();
-    Ok(first.map(|first| {
-        let service =
-            Service { name: name.clone(), id: without_suffix(&first.service.id).to_owned(), ..first.service };
-        Leader { service, token: first.created }
-    }))
+    Ok(oldest(name, backend.list(&name.candidate_queue(), Scope::All).await?))
+}
+
+fn oldest(name: &Name, queue: Snapshot) -> Option<Leader> {
+    let first = queue.instances.into_iter().next()?;
+    let id = without_suffix(&first.service.id).to_owned();
+    Some(Leader { service: Service { name: name.clone(), id, ..first.service }, token: first.created })
+}
+
+/// Follows the oldest candidate in `queue`.
+pub(crate) fn watch_leader(name: &Name, queue: Box<dyn Source<Snapshot>>) -> Box<dyn Source<Option<Leader>>> {
+    Box::new(LeaderWatch { name: name.clone(), queue })
+}
+
+struct LeaderWatch {
+    name: Name,
+    queue: Box<dyn Source<Snapshot>>,
+}
+
+impl Source<Option<Leader>> for LeaderWatch {
+    fn next(&mut self) -> BackendFuture<'_, Result<Option<Leader>, Error>> {
+        Box::pin(async move { Ok(oldest(&self.name, self.queue.next().await?)) })
+    }
+
+    fn confirmed_at(&self) -> Option<Boottime> {
+        self.queue.confirmed_at()
+    }
+
+    fn fails_alone(&self) -> bool {
+        self.queue.fails_alone()
+    }
 }
 
 /// A candidate: its record, and a watch on the queue that contains it.

@@ -9,7 +9,7 @@ mod connections;
 pub mod consul;
 pub mod etcd;
 pub mod file;
-mod indexed_list;
+pub(crate) mod indexed_list;
 mod unreadable;
 pub mod zookeeper;
 
@@ -68,6 +68,11 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
 
     /// Watches a name's passing instances.
     fn watch(&self, name: &Name) -> Box<dyn Source<Snapshot>>;
+
+    /// Watches a name's leader. By default, that is the oldest in the name's queue of candidates.
+    fn watch_leader(&self, name: &Name) -> Box<dyn Source<Option<Leader>>> {
+        candidate_queue::watch_leader(name, self.watch(&name.candidate_queue()))
+    }
 
     /// Watches the names that have instances.
     fn watch_names(&self) -> Box<dyn Source<Names>>;

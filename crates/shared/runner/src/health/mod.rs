@@ -14,7 +14,7 @@ use tokio::time::Instant;
 pub use crate::settings::{CHECK_CMD, CHECK_FAILURES, CHECK_INTERVAL, CHECK_START, CHECK_URL};
 pub use check::{HealthCheck, HttpUrl};
 pub use config::HealthConfig;
-pub use monitor::HealthMonitor;
+pub use monitor::{HealthMonitor, problem};
 use startup::Startup;
 
 /// Counts the consecutive failed checks of one child. No I/O.

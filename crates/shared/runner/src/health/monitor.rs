@@ -101,8 +101,8 @@ async fn run_checks(
 }
 
 /// Why the check failed; `None` when the child is healthy. Takes at most `limit`, plus the time to kill a
-/// check command or to read the CAs.
-pub(super) async fn problem(check: &HealthCheck, limit: Duration, shell: &Spec) -> Option<String> {
+/// check command or to read the CAs. `shell` lacks only the command line.
+pub async fn problem(check: &HealthCheck, limit: Duration, shell: &Spec) -> Option<String> {
     match check {
         HealthCheck::Command(line) => command(line, limit, shell).await.err(),
         HealthCheck::Url(url) => get(url, limit).await.err(),

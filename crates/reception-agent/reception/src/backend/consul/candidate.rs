@@ -28,13 +28,17 @@ struct Id {
 }
 
 impl Store {
-    fn leader_key(&self, name: &Name) -> String {
+    pub(super) fn leader_key(&self, name: &Name) -> String {
         let slash = if self.url.prefix.is_empty() { "" } else { "/" };
         format!("{}{slash}service/{name}/leader", self.url.prefix)
     }
 
     pub(super) async fn leader(&self, name: &Name) -> Result<Option<Leader>, Error> {
         let (_, entry) = self.read_key(&self.leader_key(name)).await?;
+        self.leader_in(name, entry)
+    }
+
+    pub(super) fn leader_in(&self, name: &Name, entry: Option<Entry>) -> Result<Option<Leader>, Error> {
         let Some(entry) = entry.filter(|entry| entry.session.is_some()) else { return Ok(None) };
         let id = serde_json::from_slice::<Id>(&entry.value).map(|read| read.id).unwrap_or_default();
         match record::decode(name, &id, &entry.value) {

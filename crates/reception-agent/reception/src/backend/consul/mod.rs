@@ -172,12 +172,10 @@ impl Backend for ConsulBackend {
 
     fn list<'a>(&'a self, name: &'a Name, scope: Scope) -> BackendFuture<'a, Result<Snapshot, Error>> {
         Box::pin(async move {
-            let passing = scope == Scope::Passing;
-            let ask = async |consul: Consul| {
-                consul.health_service(name.as_str(), passing, Query::consistent()).await
-            };
+            let ask =
+                async |consul: Consul| consul.health_service(name.as_str(), false, Query::consistent()).await;
             let reply = self.0.fresh(self.0.ask(ask).await?)?;
-            Ok(self.0.instances(name, reply.value))
+            Ok(self.0.instances(name, scope, reply.value))
         })
     }
 
@@ -198,12 +196,24 @@ impl Backend for ConsulBackend {
         let passing = BlockingQuery::new(self.0.clone(), move |query| {
             let (store, name) = (store.clone(), of.clone());
             Box::pin(async move {
-                let reply = store.connections.client().health_service(name.as_str(), true, query).await;
+                let reply = store.connections.client().health_service(name.as_str(), false, query).await;
                 let reply = store.fresh(reply.map_err(|error| store.failed(error))?)?;
-                Ok((reply.index, store.instances(&name, reply.value)))
+                Ok((reply.index, store.instances(&name, Scope::Passing, reply.value)))
             })
         });
         self.0.unreadable.clear_on_drop(name, Box::new(passing))
+    }
+
+    fn watch_leader(&self, name: &Name) -> Box<dyn Source<Option<Leader>>> {
+        let (store, of) = (self.0.clone(), name.clone());
+        Box::new(BlockingQuery::new(self.0.clone(), move |query| {
+            let (store, name) = (store.clone(), of.clone());
+            Box::pin(async move {
+                let reply = store.connections.client().kv_get(&store.leader_key(&name), query).await;
+                let reply = store.fresh(reply.map_err(|error| store.failed(error))?)?;
+                Ok((reply.index, store.leader_in(&name, reply.value)?))
+            })
+        }))
     }
 
     fn watch_names(&self) -> Box<dyn Source<Names>> {
@@ -247,7 +257,8 @@ impl Store {
         names
     }
 
-    fn instances(&self, name: &Name, found: Vec<health::Instance>) -> Snapshot {
+    fn instances(&self, name: &Name, scope: Scope, mut found: Vec<health::Instance>) -> Snapshot {
+        found.retain(|instance| record::is_in(scope, instance));
         let (list, left_out) = record::snapshot(name, found);
         self.unreadable.set(name, &left_out);
         list

@@ -110,7 +110,7 @@ impl ConsulRecord {
             name: name.to_string(),
             address: address.clone(),
             port: *port,
-            tags: vec![record::tag(&self.service)],
+            tags: record::all_tags(&self.service),
             meta: [(OWNER.to_owned(), self.owner.clone())].into(),
             checks: vec![Check {
                 id: self.check_id(),

@@ -2,18 +2,28 @@
 
 use std::collections::BTreeMap;
 
+use consul_client::agent::Status;
 use consul_client::health;
 
 use crate::backend::{Names, indexed_list};
-use crate::record;
-use crate::service::{Attributes, Instance, Name, Service, Snapshot};
+use crate::service::{Attributes, Instance, Name, Scope, Service, Snapshot};
+use crate::{record, tags};
 
-/// Attribute that holds the tags of a service registered by another tool.
-const TAGS: &str = "tags";
-/// Attribute that holds such a service's Consul node: by default, other tools use the same id on every host.
+/// Attribute that holds the Consul node of a service that another tool registered: by default, those use the
+/// same id on every host.
 const NODE: &str = "node";
 
-/// The only tag: the attributes as JSON.
+/// All tags for Consul. The instance's own follow the first, so that Consul's DNS and templates see them.
+pub(super) fn all_tags(service: &Service) -> Vec<String> {
+    std::iter::once(tag(service)).chain(service.tags().map(str::to_owned)).collect()
+}
+
+/// Consul's own filter `passing` would also drop an instance for a warning, such as its machine's disk filling up.
+pub(super) fn is_in(scope: Scope, instance: &health::Instance) -> bool {
+    scope == Scope::All || instance.status != Status::Critical
+}
+
+/// The first tag: the attributes as JSON.
 pub(super) fn tag(service: &Service) -> String {
     serde_json::to_string(&service.attributes).expect("strings are always JSON")
 }
@@ -30,7 +40,7 @@ pub(super) fn snapshot(name: &Name, found: Vec<health::Instance>) -> (Snapshot, 
     let (mut instances, mut left_out) = (Vec::new(), Vec::new());
     for health::Instance { id, address, port, tags, meta, node, created, .. } in found {
         let attributes = tags.first().and_then(|tag| attributes(tag)).unwrap_or_else(|| {
-            let tags = (!tags.is_empty()).then(|| (TAGS.to_owned(), tags.join(",")));
+            let tags = (!tags.is_empty()).then(|| (tags::ATTRIBUTE.to_owned(), tags.join(",")));
             meta.into_iter().chain(tags).chain([(NODE.to_owned(), node)]).collect()
         });
         let port = u16::try_from(port).ok();

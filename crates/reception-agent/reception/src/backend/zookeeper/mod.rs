@@ -27,7 +27,7 @@ use self::presence::{Record, RenewalProof};
 use self::read::{DuplicateIds, Records};
 use self::session::{Sessions, promised};
 use self::watch::{ListWatch, NameIndex, NamesWatch};
-use super::candidate_queue::QueuedCandidate;
+use super::candidate_queue::{self, QueuedCandidate};
 use super::{Backend, BackendFuture, Bounds, Candidacy, Leader, Listed, Names, Source};
 use crate::error::Error;
 use crate::options::Options;
@@ -144,6 +144,11 @@ impl Backend for ZooKeeper {
             Purpose::Lists => self.sessions.unreadable.clear_on_drop(name, lists),
             Purpose::Elections => lists,
         }
+    }
+
+    fn watch_leader(&self, name: &Name) -> Box<dyn Source<Option<Leader>>> {
+        let elections = Self { purpose: Purpose::Elections, ..self.clone() };
+        candidate_queue::watch_leader(name, elections.watch(name))
     }
 
     fn watch_names(&self) -> Box<dyn Source<Names>> {
