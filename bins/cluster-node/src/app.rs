@@ -3,7 +3,7 @@
 use daemon::{Failure, Start};
 
 use crate::config::Config;
-use crate::{doctor, keygen, print_members, run};
+use crate::{doctor, keygen, print_members, print_replies, run};
 
 /// Runs the requested subcommand, or the daemon.
 ///
@@ -16,7 +16,8 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
     let mut out = std::io::stdout().lock();
     match (&start.config, start.subcommand) {
         (Config::Keygen { public_of }, _) => keygen::run(public_of.as_deref(), &mut out),
-        (Config::Members, _) => print_members::run(&start.loaded, &mut out),
+        (Config::Client { required }, Some("query")) => print_replies::run(&start, required, &mut out),
+        (Config::Client { required }, _) => print_members::run(&start.loaded, required, &mut out),
         (Config::Node(config), Some("doctor")) => {
             doctor::run(config, start.arguments.get("peer").unwrap_or_default(), &mut out)
         }

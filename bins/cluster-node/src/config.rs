@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{Identity, KeyPair, Keyring, Node, check_name, key_file};
+use cluster::{Identity, KeyPair, Keyring, Node, Tags, check_name, key_file};
 use daemon::http::{Limits, Token};
-use daemon::settings::{Address, Config as DaemonConfig, Problems, Values, key};
+use daemon::settings::{Address, Config as DaemonConfig, Problems, Source, Values, key};
 use daemon::tls::{ClientAuth, ListenerTls, TlsKeys};
 use sha2::{Digest, Sha256};
 use zeroize::Zeroizing;
@@ -30,8 +30,12 @@ pub enum Config {
         /// Print the public key of this key file.
         public_of: Option<PathBuf>,
     },
-    /// `members`, which needs only the API's address: its caller may not be allowed to read the secrets.
-    Members,
+    /// `members` or `query`, which need only the API's address: their caller may not be allowed to read the
+    /// secrets.
+    Client {
+        /// The tags by which they select nodes.
+        required: Tags,
+    },
     /// A node, or its `doctor`.
     Node(Box<NodeConfig>),
 }
@@ -51,12 +55,16 @@ pub struct NodeConfig {
     pub key: Option<KeyPair>,
     /// Its peers.
     pub nodes: Vec<Node>,
+    /// How it describes itself to them.
+    pub tags: Tags,
     /// Directory that stores membership changes made through the API.
     pub data_dir: PathBuf,
     /// Settings that can change at run time.
     pub tunables: Tunables,
     /// The command that follows members and quorum; `None` without `--on-change`.
     pub on_change: Option<OnChange>,
+    /// The command that replies to queries; `None` without `--on-query`.
+    pub on_query: Option<String>,
     /// The endpoint for applications; `None` without `--app`.
     pub app: Option<AppConfig>,
     /// The API; `None` with `--no-api`.
@@ -121,7 +129,11 @@ impl DaemonConfig for Config {
             return Some(Self::Keygen { public_of: values.opt_path(key!("public-of")) });
         }
         if values.knows(key!("json")) {
-            return Some(Self::Members);
+            // The file and the environment have the tags of the node itself, which must not select.
+            let selects = values.source(key!("tags")) == Source::Flag;
+            return Some(Self::Client {
+                required: if selects { tags(values, problems)? } else { Tags::default() },
+            });
         }
         let name = name(values, problems);
         let listen = listen(values, problems);
@@ -140,6 +152,7 @@ impl DaemonConfig for Config {
         let identity = identity(ring, key.clone().flatten());
         let identity = identity.filter(|_| secrets.is_some() && key.is_some());
         let nodes = peers::read(values, problems, name.as_deref(), identity.as_ref());
+        let tags = tags(values, problems);
         let tunables = tunables(values, problems);
         let app = app(values, problems);
         let first = secrets.as_ref().and_then(|secrets| secrets.as_ref()).map(|secrets| &secrets.first);
@@ -152,9 +165,11 @@ impl DaemonConfig for Config {
             keyring: secrets.map(|secrets| secrets.ring),
             key: key?,
             nodes: nodes?,
+            tags: tags?,
             data_dir: values.opt_path(key!("data-dir"))?,
             tunables: tunables?,
             on_change: on_change(values),
+            on_query: values.opt_text(key!("on-query")).filter(|line| !line.trim().is_empty()),
             app: app?,
             api: api?,
         })))
@@ -205,6 +220,11 @@ fn name(values: &Values, problems: &mut Problems) -> Option<Arc<str>> {
         return None;
     }
     Some(name.into())
+}
+
+fn tags(values: &Values, problems: &mut Problems) -> Option<Tags> {
+    let tags = Tags::parse(values.texts(key!("tags")));
+    tags.map_err(|error| problems.report(values, key!("tags"), error.to_string())).ok()
 }
 
 fn listen(values: &Values, problems: &mut Problems) -> Option<String> {

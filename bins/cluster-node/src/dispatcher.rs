@@ -11,6 +11,9 @@ use rustix::process::{Signal, getpid, kill_process};
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
+use crate::query::asker::Asker;
+use crate::query::responder::Responder;
+use crate::query::wire::{Query, Reply};
 use crate::ring::{Batch, Ring};
 use crate::status::quorum_detail;
 
@@ -31,6 +34,10 @@ pub struct EventDispatcher {
     pub portion: Arc<AtomicUsize>,
     /// The quorum condition in `/readyz`.
     pub quorum: ConditionHandle,
+    /// Takes the replies to this node's queries.
+    pub asker: Arc<Asker>,
+    /// Takes the queries.
+    pub responder: Responder,
     /// Started by the `shutdown` action.
     pub drain: Drain,
 }
@@ -51,7 +58,7 @@ impl EventDispatcher {
             }
             let at = SystemTime::now();
             taken.retain(|event| match event {
-                Event::Api(ApiCall { from, action, .. }) => !run_process_action(from, action, &self.drain),
+                Event::Api(call) => !self.handle(call),
                 _ => true,
             });
             changed |= taken
@@ -69,6 +76,19 @@ impl EventDispatcher {
                 // progress. An error means that the server has stopped, and everything else is stopping too.
                 let _ = apps.send(batch).await;
             }
+        }
+    }
+
+    /// Returns false for a call that is left to the applications.
+    fn handle(&self, call: &ApiCall) -> bool {
+        if let Some(reply) = Reply::in_call(call) {
+            self.asker.receive(&call.from, reply);
+            return true;
+        }
+
+        match Query::in_call(call) {
+            Some(query) => self.responder.respond(&call.from, query),
+            None => run_process_action(&call.from, &call.action, &self.drain),
         }
     }
 }

@@ -5,9 +5,11 @@ use std::time::SystemTime;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use cluster::Event;
+use cluster::{ApiCall, Event};
 use jiff::{Timestamp, Unit};
 use serde_json::{Map, Value, json};
+
+use crate::query::wire::Query;
 
 /// The name of an event's kind.
 pub fn kind(event: &Event) -> &'static str {
@@ -17,6 +19,7 @@ pub fn kind(event: &Event) -> &'static str {
         Event::Leave(_) => "leave",
         Event::Quorum(_) => "quorum",
         Event::Undelivered(_) => "undelivered",
+        Event::Api(call) if Query::in_call(call).is_some() => "query",
         Event::Api(_) => "api",
         Event::Log(_) => "log",
         Event::Gap(_) => "gap",
@@ -57,15 +60,23 @@ pub fn data(event: &Event, at: SystemTime) -> Value {
         Event::Undelivered(lost) => {
             json!({ "node": &*lost.node, "from": lost.from, "to": lost.to, "count": lost.count })
         }
-        Event::Api(call) => {
-            let mut data = json!({ "from": &*call.from, "action": &*call.action });
-            put_bytes(&mut data, "data", &call.data);
-            data
-        }
+        Event::Api(call) => call_data(call),
         Event::Log(line) => json!({ "level": line.level.as_str(), "message": line.message }),
         Event::Gap(count) => json!({ "count": count }),
     };
     data["time"] = time(at).into();
+    data
+}
+
+fn call_data(call: &ApiCall) -> Value {
+    if let Some(Query { id, name, timeout_ms, payload }) = Query::in_call(call) {
+        let mut data = json!({ "from": &*call.from, "id": id, "name": name, "timeout_ms": timeout_ms });
+        put_bytes(&mut data, "payload", &payload);
+        return data;
+    }
+
+    let mut data = json!({ "from": &*call.from, "action": &*call.action });
+    put_bytes(&mut data, "data", &call.data);
     data
 }
 
@@ -77,7 +88,7 @@ pub fn membership((members, quorum): &(Vec<Arc<str>>, bool), at: SystemTime) -> 
 }
 
 /// Stores the bytes under `name` if they are UTF-8, otherwise as base64 under `NAME_base64`.
-fn put_bytes(data: &mut Value, name: &str, bytes: &[u8]) {
+pub fn put_bytes(data: &mut Value, name: &str, bytes: &[u8]) {
     let Value::Object(fields) = data else { return };
     match std::str::from_utf8(bytes) {
         Ok(text) => fields.insert(name.to_owned(), text.into()),
@@ -118,7 +129,7 @@ pub fn object(body: &[u8]) -> Result<Map<String, Value>, String> {
 
 #[cfg(test)]
 mod tests {
-    use cluster::{ApiCall, Message, Undelivered};
+    use cluster::{Message, Undelivered};
 
     use super::*;
 

@@ -13,8 +13,10 @@ use daemon::drain::Drain;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 use serde::Serialize;
-use supervise::{Boottime, Io, Spec};
+use supervise::Boottime;
 use tokio::io::AsyncWriteExt;
+
+use crate::hook;
 
 /// Time between SIGTERM and SIGKILL for a command that takes too long.
 const GRACE: Duration = Duration::from_secs(1);
@@ -138,8 +140,8 @@ impl OnChange {
     /// Runs the command once. An error says how it failed.
     async fn run(&self, state: &State, open_files: Option<u64>) -> Result<(), String> {
         // A command may start a service, which has to outlive it.
-        let mut spec = Spec::new("/bin/sh").args(["-c", &self.command]).stdin(Io::Pipe).leave_descendants();
-        spec = spec
+        let spec = hook::shell(&self.command, open_files)
+            .leave_descendants()
             .grace(GRACE.min(self.timeout / 2))
             .env("CLUSTER_SELF", &state.node)
             .env("CLUSTER_QUORUM", state.quorum.to_string())
@@ -148,9 +150,7 @@ impl OnChange {
                 "CLUSTER_ADDRESSES",
                 state.addresses.values().map(String::as_str).collect::<Vec<_>>().join(" "),
             );
-        // The command must not send notifications to systemd on behalf of the node.
-        spec = ["NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"].into_iter().fold(spec, Spec::env_remove);
-        spec = open_files.into_iter().fold(spec, Spec::open_files);
+
         let started = spec.spawn(Boottime::now() + self.timeout).await;
         let mut child = started.map_err(|error| format!("could not be started: {error}"))?;
         let stdin = child.stdin();

@@ -1,76 +1,79 @@
 //! `members`: prints the members and the quorum, as the running node sees them.
 
 use std::io::Write;
-use std::time::{Duration, SystemTime};
 
-use daemon::Failure;
-use daemon::cli::ask_running;
-use daemon::settings::{Loaded, Values, key};
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use serde_json::{Value, json};
-use zeroize::Zeroizing;
+use cluster::Tags;
+use daemon::cli::ApiRequest;
+use daemon::settings::{Loaded, key};
+use serde_json::{Map, Value, json};
 
-use crate::api::access::Password;
+use crate::client::{self, Client};
 
-/// Lifetime of a token that this command makes for itself.
-const TOKEN_LASTS: Duration = Duration::from_secs(60);
-
-/// Asks the node that runs with these settings, and prints a table, or one line of JSON with `--json`.
+/// Prints a table, or one line of JSON with `--json`. Both have only the nodes with the `required` tags.
 ///
 /// # Errors
 /// When the node does not answer, or refuses.
-pub fn run(loaded: &Loaded, to: &mut impl Write) -> anyhow::Result<()> {
-    let names = get(loaded, "/api/v1/cluster")?;
-    let name = names[0].as_str().unwrap_or_default();
-    let status = get(loaded, &format!("/api/v1/cluster/{}", utf8_percent_encode(name, NON_ALPHANUMERIC)))?;
-    let peers = || status["nodes"].as_object().into_iter().flatten();
-    let members: Vec<_> =
-        peers().filter(|(_, peer)| peer["status"] == "Online").map(|(name, _)| name).collect();
-    let text = if loaded.values().switch(key!("json")) {
-        let state =
-            json!({ "node": name, "quorum": status["quorum"], "members": members, "nodes": status["nodes"] });
-        format!("{state}\n")
-    } else {
-        let has = if status["quorum"] == true { "has a quorum" } else { "has no quorum" };
-        let (online, all) = (members.len() + 1, peers().count() + 1);
-        let rows = peers()
-            .map(|(_, peer)| ["name", "status", "addr", "error"].map(|key| peer[key].as_str().unwrap_or("")));
-        let rows: Vec<_> = [[name, "Online", "(this node)", ""]].into_iter().chain(rows).collect();
-        format!("{name} {has}: {online} of {all} configured nodes are online\n{}", daemon::columns(&rows))
-    };
-    match to.write_all(text.as_bytes()) {
-        Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
-            Err(Failure::running(format!("standard output: {error}")).into())
-        }
-        _ => Ok(()),
-    }
+pub fn run(loaded: &Loaded, required: &Tags, to: &mut impl Write) -> anyhow::Result<()> {
+    let node = Client::connect(loaded, "members")?;
+    let status = node.call(ApiRequest { method: "GET", ..ApiRequest::default() })?;
+
+    let as_json = loaded.values().switch(key!("json"));
+    let text =
+        if as_json { json(&node.name, &status, required) } else { table(&node.name, &status, required) };
+    client::print(&text, to)
 }
 
-/// The `data` of a route.
-fn get(loaded: &Loaded, path: &str) -> anyhow::Result<Value> {
-    let mut answer = ask_running(loaded, "GET", path, None)?;
-    // Only now: over loopback anybody may read, also a user who may not read the secrets.
-    if answer.status == "401" {
-        answer = ask_running(loaded, "GET", path, Some(&token(loaded.values())?))?;
-    }
-    let mut json: Value = serde_json::from_str(&answer.body).unwrap_or_default();
-    if json["success"] != true {
-        let why = json["error"].as_str().unwrap_or("the answer is not that of cluster-node's API");
-        return Err(Failure::running(format!("cannot get the members ({}): {why}", answer.status)).into());
-    }
-    Ok(json["data"].take())
+fn peers(status: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    status["nodes"].as_object().into_iter().flatten()
 }
 
-/// The configured token, or else one that is signed as a login's is, so that the password stays here.
-fn token(values: &Values) -> anyhow::Result<Zeroizing<String>> {
-    let unreadable = |error: text_file::Error| Failure::configuration(error.to_string());
-    if let Some(path) = values.opt_path(key!("api.token-file")) {
-        return Ok(text_file::secret::token(&path).map_err(unreadable)?);
+fn is_online(peer: &Value) -> bool {
+    peer["status"] == "Online"
+}
+
+fn tags_of(node: &Value) -> Tags {
+    let tags = node["tags"].as_object().into_iter().flatten();
+    let pairs = tags.map(|(key, value)| format!("{key}={}", value.as_str().unwrap_or_default()));
+    Tags::parse(pairs).unwrap_or_default()
+}
+
+fn json(name: &str, status: &Value, required: &Tags) -> String {
+    let selected = peers(status).filter(|(_, peer)| tags_of(peer).includes(required));
+    let nodes: Map<_, _> = selected.map(|(name, peer)| (name.clone(), peer.clone())).collect();
+    let members: Vec<_> = nodes.iter().filter(|(_, peer)| is_online(peer)).map(|(name, _)| name).collect();
+
+    let mut state = json!({ "node": name, "quorum": status["quorum"], "members": members, "nodes": nodes });
+    if let Some(tags) = status.get("tags") {
+        state["tags"] = tags.clone();
     }
-    let path = values.opt_path(key!("api.secret-file")).or_else(|| values.opt_path(key!("secret-file")));
-    let path = path.ok_or_else(|| {
-        Failure::running("the node requires a login here: give its --config, --api-token-file or secret file")
-    })?;
-    let password = Password::new(&text_file::secret::read(&path).map_err(unreadable)?, false)?;
-    Ok(password.token("members", SystemTime::now(), TOKEN_LASTS)?.0.into())
+    format!("{state}\n")
+}
+
+fn table(name: &str, status: &Value, required: &Tags) -> String {
+    let has = if status["quorum"] == true { "has a quorum" } else { "has no quorum" };
+    let online = peers(status).filter(|(_, peer)| is_online(peer)).count() + 1;
+    let configured = peers(status).count() + 1;
+    let heading = format!("{name} {has}: {online} of {configured} configured nodes are online\n");
+
+    let own = json!({ "name": name, "status": "Online", "addr": "(this node)", "tags": status["tags"] });
+    let mut nodes: Vec<&Value> = [&own].into_iter().chain(peers(status).map(|(_, peer)| peer)).collect();
+    nodes.retain(|node| tags_of(node).includes(required));
+    if nodes.is_empty() {
+        return format!("{heading}no node is known to have {required}\n");
+    }
+
+    let remarks: Vec<String> = nodes.iter().map(|node| remark(node)).collect();
+    let mut rows = Vec::new();
+    for (node, remark) in nodes.iter().zip(&remarks) {
+        let [name, status, addr] =
+            ["name", "status", "addr"].map(|key| node[key].as_str().unwrap_or_default());
+        rows.push([name, status, addr, remark]);
+    }
+    heading + &daemon::columns(&rows)
+}
+
+/// The node's tags, and why it is not online.
+fn remark(node: &Value) -> String {
+    let error = node["error"].as_str().unwrap_or_default();
+    format!("{}  {error}", tags_of(node)).trim().to_owned()
 }

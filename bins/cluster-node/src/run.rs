@@ -30,6 +30,9 @@ use crate::apps::server::AppServer;
 use crate::config::{ApiConfig, AppConfig, Config, NodeConfig};
 use crate::dispatcher::EventDispatcher;
 use crate::members::{Members, Store};
+use crate::query::Calls;
+use crate::query::asker::Asker;
+use crate::query::responder::Responder;
 use crate::ring::{Batch, Ring};
 use crate::runtime_config::RuntimeConfig;
 use crate::status::ClusterCollector;
@@ -37,8 +40,8 @@ use crate::{apps, on_change, status};
 
 /// Capacity of the queue of event batches for the application server.
 const MAX_QUEUED_BATCHES: usize = 4;
-/// Capacity of the queue of admin calls addressed to this node.
-const OWN_CALLS: usize = 64;
+/// Capacity of the queue of calls addressed to this node. Each open query may have one there, and its reply.
+const OWN_CALLS: usize = 256;
 /// How long the applications' link may take to close.
 const LINK_CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long goodbyes may take beyond the drain.
@@ -83,6 +86,7 @@ async fn serve(start: &Start<Config>, config: &NodeConfig, open_files: Option<u6
     quorum.set(manager.quorum(), status::quorum_detail(&manager));
 
     let drain_timeout = start.loaded.values().duration(key!("drain-timeout"));
+    let listeners = [api_counters.streams.clone(), app_counters.sessions.clone()];
     let portion = Arc::new(AtomicUsize::new(usize::MAX));
     let apps = match &config.app {
         Some(app) => {
@@ -92,12 +96,16 @@ async fn serve(start: &Start<Config>, config: &NodeConfig, open_files: Option<u6
         None => None,
     };
     let (own, own_calls) = mpsc::channel::<Event>(OWN_CALLS);
+    let calls = Calls { manager: Arc::clone(&manager), own };
+    let asker = Arc::new(Asker::new(calls.clone(), lifecycle.drain.clone()));
     let dispatcher = EventDispatcher {
         manager: Arc::clone(&manager),
         ring: ring.clone(),
         apps: apps.as_ref().map(|apps| apps.batches.clone()),
         portion,
         quorum,
+        asker: Arc::clone(&asker),
+        responder: Responder::new(calls.clone(), config.on_query.clone(), open_files, listeners),
         drain: lifecycle.drain.clone(),
     };
     let dispatched = tokio::spawn(dispatcher.run(events, own_calls));
@@ -114,7 +122,8 @@ async fn serve(start: &Start<Config>, config: &NodeConfig, open_files: Option<u6
             manager: &manager,
             runtime_config: &runtime_config,
             ring,
-            own,
+            calls,
+            asker,
             counters: api_counters,
         };
         opened.serve(context, &lifecycle)
@@ -185,7 +194,7 @@ impl Shutdown {
 
 fn manager(config: &NodeConfig, members: &Members) -> anyhow::Result<Manager> {
     let settings = Settings { expect: members.expect, ..config.tunables.cluster.clone() };
-    let mut builder = Manager::builder(Arc::clone(&config.name)).settings(settings);
+    let mut builder = Manager::builder(Arc::clone(&config.name)).settings(settings).tags(config.tags.clone());
     if let Some(ring) = &config.keyring {
         builder = builder.keyring(ring.clone());
     }
@@ -260,7 +269,8 @@ struct ApiContext<'a> {
     manager: &'a Arc<Manager>,
     runtime_config: &'a Arc<RuntimeConfig>,
     ring: Ring,
-    own: mpsc::Sender<Event>,
+    calls: Calls,
+    asker: Arc<Asker>,
     counters: api::Counters,
 }
 
@@ -279,7 +289,8 @@ impl BoundApi {
             access: watched,
             runtime_config: Arc::clone(context.runtime_config),
             ring: context.ring,
-            own: context.own,
+            calls: context.calls,
+            asker: context.asker,
             limiter: Mutex::default(),
             buffer: Buffer::default(),
             max_buffer: config.max_buffer,

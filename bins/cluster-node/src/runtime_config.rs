@@ -162,6 +162,8 @@ impl RuntimeConfig {
         } else {
             self.manager.change_nodes(&names, nodes.clone()).map_err(|error| error.to_string())?;
         }
+        self.manager.set_tags(&config.tags);
+
         let mut state = self.lock();
         for name in names {
             tracing::info!(peer = &*name, "a peer was removed");

@@ -10,12 +10,13 @@ pub static PROGRAM: Program = Program {
     examples: "cluster-node --name n1 --listen tcp://10.0.0.1:9654 --secret-file /etc/cluster/secret --peer n2=tcp://10.0.0.2:9654 --peer n3=tcp://10.0.0.3:9654\n\
                cluster-node --config /etc/cluster-node.toml --app ipc:///run/cluster-node/app.sock\n\
                cluster-node members --config /etc/cluster-node.toml\n\
+               cluster-node query load --tag role=web --config /etc/cluster-node.toml\n\
                cluster-node doctor n2 --config /etc/cluster-node.toml\n\
                (umask 077; cluster-node keygen > n1.key)\n\
                cluster-node keygen --public-of n1.key",
     settings: SETTINGS,
     shared: &[LISTENER_SETTINGS],
-    subcommands: &[MEMBERS, DOCTOR, KEYGEN],
+    subcommands: &[MEMBERS, QUERY, DOCTOR, KEYGEN],
     api: Api::Address { address: "api.address", certificates: &["tls.cert"] },
     routes: &[
         ("/api/v1/login", "POST"),
@@ -24,6 +25,8 @@ pub static PROGRAM: Program = Program {
         ("/api/v1/cluster/{name}/admin/{node}/{action}", "POST"),
         ("/api/v1/cluster/{name}/broadcast", "POST"),
         ("/api/v1/cluster/{name}/send/{node}", "POST"),
+        ("/api/v1/cluster/{name}/query/{query}", "POST"),
+        ("/api/v1/cluster/{name}/reply/{node}/{id}", "POST"),
         ("/api/v1/cluster/{name}/nodes/{node}", "PUT, DELETE"),
         ("/api/v1/cluster/{name}/settings", "GET, HEAD, PUT"),
         ("/api/v1/cluster/{name}/statedump", "POST"),
@@ -82,6 +85,14 @@ static SETTINGS: &[Setting] = &[
     .value_name("NAME=ADDR")
     .group(CLUSTER),
     Setting::new(
+        "tags",
+        Kind::Texts,
+        "A tag of this node; repeatable. As a flag of members and query: only the nodes with this tag",
+    )
+    .flag("tag")
+    .value_name("KEY=VALUE")
+    .group(CLUSTER),
+    Setting::new(
         "expect",
         Kind::Integer { min: 1, max: 1_000_000 },
         "Cluster size, including this node; a quorum is more than half",
@@ -111,6 +122,11 @@ static SETTINGS: &[Setting] = &[
         .flag("on-change-timeout")
         .group(CLUSTER)
         .default("30s")
+        .at_start(),
+    Setting::new("on-query", Kind::Text, "Shell command whose output is this node's reply to a query")
+        .flag("on-query")
+        .value_name("COMMAND")
+        .group(CLUSTER)
         .at_start(),
     Setting::new("ping-interval", INTERVAL, "Time between pings on each link")
         .flag("ping-interval")
@@ -285,12 +301,40 @@ const PEER: &[Setting] = &[
     Setting::new("key", Kind::Text, "Its public key, if it uses a key file"),
 ];
 
+/// What it takes to ask the running node.
+const CLIENT: Uses =
+    Uses::only(&[&["api", "tls-cert", "api-token-file", "api-secret-file", "secret-file", "tag"]]);
+const JSON: Setting =
+    Setting::new("json", Kind::Switch, "Print JSON").flag("json").group(CLUSTER).flag_only();
+
 const MEMBERS: Subcommand = Subcommand {
     name: "members",
     about: "Print the members and the quorum, as the running node sees them",
-    uses: Uses::only(&[&["api", "tls-cert", "api-token-file", "api-secret-file", "secret-file"]]),
-    settings: &[Setting::new("json", Kind::Switch, "Print JSON").flag("json").group(CLUSTER).flag_only()],
+    uses: CLIENT,
+    settings: &[JSON],
     arguments: &[],
+};
+
+const QUERY: Subcommand = Subcommand {
+    name: "query",
+    about: "Ask all members, or those with a tag; print their replies, and who did not reply",
+    uses: CLIENT,
+    settings: &[
+        JSON,
+        Setting::new(
+            "timeout",
+            Kind::Duration { min: Duration::from_millis(10), max: crate::query::wire::LONGEST_TIMEOUT },
+            "How long query waits for replies",
+        )
+        .flag("timeout")
+        .group(CLUSTER)
+        .default("5s")
+        .flag_only(),
+    ],
+    arguments: &[
+        Argument::required("query", "The name of the query"),
+        Argument::optional("payload", "What the nodes get on stdin; `-` for standard input"),
+    ],
 };
 
 const DOCTOR: Subcommand = Subcommand {

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use cluster::{Manager, NodeStatus, Snapshot, Status};
+use cluster::{Manager, NodeStatus, Snapshot, Status, Tags};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
@@ -16,16 +16,27 @@ use crate::ring::Ring;
 use crate::tunables::Tunables;
 use crate::two_quorums::two_quorums;
 
-/// The `data` of `GET /api/v1/cluster/NAME`.
-pub fn cluster(manager: &Manager) -> Value {
+/// The `data` of `GET /api/v1/cluster/NAME`, with the peers that have the `required` tags.
+pub fn cluster(manager: &Manager, required: &Tags) -> Value {
+    let mut peers = manager.status();
+    peers.retain(|peer| manager.tags_of(&peer.name).unwrap_or_default().includes(required));
+
     let nodes: Map<String, Value> =
-        manager.status().iter().map(|node| (node.name.to_string(), brief(node))).collect();
-    json!({ "quorum": manager.quorum(), "nodes": nodes })
+        peers.iter().map(|node| (node.name.to_string(), brief(manager, node))).collect();
+    with_tags(json!({ "quorum": manager.quorum(), "nodes": nodes }), manager, manager.name())
+}
+
+/// Adds the field `tags`, if `node` has any.
+fn with_tags(mut data: Value, manager: &Manager, node: &str) -> Value {
+    if let Some(tags) = manager.tags_of(node).filter(|tags| !tags.is_empty()) {
+        data["tags"] = tags.iter().collect();
+    }
+    data
 }
 
 /// One peer's status. `lag` is in nanoseconds, as in mercury.
-fn brief(node: &NodeStatus) -> Value {
-    json!({
+fn brief(manager: &Manager, node: &NodeStatus) -> Value {
+    let data = json!({
         "name": &*node.name,
         "addr": node.addr,
         "status": node.status.to_string(),
@@ -33,7 +44,8 @@ fn brief(node: &NodeStatus) -> Value {
         "jointime": node.jointime.map(time),
         "lag": node.lag.map(|lag| u64::try_from(lag.as_nanos()).unwrap_or(u64::MAX)),
         "packets": node.packets,
-    })
+    });
+    with_tags(data, manager, &node.name)
 }
 
 /// The `data` of `POST .../statedump`: the node's complete state.
@@ -42,7 +54,7 @@ pub fn dump(manager: &Manager, tunables: &Tunables, ring: &Ring) -> Value {
         .status()
         .iter()
         .map(|node| {
-            let mut all = brief(node);
+            let mut all = brief(manager, node);
             for (key, value) in [
                 ("queue", json!(node.queue)),
                 ("queue_bytes", json!(node.queue_bytes)),

@@ -126,7 +126,20 @@ paths:
           description: This node's name
           schema:
             type: string
+        - name: tag
+          in: query
+          description: Only the peers that have all of these tags, each as KEY=VALUE
+          schema:
+            type: array
+            items:
+              type: string
       responses:
+        '400':
+          description: A tag is invalid
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
         '200':
           description: As this node sees it
           content:
@@ -150,6 +163,8 @@ paths:
                     properties:
                       quorum:
                         type: boolean
+                      tags:
+                        $ref: '#/components/schemas/Tags'
                       nodes:
                         type: object
                         additionalProperties:
@@ -395,6 +410,192 @@ paths:
                 $ref: '#/components/schemas/Failure'
         '413':
           description: The message is too large
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
+  /api/v1/cluster/{name}/query/{query}:
+    post:
+      operationId: query
+      summary: Asks all members, or those with some tags, and collects their replies
+      parameters:
+        - name: name
+          in: path
+          required: true
+          description: This node's name
+          schema:
+            type: string
+        - name: query
+          in: path
+          required: true
+          description: The name of the query
+          schema:
+            type: string
+        - name: tag
+          in: query
+          description: Only the nodes that have all of these tags, each as KEY=VALUE
+          schema:
+            type: array
+            items:
+              type: string
+        - name: timeout
+          in: query
+          description: How long to wait for replies, from 10ms to 10m; 5s by default
+          schema:
+            type: string
+      requestBody:
+        required: false
+        content:
+          application/octet-stream:
+            schema:
+              type: string
+              format: binary
+        description: The payload
+      security:
+        - token: []
+        - session: []
+        - {}
+      responses:
+        '200':
+          description: All have replied, or the timeout has passed
+          content:
+            application/json:
+              schema:
+                type: object
+                required:
+                  - success
+                  - error
+                  - data
+                properties:
+                  success:
+                    type: boolean
+                  error:
+                    type: string
+                  data:
+                    $ref: '#/components/schemas/Replies'
+        '401':
+          description: Not logged in
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
+        '403':
+          description: The token is invalid, or a required setting is missing
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
+        '413':
+          description: The body exceeds 64 KiB
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
+        '400':
+          description: The name or a parameter is invalid
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
+        '503':
+          description: Too many queries are open
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
+  /api/v1/cluster/{name}/reply/{node}/{id}:
+    post:
+      operationId: reply
+      summary: Replies to a query that came as an event
+      parameters:
+        - name: name
+          in: path
+          required: true
+          description: This node's name
+          schema:
+            type: string
+        - name: node
+          in: path
+          required: true
+          description: The `from` of the event
+          schema:
+            type: string
+        - name: id
+          in: path
+          required: true
+          description: The `id` in its data
+          schema:
+            type: string
+      requestBody:
+        required: false
+        content:
+          application/octet-stream:
+            schema:
+              type: string
+              format: binary
+        description: The reply
+      security:
+        - token: []
+        - session: []
+        - {}
+      responses:
+        '200':
+          description: Sent; the asking node drops it if it is late
+          content:
+            application/json:
+              schema:
+                type: object
+                required:
+                  - success
+                  - error
+                  - data
+                properties:
+                  success:
+                    type: boolean
+                  error:
+                    type: string
+                  data:
+                    type: object
+                    required:
+                      - node
+                      - id
+                    properties:
+                      node:
+                        type: string
+                      id:
+                        type: string
+        '401':
+          description: Not logged in
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
+        '403':
+          description: The token is invalid, or a required setting is missing
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
+        '413':
+          description: The body exceeds 64 KiB
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
+        '400':
+          description: The id is invalid
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
+        '404':
+          description: There is no such node
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
+        '503':
+          description: The asking node cannot be reached, or its window is full
           content:
             application/json:
               schema:
@@ -914,6 +1115,46 @@ components:
         data:
           type: object
           nullable: true
+    Tags:
+      type: object
+      description: The tags of a node. Present only if it has any.
+      additionalProperties:
+        type: string
+    Replies:
+      type: object
+      required:
+        - replies
+        - missing
+      properties:
+        replies:
+          type: array
+          items:
+            type: object
+            required:
+              - node
+            properties:
+              node:
+                type: string
+              payload:
+                type: string
+              payload_base64:
+                type: string
+                description: In place of `payload`, if the reply is not UTF-8.
+              error:
+                type: string
+                description: Present only if the node could not do what was asked.
+        missing:
+          type: array
+          items:
+            type: object
+            required:
+              - node
+              - reason
+            properties:
+              node:
+                type: string
+              reason:
+                type: string
     Node:
       type: object
       required:
@@ -925,6 +1166,8 @@ components:
         - lag
         - packets
       properties:
+        tags:
+          $ref: '#/components/schemas/Tags'
         name:
           type: string
         addr:

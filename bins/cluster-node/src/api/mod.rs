@@ -5,11 +5,13 @@
 //! | [`route`] | path parsing; pure |
 //! | [`access`] | access control; pure |
 //! | [`stream`] | server-sent events |
+//! | [`queries`] | queries and replies |
 //! | [`refusal`], [`answer`] | error mapping and responses |
 //! | [`unread_body`] | discards the rest of a refused request |
 
 pub mod access;
 pub mod answer;
+pub mod queries;
 pub mod refusal;
 pub mod route;
 pub mod stream;
@@ -19,7 +21,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
-use cluster::{ApiCall, Event, Manager, Payload, Receipt, Target};
+use cluster::{Manager, Payload, Receipt, Target};
 use daemon::drain::Drain;
 use daemon::http::{
     BodyFault, BodyLimits, Buffer, LoginLimiter, LoginLimits, Refusal, RefusalCause, read_body,
@@ -36,6 +38,9 @@ use tokio::sync::{Semaphore, mpsc, watch};
 
 use crate::dispatcher::run_process_action;
 use crate::event::{self, object};
+use crate::query::Calls;
+use crate::query::asker::Asker;
+use crate::query::wire::LARGEST_PAYLOAD;
 use crate::ring::Ring;
 use crate::runtime_config::RuntimeConfig;
 use crate::{members, status};
@@ -98,8 +103,10 @@ pub struct Api {
     pub runtime_config: Arc<RuntimeConfig>,
     /// Recent events, for streams.
     pub ring: Ring,
-    /// Queue of admin calls addressed to this node.
-    pub own: mpsc::Sender<Event>,
+    /// Sends calls to any node.
+    pub calls: Calls,
+    /// The open queries.
+    pub asker: Arc<Asker>,
     /// Rate limiter for failed logins.
     pub limiter: Mutex<LoginLimiter>,
     /// Memory budget for request bodies.
@@ -155,13 +162,25 @@ impl Api {
             // Logins are authorized separately.
             who = access.authorize_write(&head.headers, caller, now)?;
         }
+
+        let parameters = head.uri.query().unwrap_or_default();
         match route {
             Route::Login => self.log_in(&access, head, body, caller).await,
             Route::Names => Ok(answer::ok(&json!([self.manager.name()]))),
-            Route::Cluster => Ok(answer::ok(&status::cluster(&self.manager))),
+            Route::Cluster => {
+                Ok(answer::ok(&status::cluster(&self.manager, &queries::required_tags(parameters)?)))
+            }
             Route::Events => self.events(head, caller),
             Route::Broadcast => self.send(Target::Cluster, head, body).await,
             Route::Send(node) => self.send(Target::Node(node.into()), head, body).await,
+            Route::Query(name) => {
+                let payload = self.read(body, LARGEST_PAYLOAD as u64).await?;
+                Ok(answer::ok(&queries::ask(&self.asker, &who, name, parameters, payload).await?))
+            }
+            Route::Reply { node, id } => {
+                let payload = self.read(body, LARGEST_PAYLOAD as u64).await?;
+                Ok(answer::ok(&queries::reply(&self.calls, &node, id, payload)?))
+            }
             Route::Admin { node, action } => {
                 let data = self.read(body, self.max_message()).await?;
                 self.admin(&who, &node, &action, data)
@@ -326,9 +345,8 @@ impl Api {
             if run_process_action(node, action, &self.drain) {
                 return Ok(answer::ok(&json!({ "node": node, "action": action })));
             }
-            let call = ApiCall { from: node.into(), action: action.into(), data };
-            self.own
-                .try_send(Event::Api(call))
+            self.calls
+                .send(node, action, data)
                 .map_err(|_| Refusal::unavailable("too many calls at once"))?;
         } else {
             self.manager.admin(node, action, data).map_err(not_sent)?;

@@ -24,6 +24,15 @@ pub enum Route {
     Broadcast,
     /// `.../send/NODE`.
     Send(String),
+    /// `.../query/QUERY`.
+    Query(String),
+    /// `.../reply/NODE/ID`.
+    Reply {
+        /// The node that has asked.
+        node: String,
+        /// The id of its query.
+        id: String,
+    },
     /// `.../nodes/NODE`.
     Node(String),
     /// `.../settings`.
@@ -60,6 +69,8 @@ impl Route {
             }
             ["broadcast"] => Ok(Self::Broadcast),
             ["send", node] => Ok(Self::Send(decoded(node)?)),
+            ["query", name] => Ok(Self::Query(decoded(name)?)),
+            ["reply", node, id] => Ok(Self::Reply { node: decoded(node)?, id: decoded(id)? }),
             ["nodes", node] => Ok(Self::Node(decoded(node)?)),
             ["settings"] => Ok(Self::Settings),
             ["statedump"] => Ok(Self::Statedump),
@@ -75,6 +86,7 @@ impl Route {
             Self::Settings => "GET, HEAD, PUT",
             Self::Node(_) => "PUT, DELETE",
             Self::Login | Self::Admin { .. } | Self::Broadcast | Self::Send(_) | Self::Statedump => "POST",
+            Self::Query(_) | Self::Reply { .. } => "POST",
         }
     }
 }
@@ -87,8 +99,8 @@ pub fn is_read(method: &Method) -> bool {
 fn unknown() -> Refusal {
     Refusal::not_found(
         "no such route; besides the admin routes, there are /api/v1/login, /api/v1/cluster, \
-         /api/v1/cluster/NAME and, below it, events, broadcast, send/NODE, admin/NODE/ACTION, nodes/NODE, \
-         settings and statedump",
+         /api/v1/cluster/NAME and, below it, events, broadcast, send/NODE, query/QUERY, reply/NODE/ID, \
+         admin/NODE/ACTION, nodes/NODE, settings and statedump",
     )
 }
 
@@ -138,9 +150,10 @@ mod tests {
             match route {
                 Route::Login | Route::Names | Route::Cluster | Route::Admin { .. } | Route::Broadcast => {}
                 Route::Send(_) | Route::Node(_) | Route::Settings | Route::Statedump | Route::Events => {}
+                Route::Query(_) | Route::Reply { .. } => {}
             }
         }
         routes.dedup();
-        assert_eq!(routes.len(), 10);
+        assert_eq!(routes.len(), 12);
     }
 }

@@ -281,3 +281,16 @@ pub(crate) async fn run(args: Vec<String>) -> Output {
 pub(crate) fn words(words: &[&str]) -> Vec<String> {
     words.iter().map(|word| (*word).to_owned()).collect()
 }
+
+impl Node {
+    /// Runs a subcommand against this node. Returns its exit code, stdout and stderr.
+    pub(crate) async fn command(&self, plan: &Plan, arguments: &[&str]) -> (i32, String, String) {
+        let secret = plan.dir.join("secret-1").display().to_string();
+        let output =
+            run(words(&[arguments, &["--api", &self.api.to_string(), "--secret-file", &secret]].concat()))
+                .await;
+
+        let text = |bytes| String::from_utf8(bytes).unwrap();
+        (output.status.code().unwrap(), text(output.stdout), text(output.stderr))
+    }
+}

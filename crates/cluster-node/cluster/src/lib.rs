@@ -36,6 +36,7 @@
 //! | [`Manager::from_cluster`], [`Manager::from_api`], [`Manager::node_join`], [`Manager::node_leave`], [`Manager::quorum_state`], [`Manager::log`] | one kind of event each |
 //! | [`Manager::status`], [`Manager::quorum`], [`Manager::counters`] | the current state |
 //! | [`Manager::settings`], [`Manager::update_settings`], [`Manager::set_keyring`], [`Manager::reconfigure`] | changes at run time |
+//! | [`Manager::set_tags`], [`Manager::tags_of`] | describe this node to its peers, and read how they describe themselves |
 //! | [`Manager::admin`] | `reconnect`, `admindown`, `adminup` act on the local link; any other action is an event at the node |
 //! | [`Manager::stop_receiving`] | before a shutdown: peers keep their messages for this node's next run |
 //! | [`Manager::shutdown`] | sends what is queued, says goodbye, ends all streams |
@@ -59,6 +60,7 @@ mod probe;
 mod settings;
 mod status;
 mod stream;
+mod tags;
 mod wire;
 
 pub use counters::Snapshot;
@@ -73,4 +75,5 @@ pub use probe::{Finding, Verdict, probe};
 pub use settings::Settings;
 pub use status::{NodeStatus, Status};
 pub use stream::{Events, Stream};
+pub use tags::{TagError, Tags};
 pub use zmq_link::{KeyId, KeyPair, PublicKey, key_file};

@@ -18,6 +18,7 @@ use crate::node::{Node, check_name};
 use crate::settings::Settings;
 use crate::status::{NodeStatus, Status};
 use crate::stream::{self, Events, Stream, Topic};
+use crate::tags::Tags;
 
 /// Interval between checks that everything sent by the peers has arrived.
 const CHECK_INTERVAL: Duration = Duration::from_millis(2);
@@ -31,6 +32,7 @@ pub struct Builder {
     settings: Settings,
     identity: Identity,
     nodes: Vec<Node>,
+    tags: Tags,
 }
 
 impl Builder {
@@ -55,6 +57,13 @@ impl Builder {
         self
     }
 
+    /// Sets the tags with which this node describes itself.
+    #[must_use]
+    pub fn tags(mut self, tags: Tags) -> Self {
+        self.tags = tags;
+        self
+    }
+
     /// Adds a peer.
     #[must_use]
     pub fn node(mut self, node: Node) -> Self {
@@ -69,7 +78,7 @@ impl Builder {
     /// When a name, address or setting is invalid, there is neither a secret nor a key, libzmq lacks CURVE,
     /// or the thread cannot be started.
     pub fn start(self) -> Result<Manager, ClusterError> {
-        let Self { name, settings, identity, nodes } = self;
+        let Self { name, settings, identity, nodes, tags } = self;
         check_name(&name)?;
         let problems = settings.problems();
         if !problems.is_empty() {
@@ -79,7 +88,8 @@ impl Builder {
             return Err(ClusterError::NoIdentity(name));
         }
         let link = Link::prepare(&name)?;
-        let core = Core::new(Arc::clone(&name), rand::random::<u64>().max(1), settings);
+        let mut core = Core::new(Arc::clone(&name), rand::random::<u64>().max(1), settings);
+        core.set_tags(&tags, Duration::ZERO);
         let keys = Keys::new(Arc::clone(&name), identity)?;
         let shared = Arc::new(Shared::new(name, core, keys));
         let manager = |commands| Manager { shared: Arc::clone(&shared), commands };
@@ -138,7 +148,7 @@ impl Manager {
     /// A builder for a node with custom settings, keys or peers.
     pub fn builder(name: impl Into<Arc<str>>) -> Builder {
         let (settings, identity) = (Settings::default(), Identity::default());
-        Builder { name: name.into(), settings, identity, nodes: Vec::new() }
+        Builder { name: name.into(), settings, identity, nodes: Vec::new(), tags: Tags::default() }
     }
 
     /// This node's name.
@@ -206,6 +216,17 @@ impl Manager {
         }
         status.sort_by(|one, other| one.name.cmp(&other.name));
         status
+    }
+
+    /// Replaces the tags with which this node describes itself to its peers.
+    pub fn set_tags(&self, tags: &Tags) {
+        self.shared.with(|core, now| core.set_tags(tags, now));
+    }
+
+    /// The tags of this node or a peer. A peer that has left keeps its last ones. `None` for a peer that was
+    /// never linked, or whose version has no tags.
+    pub fn tags_of(&self, node: &str) -> Option<Tags> {
+        self.shared.core().tags_of(node)
     }
 
     /// Whether there is a quorum.
@@ -455,26 +476,4 @@ impl Manager {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn keys_and_core_always_have_the_same_peers() {
-        let manager = Manager::new("n1", "a secret that all nodes share").unwrap();
-        let agree = || {
-            let _guard = manager.shared.change();
-            (manager.shared.core().has_node("n2"), manager.shared.keys().attempt("n2").is_some())
-        };
-        let add = || drop(manager.add_node(Node::new("n2", "tcp://127.0.0.1:1")));
-        for _ in 0..300 {
-            std::thread::scope(|scope| {
-                scope.spawn(add);
-                scope.spawn(|| drop(manager.remove_node("n2")));
-                scope.spawn(add);
-                drop(manager.remove_node("n2"));
-            });
-            let (rules, keys) = agree();
-            assert_eq!(rules, keys);
-        }
-    }
-}
+mod tests;

@@ -112,7 +112,7 @@ async fn dial(link: &Arc<Link>, node: &Node, attempt: &Attempt, within: Duration
             DialerEvent::Opened(opened) => sender = Some(opened),
             DialerEvent::Connected => {
                 // Send a ping, which a node also answers. A hello would replace any established link.
-                let ping = Multipart::single(Frame::Ping(0, 0).encode());
+                let ping = Multipart::single(Frame::Ping(0, 0, None).encode());
                 if let Some(sender) = &sender
                     && let Err(refused) = sender.try_send(ping)
                 {

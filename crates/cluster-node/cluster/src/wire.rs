@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes};
 
 use crate::settings::LARGEST_MESSAGE;
+use crate::tags;
 
 /// Version of the protocol; others are refused with a message.
 pub(crate) const VERSION: u8 = 1;
@@ -148,8 +149,9 @@ pub(crate) enum Frame {
     /// All positions below were delivered to the application.
     Ack(u64),
     /// Requests a pong. Carries a number to echo, and the position after the last record sent, so that the
-    /// receiver detects a lost frame.
-    Ping(u64, u64),
+    /// receiver detects a lost frame. The sender's encoded tags follow: older versions send none and ignore
+    /// them, and repeating them makes up for any ping that is lost.
+    Ping(u64, u64, Option<Bytes>),
     /// Answers a ping with its number.
     Pong(u64),
     /// A clean leave, with a last acknowledgement.
@@ -183,9 +185,13 @@ impl Frame {
                 out.extend_from_slice(records);
             }
             Self::Ack(position) => put_number(&mut out, 6, *position),
-            Self::Ping(number, position) => {
+            Self::Ping(number, position, tags) => {
                 put_number(&mut out, 7, *number);
                 out.put_u64(*position);
+                if let Some(tags) = tags {
+                    out.put_u16(u16::try_from(tags.len()).unwrap_or(u16::MAX));
+                    out.extend_from_slice(tags);
+                }
             }
             Self::Pong(number) => put_number(&mut out, 8, *number),
             Self::Goodbye(position) => put_number(&mut out, 9, *position),
@@ -215,7 +221,7 @@ impl Frame {
             4 => Self::Closed,
             5 => return (!bytes.is_empty()).then_some(Self::Data(bytes)),
             6 => Self::Ack(bytes.try_get_u64().ok()?),
-            7 => Self::Ping(bytes.try_get_u64().ok()?, bytes.try_get_u64().ok()?),
+            7 => Self::Ping(bytes.try_get_u64().ok()?, bytes.try_get_u64().ok()?, get_tags(&mut bytes)),
             8 => Self::Pong(bytes.try_get_u64().ok()?),
             9 => Self::Goodbye(bytes.try_get_u64().ok()?),
             10 => Self::Start(bytes.try_get_u64().ok()?),
@@ -229,6 +235,12 @@ impl Frame {
 fn put_number(out: &mut Vec<u8>, kind: u8, number: u64) {
     out.put_u8(kind);
     out.put_u64(number);
+}
+
+fn get_tags(bytes: &mut Bytes) -> Option<Bytes> {
+    let length = usize::from(bytes.try_get_u16().ok()?);
+    // A copy, because it is kept, and must not keep the rest of a large frame.
+    bytes.get(..length).filter(|_| length <= tags::LARGEST).map(Bytes::copy_from_slice)
 }
 
 fn put_handshake(out: &mut Vec<u8>, kind: u8, handshake: &Handshake) {

@@ -239,7 +239,8 @@ impl Core {
                 Err(error) => self.on_protocol_error(at, conn, &error, now),
             },
             Frame::Ack(position) => self.acked(at, position, now),
-            Frame::Ping(number, position) => {
+            Frame::Ping(number, position, tags) => {
+                peer.tags = tags.or(peer.tags.take());
                 if peer.inbound.has_gap_before(position) {
                     return self.on_lost_frame(at, conn, now);
                 }

@@ -106,7 +106,7 @@ impl Core {
             link.quiet_after = Some(number);
             let conn = link.conn;
             for frame in
-                [Frame::Refuse(Refusal::Stopping), Frame::Window(0, 0), Frame::Ping(number, sent_up_to)]
+                [Frame::Refuse(Refusal::Stopping), Frame::Window(0, 0), Frame::Ping(number, sent_up_to, None)]
             {
                 self.send(conn, &frame);
             }

@@ -131,6 +131,7 @@ impl Core {
         let Some(peer) = self.peers[at].as_mut() else { return };
         if another_run {
             peer.replace_run(handshake.incarnation);
+            peer.tags = None;
         }
         (peer.epoch, peer.leave_at, peer.refusals) = (handshake.epoch, None, 0);
         peer.said_goodbye = false;
@@ -157,12 +158,11 @@ impl Core {
         let Some(peer) = self.peers[at].as_mut() else { return };
         let start = Frame::Start(peer.outbound.start());
         let since = peer.link().map(|link| link.since).unwrap_or_default();
-        let ping =
-            Frame::Ping(u64::try_from(since.as_nanos()).unwrap_or(u64::MAX), peer.outbound.sent_up_to());
+        let sent_up_to = peer.outbound.sent_up_to();
         let acked = peer.inbound.ack();
         let released = !self.intake_closed && peer.inbound.release();
         self.send(conn, &start);
-        self.send(conn, &ping);
+        self.ping(conn, sent_up_to, since);
         if let Some(acked) = acked {
             self.send(conn, &Frame::Ack(acked));
         }

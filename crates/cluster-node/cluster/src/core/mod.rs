@@ -10,6 +10,7 @@ mod peer;
 mod quorum;
 mod renew;
 mod send;
+mod tags;
 mod tick;
 
 use std::collections::{HashMap, VecDeque};
@@ -79,6 +80,8 @@ pub enum DialFailure {
 pub struct Core {
     name: Arc<str>,
     settings: Settings,
+    /// This node's tags, encoded.
+    tags: Bytes,
     incarnation: u64,
     epoch: u64,
     /// Number of streams started so far.
@@ -115,6 +118,7 @@ impl Core {
         Self {
             name: name.into(),
             settings,
+            tags: Bytes::new(),
             incarnation: incarnation.max(1),
             epoch: 0,
             streams: 0,

@@ -4,6 +4,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use crate::core::inbound::Inbound;
 use crate::core::outbound::{Bounds, Outbound};
 use crate::core::{Conn, Time};
@@ -84,6 +86,8 @@ pub(crate) struct Peer {
     pub(crate) outbound: Outbound,
     pub(crate) inbound: Inbound,
     pub(crate) lag: Option<Duration>,
+    /// Its encoded tags, from the last run that was linked. `None` if that run has sent none.
+    pub(crate) tags: Option<Bytes>,
     /// A sender waits for capacity in its window.
     pub(crate) blocked: bool,
     pub(crate) refused: u64,
@@ -116,6 +120,7 @@ impl Peer {
             outbound: Outbound::new(stream, now),
             inbound: Inbound::default(),
             lag: None,
+            tags: None,
             blocked: false,
             refused: 0,
             is_dirty: false,

@@ -120,8 +120,9 @@ impl Core {
         self.close_connection(at, Some(now + wait), now);
     }
 
-    fn ping(&mut self, conn: crate::core::Conn, sent_up_to: u64, now: Time) {
-        self.send(conn, &Frame::Ping(u64::try_from(now.as_nanos()).unwrap_or(u64::MAX), sent_up_to));
+    pub(super) fn ping(&mut self, conn: crate::core::Conn, sent_up_to: u64, now: Time) {
+        let number = u64::try_from(now.as_nanos()).unwrap_or(u64::MAX);
+        self.send(conn, &Frame::Ping(number, sent_up_to, Some(self.tags.clone())));
     }
 
     /// Pings every incoming link to find out which one closed. libzmq reports a disconnect to the listener

@@ -9,6 +9,17 @@ fn round_trip(frame: Frame) {
 }
 
 #[test]
+fn tags_follow_the_ping_of_older_versions() {
+    let old = [&[1, 7][..], &2_u64.to_be_bytes(), &9_u64.to_be_bytes()].concat();
+    assert_eq!(Frame::decode(old.clone().into()), Ok(Frame::Ping(2, 9, None)));
+
+    let with_tags = Frame::Ping(2, 9, Some("a=b\n".into()));
+    assert_eq!(with_tags.encode(), [&old[..], b"\0\x04a=b\n"].concat());
+    round_trip(with_tags);
+    round_trip(Frame::Ping(2, 9, Some(Bytes::new())));
+}
+
+#[test]
 fn each_frame_comes_back_as_it_went() {
     let handshake = Handshake {
         incarnation: 7,
@@ -22,7 +33,7 @@ fn each_frame_comes_back_as_it_went() {
     round_trip(Frame::Welcome(Handshake { progress: None, ..handshake }));
     Refusal::ALL.into_iter().for_each(|refusal| round_trip(Frame::Refuse(refusal)));
     round_trip(Frame::Refuse(Refusal::Other(77)));
-    for frame in [Frame::Closed, Frame::Ack(1), Frame::Ping(2, 9), Frame::Pong(3), Frame::Goodbye(4)] {
+    for frame in [Frame::Closed, Frame::Ack(1), Frame::Ping(2, 9, None), Frame::Pong(3), Frame::Goodbye(4)] {
         round_trip(frame);
     }
     round_trip(Frame::Start(u64::MAX));

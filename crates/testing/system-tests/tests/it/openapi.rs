@@ -207,7 +207,7 @@ impl Caller {
                 ("{node}", "cluster-node") if path.contains("/nodes/") => "cluster-node-4",
                 ("{node}", "cluster-node") => "cluster-node-2",
                 ("{node}", _) => "127.0.0.1:9",
-                ("{action}", _) => "hello",
+                ("{action}" | "{query}", _) => "hello",
                 ("{id}", _) => "test",
                 ("{host}", _) => "127.0.0.1",
                 // A clone's target must not be active. One clone is completed, the other cancelled.

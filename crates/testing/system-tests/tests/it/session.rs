@@ -14,7 +14,14 @@ use testkit::{TempDir, binary, free_port, scaled};
 const SOON: Duration = Duration::from_secs(60);
 
 /// Read-only commands, which can be retried until their output matches the page.
-const LOOKS: [&str; 4] = ["curl ", "gone-runner status ", "reception-agent list ", "reception-agent leader "];
+const LOOKS: [&str; 6] = [
+    "curl ",
+    "cluster-node members ",
+    "gone-runner list ",
+    "gone-runner status ",
+    "reception-agent list ",
+    "reception-agent leader ",
+];
 
 /// A block's commands with their expected output: the `$ ` lines of a console block, or a whole `sh` block.
 pub(crate) fn commands(block: &Block) -> Vec<(String, Vec<String>)> {
