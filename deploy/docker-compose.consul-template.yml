@@ -1,9 +1,9 @@
 # consul-template in reception-agent's place: it writes keyrouter's services.toml from Consul's catalog.
 #
-#   docker-compose -f deploy/docker-compose.consul-template.yml up -d
+#   FILES=deploy/docker-compose.consul-template.yml scripts/compose up -d
 #
 # Consul runs the health checks of the demos (consul/demo.json). spawn-proxy has a fixed list of nodes: one that is down
-# gets no reads, and its writes are queued. The other daemons are in docker-compose.yml.
+# gets no reads, and its writes are queued. docker-compose.stack.yml has the other daemons too.
 # Consul has no ACLs here, and only these containers can reach it.
 
 x-container: &container
@@ -30,6 +30,7 @@ x-daemon: &daemon
 x-demo: &demo
   <<: *daemon
   image: muster/demo:${MUSTER_TAG:-latest}
+  pull_policy: never
 
 services:
   consul:
@@ -89,6 +90,7 @@ services:
   keyrouter:
     <<: *daemon
     image: muster/keyrouter:${MUSTER_TAG:-latest}
+    pull_policy: never
     environment:
       KEYROUTER_WATCH: "true"
       KEYROUTER_HOLD_EMPTY: "true"
@@ -100,6 +102,7 @@ services:
   spawn-proxy:
     <<: *daemon
     image: muster/spawn-proxy:${MUSTER_TAG:-latest}
+    pull_policy: never
     mem_limit: 512m
     environment:
       SPAWN_PROXY_NODE: demo-1:8080 demo-2:8080 demo-3:8080

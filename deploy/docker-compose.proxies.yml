@@ -62,6 +62,7 @@ x-sentinel: &sentinel
 x-proxy: &proxy
   <<: *container
   image: muster/spawn-proxy:${MUSTER_TAG:-latest}
+  pull_policy: never
   user: ${MUSTER_USER:?run scripts/secrets first}
   mem_limit: 512m
   networks: [muster, log]

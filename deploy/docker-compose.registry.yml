@@ -25,6 +25,7 @@ services:
   spawn-proxy:
     <<: *container
     image: muster/spawn-proxy:${MUSTER_TAG:-latest}
+    pull_policy: never
     user: "10001:10001"
     command: [--profile, registry, --node, "copy-1:5000", --node, "copy-2:5000", --node, "copy-3:5000"]
     environment:

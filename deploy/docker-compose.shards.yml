@@ -18,6 +18,7 @@ x-container: &container
 x-proxy: &proxy
   <<: *container
   image: muster/spawn-proxy:${MUSTER_TAG:-latest}
+  pull_policy: never
   environment:
     SPAWN_PROXY_CHECK_SEC: 1s
     # The API has no token here, so only the container itself may reach it.
@@ -26,11 +27,13 @@ x-proxy: &proxy
 x-node: &node
   <<: *container
   image: muster/demo:${MUSTER_TAG:-latest}
+  pull_policy: never
 
 services:
   keyrouter:
     <<: *container
     image: muster/keyrouter:${MUSTER_TAG:-latest}
+    pull_policy: never
     command: [--watch]
     # The directory, because a mounted file would not follow a rename.
     volumes: ["${SERVICES_DIR:?name the directory of services.toml}:/var/lib/services:ro"]

@@ -15,6 +15,7 @@ x-container: &container
 x-runner: &runner
   <<: *container
   image: muster/standby-files:${MUSTER_TAG:-latest}
+  pull_policy: never
   user: "0:0"
   # The guard kills a runner that is frozen, which it could not do to PID 1.
   init: true
@@ -31,6 +32,7 @@ x-runner: &runner
 x-etcd: &etcd
   <<: *container
   image: muster/etcd
+  pull_policy: never
   user: etcd
   # It asks for no password, so it publishes no port.
   environment:

@@ -1,7 +1,6 @@
 # Muster in containers: five of the daemons turn three demo services into a cluster. See docs/guide/compose.md.
 #
-#   scripts/images && scripts/secrets
-#   docker-compose -f deploy/docker-compose.yml up -d        (or: docker compose ...)
+#   scripts/compose up -d
 #
 # It has no `version`, and .env lies beside it: Compose 1.28 and later and Compose v2 read both.
 
@@ -32,6 +31,7 @@ x-daemon: &daemon
 x-demo: &demo
   <<: *daemon
   image: muster/demo:${MUSTER_TAG:-latest}
+  pull_policy: never
   # Reaps orphaned processes.
   init: true
   # The agent runs the demo and keeps it registered in Consul.
@@ -44,6 +44,7 @@ x-demo: &demo
 x-gone-runner: &gone-runner
   <<: *daemon
   image: muster/gone-runner:${MUSTER_TAG:-latest}
+  pull_policy: never
   init: true
   command: [run, --id, beat, --, /job.sh]
   depends_on:
@@ -63,6 +64,7 @@ x-gone-runner-environment: &gone-runner-environment
 x-cluster-node: &cluster-node
   <<: *daemon
   image: muster/cluster-node:${MUSTER_TAG:-latest}
+  pull_policy: never
   mem_limit: 512m
   secrets: [cluster-secret, cluster-node-token]
 
@@ -145,6 +147,7 @@ services:
   reception-agent:
     <<: *daemon
     image: muster/reception-agent:${MUSTER_TAG:-latest}
+    pull_policy: never
     environment:
       RECEPTION_AGENT_BACKEND: consul://consul:8500?token-file=/run/secrets/consul-token
       RECEPTION_AGENT_CONFIG: /etc/muster/reception-agent.toml
@@ -162,6 +165,7 @@ services:
   keyrouter:
     <<: *daemon
     image: muster/keyrouter:${MUSTER_TAG:-latest}
+    pull_policy: never
     environment:
       KEYROUTER_WATCH: "true"
       KEYROUTER_HOLD_EMPTY: "true"
@@ -175,6 +179,7 @@ services:
   spawn-proxy:
     <<: *daemon
     image: muster/spawn-proxy:${MUSTER_TAG:-latest}
+    pull_policy: never
     mem_limit: 512m
     environment:
       SPAWN_PROXY_ROUND_ROBIN: "true"

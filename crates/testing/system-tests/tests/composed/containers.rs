@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use serde_yaml_ng::Value;
-use system_tests::{DAEMONS, Mark, blocks, read, root};
+use system_tests::{DAEMONS, root};
 use testkit::{TempDir, eventually, free_port};
 
+use crate::guide;
 use crate::stage::{Places, SOON, Stage};
 
 /// The variables of the compose file that choose ports.
@@ -92,6 +93,7 @@ impl Containers {
             ("deploy/docker-compose.yml", 13),
             ("deploy/docker-compose.yml:deploy/docker-compose.proxies.yml", 22),
             ("deploy/docker-compose.consul-template.yml", 7),
+            ("deploy/docker-compose.stack.yml", 10),
             ("deploy/docker-compose.shards.yml", 10),
             ("deploy/docker-compose.registry.yml", 4),
             ("deploy/docker-compose.standby.yml", 7),
@@ -115,8 +117,12 @@ impl Containers {
                 for key in ["user", "mem_limit", "cpus", "pids_limit", "stop_grace_period", "tmpfs"] {
                     assert!(!service[key].is_null(), "{file}: {name} has no {key}");
                 }
-                // On SIGTERM consul-template leaves services.toml as it is and keeps running.
-                let ends_by = if name == "consul-template" { "SIGINT".into() } else { Value::Null };
+                if service["image"].as_str().is_some_and(|image| image.starts_with("muster/")) {
+                    assert_eq!(service["pull_policy"], "never", "{file}: {name}");
+                }
+                // On SIGTERM a consul-template without a child keeps running.
+                let ends_by =
+                    if service["entrypoint"][0] == "consul-template" { "SIGINT".into() } else { Value::Null };
                 assert_eq!(service["stop_signal"], ends_by, "{file}: {name}");
                 // Compose v1 prints a port as a string, v2 as a mapping.
                 for port in service["ports"].as_sequence().into_iter().flatten() {
@@ -204,8 +210,7 @@ impl Containers {
         id.trim().to_owned()
     }
 
-    /// Runs the guide's marked commands in order, with this run's paths and ports. The output must match what
-    /// `console` blocks show.
+    /// Follows the guide, with this run's paths and ports.
     pub(crate) async fn guide(&self) {
         let mut names =
             vec![("deploy/secrets".to_owned(), self.secrets.join("secrets").display().to_string())];
@@ -214,27 +219,7 @@ impl Containers {
         names.extend(
             usual.iter().zip(ports).map(|(usual, (_, own))| (format!(":{usual}"), format!(":{own}"))),
         );
-        let page = read("docs/guide/compose.md");
-        let mut tried = 0;
-        for block in blocks(&page).iter().filter(|block| block.mark == Mark::Run) {
-            let text = names.iter().fold(block.text.clone(), |text, (from, to)| text.replace(from, to));
-            let (commands, wanted): (Vec<_>, Vec<_>) = text.lines().partition(|line| line.starts_with("$ "));
-            let script = match block.language.as_str() {
-                "console" => commands.iter().map(|line| format!("{}\n", &line[2..])).collect(),
-                _ => text.clone(),
-            };
-            eventually(format!("the guide's commands to work: {script}"), SOON, async || {
-                let mut bash = Command::new("bash");
-                bash.args(["-euo", "pipefail", "-c", &script]).current_dir(root());
-                bash.envs(self.env.iter().map(|(key, value)| (key, value)));
-                let output = tokio::task::block_in_place(|| bash.output()).expect("bash can be run");
-                let said = String::from_utf8_lossy(&output.stdout);
-                let shown = block.language != "console" || said.lines().eq(wanted.iter().copied());
-                (output.status.success() && shown).then_some(())
-            })
-            .await;
-            tried += 1;
-        }
+        let tried = guide::follow("docs/guide/compose.md", &names, &self.env).await;
         assert!(tried >= 5, "only {tried} blocks of the guide are marked");
     }
 
@@ -317,11 +302,10 @@ impl Drop for Containers {
 pub(crate) fn clear_stale() {
     let all = docker(&["ps", "-a", "--format", "{{.ID}} {{.Label \"com.docker.compose.project\"}}"]);
     for (id, project) in all.lines().filter_map(|line| line.split_once(' ')) {
-        let Some(pid) =
-            project.trim_end_matches("-shards").trim_end_matches("-standby").strip_prefix("muster-test-")
-        else {
+        let Some(name) = project.strip_prefix("muster-test-") else {
             continue;
         };
+        let pid = name.split_once('-').map_or(name, |(pid, _)| pid);
         if !Path::new("/proc").join(pid).exists() {
             docker(&["rm", "--force", "--volumes", id]);
         }

@@ -6,10 +6,12 @@
 
 mod clients;
 mod containers;
+mod guide;
 mod processes;
 mod proxies;
 mod scenario;
 mod shards;
+mod stack;
 mod stage;
 mod standby;
 mod watchers;

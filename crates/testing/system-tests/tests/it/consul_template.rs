@@ -14,6 +14,8 @@ use testkit::{ConsulServer, Process, Program, RecorderNode, TempDir, binary, eve
 
 use crate::units::known_to_any_systemd;
 
+mod real_engine;
+
 const PAGE: &str = "docs/guide/consul-template.md";
 /// Long enough for `-wait` and a busy machine.
 const SOON: Duration = Duration::from_secs(60);
@@ -29,6 +31,20 @@ fn commands() -> Vec<(&'static str, String)> {
     DAEMONS.map(of).into()
 }
 
+/// A command or a template, with the paths and the Consul of this test.
+fn localized(text: &str, folder: &TempDir, consul: &str) -> String {
+    let path = |name: &str| folder.join(name).display().to_string();
+    text.replace("127.0.0.1:8500", consul)
+        .replace("/run/", &format!("{}/", path("run")))
+        .replace("/var/lib/", &format!("{}/", path("lib")))
+        .replace("/etc/cluster-node/secret", &path("secret"))
+        .replace("/usr/local/bin/nightly-job\"", "sleep\", \"600\"")
+        .replace("/etc/standby-runner/wiki.secret", &path("secret"))
+        .replace("/usr/local/bin/wiki", "/bin/true")
+        .replace("user = \"www-data\"", "")
+        .replace("$(hostname)", "n1")
+}
+
 /// A daemon under consul-template.
 struct Beside {
     name: &'static str,
@@ -41,18 +57,7 @@ struct Beside {
 
 impl Beside {
     fn start(name: &'static str, command: &str, folder: &TempDir, consul: &str) -> Self {
-        let path = |name: &str| folder.join(name).display().to_string();
-        let own = |text: &str| {
-            text.replace("127.0.0.1:8500", consul)
-                .replace("/run/", &format!("{}/", path("run")))
-                .replace("/var/lib/", &format!("{}/", path("lib")))
-                .replace("/etc/cluster-node/secret", &path("secret"))
-                .replace("/usr/local/bin/nightly-job\"", "sleep\", \"600\"")
-                .replace("/etc/standby-runner/wiki.secret", &path("secret"))
-                .replace("/usr/local/bin/wiki", "/bin/true")
-                .replace("user = \"www-data\"", "")
-                .replace("$(hostname)", "n1")
-        };
+        let own = |text: &str| localized(text, folder, consul);
         let (_, rest) = command.split_once("-template \"").expect("it has a template");
         let (template, rest) = rest.split_once(':').expect("from where to where");
         folder.write(template, own(&read(template)));

@@ -65,7 +65,7 @@ fn every_command_of_ours_is_understood() {
 }
 
 /// The guides that are run, either below or by a test of their own.
-const RUN: [&str; 16] = [
+const RUN: [&str; 17] = [
     "cluster-node",
     "compose",
     "consul-template",
@@ -80,6 +80,7 @@ const RUN: [&str; 16] = [
     "spawn-proxy-clone",
     "spawn-proxy-copies",
     "spawn-proxy-machines",
+    "stack",
     "standby-runner",
     "standby-runner-manual",
 ];
@@ -152,7 +153,10 @@ fn the_guide_of_gone_runner_is_true() {
 
 #[test]
 fn the_guide_of_cluster_node_is_true() {
-    go_through("cluster-node", &[9651, 9652, 9653, 9654, 9655, 9481, 9482, 9483, 9484, 9485]);
+    go_through(
+        "cluster-node",
+        &[9651, 9652, 9653, 9654, 9655, 9661, 9662, 9663, 9481, 9482, 9483, 9484, 9485, 9491],
+    );
 }
 
 #[test]
