@@ -50,9 +50,9 @@ impl Holdings {
     }
 
     /// Whether it may have acknowledged a write that a node with the earlier data refuses, such as a name that is taken.
-    /// The other nodes then lack that write although they were sent it.
+    /// The other nodes then lack that write although they were sent it. No later audit rules that out.
     pub(crate) fn may_have_sole_writes(&self) -> bool {
-        self.has_served && self.is_newcomer()
+        self.has_served
     }
 
     pub(crate) fn note_service(&mut self) {

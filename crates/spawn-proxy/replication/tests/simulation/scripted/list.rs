@@ -122,6 +122,30 @@ fn a_new_node_that_has_acknowledged_what_the_old_one_refuses_is_not_overwritten(
     assert!(cluster.has_applied(B, second_claim) && !cluster.has_applied(A, second_claim));
 }
 
+/// The failed write gives the new node a first row of its own, which an audit takes for the older nodes' row.
+#[test]
+fn a_new_node_that_has_served_is_not_overwritten_after_it_has_passed_an_audit() {
+    let mut cluster = Cluster::new(2, with_healing(), Weather::NewNodes);
+    write_and_settle(&mut cluster, Write::Create);
+    write_and_settle(&mut cluster, Write::Claim(1));
+
+    [A, B].into_iter().for_each(|old| cluster.unlist(old));
+    cluster.add_empty_node();
+    cluster.write(Write::FailsLate);
+    let second_claim = cluster.write(Write::Claim(1));
+    cluster.wait_until(|cluster| cluster.is_acknowledged(second_claim));
+
+    cluster.unlist(C);
+    [A, B].into_iter().for_each(|old| cluster.list(old));
+    cluster.settle();
+    cluster.list(C);
+    cluster.settle();
+    assert_eq!(cluster.serving(), [A, B, C]);
+
+    write_and_settle(&mut cluster, Write::Create);
+    assert!(cluster.is_out_of_sync(C) && cluster.has_applied(C, second_claim));
+}
+
 #[test]
 fn a_deploy_does_not_cost_a_write_that_only_an_absent_node_has_accepted() {
     let mut cluster = Cluster::new(2, primary_mode(), Weather::Returns);
