@@ -66,8 +66,10 @@ impl Stack {
     }
 
     async fn follow_guide(&self) -> usize {
-        let ports =
-            PORTS.iter().zip(self.ports).map(|((_, shown), own)| (format!(":{shown}"), format!(":{own}")));
+        let ports = PORTS
+            .iter()
+            .zip(self.ports)
+            .map(|((_, shown), own)| (format!("127.0.0.1:{shown}"), format!("127.0.0.1:{own}")));
         let secrets = ("deploy/secrets".to_owned(), self.secrets.display().to_string());
         let replacements: Vec<_> = ports.chain([secrets]).collect();
 
