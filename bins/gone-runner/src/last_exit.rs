@@ -144,8 +144,9 @@ impl LastExit {
     /// Records the exit code of the run with this token. Returns whether the note now stands for late hosts, so that
     /// the lease may be released.
     pub async fn record(&self, token: u64, code: u8, cause: Cause) -> bool {
-        // A late host may well have the command that this one lacks.
-        let stands_for = if cause == Cause::NotStarted { Duration::ZERO } else { self.stands_for };
+        // These say nothing about how the command would end on a late host.
+        let is_about_this_host = matches!(cause, Cause::NotStarted | Cause::Stopped);
+        let stands_for = if is_about_this_host { Duration::ZERO } else { self.stands_for };
         let until = token.saturating_add(millis(stands_for));
         let run = Run { token, code, command: self.command.clone(), until, host: self.host.clone() };
         let ending = Ending { token, at_ms: millis(wall_clock()), code, cause, host: self.host.clone() };

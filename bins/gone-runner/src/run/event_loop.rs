@@ -172,13 +172,21 @@ impl EventLoop {
     }
 
     async fn record_ending(&mut self, token: u64, code: u8, cause: Cause) {
-        // Without the lease, another host may be writing.
-        if let (Some(last_exit), Some(_)) = (&self.last_exit, self.handle.held())
+        if let Some(last_exit) = &self.last_exit
+            && self.may_write_note()
             && last_exit.record(token, code, cause).await
         {
             self.runner
                 .set_policy(ChildPolicy { at_least: Duration::ZERO, ..self.reloadable.borrow().policy });
         }
+    }
+
+    /// Without the lease, another host may be writing. A runner that was told to stop keeps it until its child is dead.
+    fn may_write_note(&self) -> bool {
+        let is_leaving = matches!(*self.handle.watch().borrow(), State::Stopping { deadline, .. }
+            if self.drain.is_draining() && clock::now() < deadline);
+
+        is_leaving || self.handle.held().is_some()
     }
 
     async fn next_wake(&mut self, current: &mut CurrentChild) -> WakeReason {

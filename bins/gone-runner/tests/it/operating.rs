@@ -120,6 +120,18 @@ async fn status_tells_how_the_last_run_ended() {
 }
 
 #[tokio::test]
+async fn a_run_whose_runner_was_told_to_stop_is_recorded_as_stopped() {
+    let dir = TempDir::new();
+    let lock = folder_lock(&dir);
+    let command = once(&lock, "job", &["--", "sh", "-c", "echo began; exec sleep 100"]);
+    let mut host = Program::new(env!("CARGO_BIN_EXE_gone-runner")).args(command).start();
+    prints(&host, "began").await;
+
+    assert_eq!(host.stop().await.code(), Some(1));
+    assert_eq!(last_run(&lock, "job").await["outcome"], "stopped");
+}
+
+#[tokio::test]
 async fn a_run_whose_host_died_does_not_pass_for_the_success_before_it() {
     let dir = TempDir::new();
     let lock = folder_lock(&dir);

@@ -259,6 +259,7 @@ impl RenderSchedule {
         let late = self.reads_until.is_none();
         let may_join_later = self.rule.selection == ServiceSelection::All && !self.has_unknown_lists();
         named
+            && !self.are_tags_in_doubt()
             && self.lists().all(|(_, held)| match held.list() {
                 Some(_) => held.has_answer() || late,
                 None => held.has_answer() && may_join_later,
@@ -272,8 +273,25 @@ impl RenderSchedule {
         self.lists().any(|(name, held)| is_saved(name) || has_instances(held))
     }
 
+    /// Whether the file would lose instances to tags that no instance has or had. They are probably misspelt.
+    fn are_tags_in_doubt(&self) -> bool {
+        if self.rule.tags.is_empty() || !self.before.full {
+            return false;
+        }
+
+        let saved_lists = self.before.snapshot.iter().flatten().filter(|(key, _)| election_of(key).is_none());
+        let saved: Vec<&Service> = saved_lists.flat_map(|(_, list)| list.iter()).collect();
+        let has_nothing_to_lose = self.before.snapshot.is_some() && saved.is_empty();
+
+        let current = self.services.values().filter_map(LastGoodList::list).flatten();
+        let is_any_tagged = current.chain(saved).any(|instance| instance.has_tags(&self.rule.tags));
+        !has_nothing_to_lose && !is_any_tagged
+    }
+
     fn none_at(&self) -> Option<Duration> {
-        self.none_since.filter(|_| !self.begun).map(|since| since + self.rule.held.empty_grace)
+        self.none_since
+            .filter(|_| !self.begun && !self.are_tags_in_doubt())
+            .map(|since| since + self.rule.held.empty_grace)
     }
 
     fn render_at(&self) -> Option<Duration> {

@@ -42,9 +42,9 @@ pub(super) static RENDER: &[Setting] = &[
         Kind::Text,
         "Shell command that must succeed on the new file, `%s`, before it replaces the old one",
     ),
-    Setting::new("owner", Kind::Text, "User who owns the file, by name or number"),
+    Setting::new("owner", Kind::Text, "User who owns the file, by name or number, in quotes"),
     Setting::new("group", Kind::Text, "Group of the file, by name or number"),
-    Setting::new("mode", Kind::Text, "Permissions of the file in octal, such as \"0640\""),
+    Setting::new("mode", Kind::Text, "Permissions of the file in octal, from \"0400\" to \"0777\""),
     Setting::new(
         "in_place",
         Kind::Switch,

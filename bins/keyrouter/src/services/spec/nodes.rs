@@ -19,6 +19,14 @@ fn is_list(text: &str) -> bool {
         && text.split([',', ';', '|', ' ', '\t']).filter(|part| part.contains(':')).count() > 1
 }
 
+/// Whether `text` is a server as twemproxy lists it: `HOST:PORT:WEIGHT`, perhaps followed by a name.
+fn is_twemproxy_server(text: &str) -> bool {
+    let is_number = |part: &str| part.parse::<u32>().is_ok();
+    let server = text.split(' ').next().unwrap_or_default();
+
+    matches!(server.split(':').collect::<Vec<_>>()[..], [_, port, weight] if is_number(port) && is_number(weight))
+}
+
 /// One node as written in the file.
 #[derive(Clone, Copy)]
 struct Node<'a> {
@@ -208,6 +216,12 @@ impl Reader<'_, '_> {
                 quoted(node.address)
             );
             report(self.findings, node.line, message);
+        } else if matches!(algorithm, Some(Algorithm::Ketama(_))) && is_twemproxy_server(node.address) {
+            let message = format!(
+                "node {} has a weight in its address: write {{ Address = \"HOST:PORT\", Weight = 1 }}, and any name as Name",
+                quoted(node.address)
+            );
+            self.findings.error(node.line, message);
         }
         for text in [Some(node.address), node.name].into_iter().flatten() {
             if let Some(odd) = text_file::unseen(text) {

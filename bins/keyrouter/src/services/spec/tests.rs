@@ -153,6 +153,13 @@ fn problems_name_their_line() {
             "[[Services]]\nName = 'a'\nNodes = [{Address = 'a', Weight = '2'}]",
             &["f:3: 'Weight' must be a number, not a string"],
         ),
+        (
+            "[[Services]]\nName = 'a'\nAlgorithm = 'ketama'\nNodes = ['c:11211:1']",
+            &[
+                "f:4: node \"c:11211:1\" has a weight in its address: write { Address = \"HOST:PORT\", Weight = 1 }, \
+               and any name as Name",
+            ],
+        ),
         ("Algorithm = 1", &["f:1: 'Algorithm' must be a string, not a whole number"]),
         (
             "\nAlgorithm = 'rung'",

@@ -167,6 +167,28 @@ fn a_service_that_was_never_there_empties_no_file() {
 }
 
 #[test]
+fn a_tag_that_no_instance_ever_had_empties_no_file() {
+    let tags = vec![Tag::new("bleu").unwrap()];
+    let tagged = instances("cache", &[2]).remove(0).with_tags(&tags).unwrap();
+    let mut later = views(&[("cache", &[])]);
+    later.services.insert("cache".to_owned(), Arc::new(ServiceView::confirmed(vec![tagged])));
+
+    for untagged in [rule(ServiceSelection::All), named(&["cache"])] {
+        for before in [PreviousFile { full: true, ..PreviousFile::default() }, remembered(&[("cache", &[1])])]
+        {
+            let rule = RenderRule { tags: tags.clone(), ..untagged.clone() };
+            let mut schedule = RenderSchedule::new(rule, before, at(0));
+            schedule.update(at(0), &views(&[("cache", &[1])]));
+            schedule.tick(at(90_000));
+            assert_eq!((schedule.due_action(at(90_100)), schedule.next()), (None, None));
+
+            schedule.update(at(91_000), &later);
+            assert_eq!(ports(schedule.due_action(at(91_100)), "cache"), Some(vec![2]));
+        }
+    }
+}
+
+#[test]
 fn failures_are_retried_with_a_bounded_back_off() {
     let mut schedule = begun(named(&["a"]), &[("a", &[1])]);
     schedule.update(at(1000), &views(&[("a", &[2])]));
