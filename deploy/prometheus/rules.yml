@@ -238,11 +238,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has too few standbys, so its clients get no answers"
       - alert: StandbyNoSpareCopy
-        expr: standby_runner_standbys_in_sync + 1 == standby_runner_min_copies and standby_runner_primary == 1
+        # A group of `setup --alone` is not meant to have one, and so passes that check.
+        expr: >-
+          standby_runner_standbys_in_sync + 1 == standby_runner_min_copies and standby_runner_primary == 1
+          unless ignoring (check) standby_runner_check_failed{check="spare_copy"} == 0
         for: 15m
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.job }} cannot lose another machine"
+      - alert: StandbyBackupOld
+        expr: standby_runner_backup_age_seconds > 900
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "the backup {{ $labels.backup }} of {{ $labels.job }} is not current: standby-runner status says why"
       - alert: StandbyOutOfSync
         expr: standby_runner_in_sync == 0
         for: 30m

@@ -26,6 +26,7 @@ LAYERS = {
     "consul-client": 1,
     "etcd-gateway": 1,
     "redis-link": 1,
+    "floating-address": 1,
     "transparent-relay": 1,
     "replication": 1,
     "secret-tls": 1,
@@ -39,6 +40,7 @@ LAYERS = {
     "cluster": 2,
     "update-log": 2,
     "runner": 3,
+    "standby-backup": 3,
     "standby-setup": 3,
 }
 BINS = 4

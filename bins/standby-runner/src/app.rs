@@ -37,10 +37,7 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
             "init" => init::run(config, values).await,
             "status" => status::run(config, installed, values).await,
             "exec" => exec::run(config, values, start.arguments.all("job")).await,
-            "backup" => {
-                backup::run(config, argument("dir").as_ref(), values.opt_path(key!("share-with")).as_deref())
-                    .await
-            }
+            "backup" => backup::run(config, values, argument("dir").as_ref()).await,
             "switchover" => primary::switchover(config, values).await,
             "pause" => pause::pause(config).await,
             "resume" => pause::resume(config).await,

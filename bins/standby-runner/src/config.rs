@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use daemon::Failure;
 use daemon::settings::{Address, Key, Problems, Values, key};
+use floating_address::FloatingAddress;
 use gone::lease::Timing;
 use gone::lock::{Id, Lock};
 use managed_service::Service;
@@ -53,6 +54,8 @@ pub(crate) struct RunConfig {
     /// The service sees remote clients as local ones, and the operator has not said that this is fine.
     pub(crate) hides_clients_unasked: bool,
     pub(crate) max_connections: usize,
+    pub(crate) floating_addresses: Vec<FloatingAddress>,
+    pub(crate) on_takeover: Option<String>,
     pub(crate) timing: Timing,
     pub(crate) stop_grace: Duration,
     pub(crate) service: Service,
@@ -288,6 +291,7 @@ impl Reader<'_> {
             && !values.is_set(key!("client-address"))
             && ports.iter().flatten().any(Port::hides_remote_clients);
         let declared = self.declared();
+        let floating_addresses = floating_addresses(values, self.problems);
         let fsync_waits_for_standbys = self.fsync_waits_for_standbys();
         // Consul's sessions last at least ten seconds.
         let seconds = if lock.is_some_and(|lock| lock.address().starts_with("consul")) { 10 } else { 5 };
@@ -305,6 +309,8 @@ impl Reader<'_> {
             client_address: client_address?,
             hides_clients_unasked,
             max_connections: values.opt_integer(key!("max-connections"))?,
+            floating_addresses,
+            on_takeover: values.opt_text(key!("on-takeover")).filter(|line| !line.trim().is_empty()),
             timing,
             stop_grace: values.opt_duration(key!("stop-grace"))?,
             service: service?,
@@ -323,6 +329,13 @@ impl Reader<'_> {
             },
         })
     }
+}
+
+pub(crate) fn floating_addresses(values: &Values, problems: &mut Problems) -> Vec<FloatingAddress> {
+    let key = key!("floating-address");
+    let parse =
+        |text: &String| text.parse().map_err(|problem: String| problems.report(values, key, problem)).ok();
+    values.texts(key).iter().filter_map(parse).collect()
 }
 
 /// A long poll looks like a slow request. So unless the operator has chosen a time, the wait for it and the

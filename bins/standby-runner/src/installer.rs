@@ -6,10 +6,12 @@ use std::path::{Path, PathBuf};
 use anyhow::ensure;
 use daemon::settings::{Key, Problems, Values, key};
 use daemon::{Failure, Start};
+use floating_address::FloatingAddress;
 use managed_service::Service;
 use runner::api::ApiConfig;
-use standby_setup::{Choices, JoinOptions, SetupOptions};
+use standby_setup::{Backup, Choices, JoinOptions, Reachability, SetupOptions};
 
+use crate::backup::restore::Chosen;
 use crate::copy::real_path;
 use crate::coverage::Subject;
 use crate::own_program::this_machine;
@@ -27,6 +29,7 @@ pub struct Config {
     service: Option<Service>,
     address: Option<IpAddr>,
     replaced: Option<IpAddr>,
+    floating_addresses: Vec<FloatingAddress>,
 }
 
 impl daemon::settings::Config for Config {
@@ -54,7 +57,9 @@ impl daemon::settings::Config for Config {
         {
             problems.report(values, key!("secret-file"), error.to_string());
         }
-        Some(Self { service, address, replaced })
+        let floating_addresses =
+            if is_setup { crate::config::floating_addresses(values, problems) } else { Vec::new() };
+        Some(Self { service, address, replaced, floating_addresses })
     }
 }
 
@@ -78,17 +83,27 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
     let group = || values.opt_text(key!("id")).ok_or(Failure::running("no group is set up on this machine"));
 
     let ended = match subcommand {
+        "setup" if values.is_set(key!("from")) => setup_from_backup(config, values, host),
         "setup" => {
             let mut options = setup_options(config, values)?;
             let host = host()?;
             options.service = options.service.as_running()?;
             standby_setup::setup(&host, &options)
         }
+        "join" if values.is_set(key!("backup")) => {
+            let directory = backup_directory(config, values)?;
+            standby_setup::join_as_backup(
+                &host()?,
+                start.arguments.get("token").unwrap_or_default(),
+                &directory,
+            )
+        }
         "join" => {
             let options = join_options(config, values)?;
             standby_setup::join(&host()?, start.arguments.get("token").unwrap_or_default(), &options)
         }
         "token" => standby_setup::print_token(&host()?, &group()?),
+        "leave" if values.switch(key!("only-backup")) => standby_setup::leave_as_backup(&host()?, &group()?),
         "leave" => standby_setup::leave(&host()?, &group()?, values.switch(key!("force"))),
         "recover" => standby_setup::recover(&host()?, &group()?, config.address),
         "dismiss" => standby_setup::dismiss(&host()?, &group()?),
@@ -100,8 +115,20 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
 }
 
 fn setup_options(config: &Config, values: &Values) -> anyhow::Result<SetupOptions> {
-    let service =
-        config.service.clone().ok_or(Failure::usage("name the service with --unit or --compose"))?;
+    let service = config
+        .service
+        .clone()
+        .ok_or(Failure::usage("name the service with --unit or --compose, or its backup with --from"))?;
+    ensure!(
+        !values.is_set(key!("at")),
+        Failure::usage("--at needs a backup: name its directory with --from")
+    );
+
+    let is_alone = values.switch(key!("alone"));
+    ensure!(
+        !is_alone || !values.is_set(key!("lock")),
+        Failure::usage("--alone needs no store: leave out --lock")
+    );
     let advertised = advertised_address(config, values)?;
 
     let mut choices = choices_of_machine(values)?;
@@ -116,7 +143,75 @@ fn setup_options(config: &Config, values: &Values) -> anyhow::Result<SetupOption
         address: config.address.or(advertised.map(|address| address.ip())),
         first_port: advertised.map(|address| address.port()),
         choices,
+        is_alone,
+        reachability: reachability(config, values),
     })
+}
+
+fn reachability(config: &Config, values: &Values) -> Reachability {
+    Reachability {
+        floating_addresses: config.floating_addresses.clone(),
+        on_takeover: values.opt_text(key!("on-takeover")),
+    }
+}
+
+fn setup_from_backup(
+    config: &Config,
+    values: &Values,
+    host: impl FnOnce() -> anyhow::Result<standby_setup::Host>,
+) -> anyhow::Result<()> {
+    let of_service = [
+        key!("unit"),
+        key!("compose"),
+        key!("directories"),
+        key!("ignore"),
+        key!("id"),
+        key!("lock"),
+        key!("secret-file"),
+    ];
+    ensure!(
+        !of_service.into_iter().any(|key| values.is_set(key)),
+        Failure::usage(
+            "--from takes the service and its name from the backup: leave out --unit, --compose, --dir, --ignore, --id, --lock and --secret-file"
+        )
+    );
+    let advertised = advertised_address(config, values)?;
+    let host = host()?;
+
+    let directory = real_path(&values.path(key!("from")))?;
+    let chosen = Chosen::find(&directory, values)?;
+    let description = chosen.state.description().ok_or(Failure::running(
+        "the backup does not say how to run its service, as if that was set up by hand: create a new group from it with \
+         `standby-runner init --from`",
+    ))?;
+
+    let backup = Backup {
+        description,
+        time_in_words: chosen.time_in_words(),
+        arguments_of_init: vec![
+            "--from".into(),
+            text_of(&directory),
+            "--at".into(),
+            chosen.state.mark().exact_time(),
+        ],
+        address: config.address.or(advertised.map(|address| address.ip())),
+        first_port: advertised.map(|address| address.port()),
+        choices: choices_of_machine(values)?,
+        reachability: reachability(config, values),
+    };
+    standby_setup::setup_from(&host, &backup)
+}
+
+fn backup_directory(config: &Config, values: &Values) -> anyhow::Result<PathBuf> {
+    let is_for_member =
+        values.switch(key!("witness")) || config.replaced.is_some() || config.address.is_some();
+    ensure!(
+        !is_for_member && choices_of_machine(values)?.is_empty(),
+        Failure::usage(
+            "a backup is no member of the group, and listens nowhere: leave out all flags but --backup and --yes"
+        )
+    );
+    Ok(real_path(&values.path(key!("backup")))?)
 }
 
 fn ignored_paths(values: &Values) -> Result<Vec<PathBuf>, Failure> {

@@ -10,15 +10,17 @@
 //! | [`app`] | chooses the subcommand |
 //! | `run` | the daemon |
 //! | [`installer`], `own_program` | passes `setup`, `join` and their like to the crate `standby-setup`; what that needs of this one |
+//! | [`backup`] | connects the crate `standby-backup` to the primary and to the command line |
 //! | `commands` | all other subcommands |
 //! | `copy`, `store` | the state directory; the group's record |
 //! | [`protocol`], `peer` | what machines say to each other; how it travels |
 //! | [`mount_watchdog`], [`stage`] | helper processes: one lets a killed runner end, and one adds a directory to the mirror |
-//! | `replica` | the receiving end of a mirror, for a standby or a backup |
+//! | `replica` | the receiving end of a mirror, for a standby |
 
 #![forbid(unsafe_code)]
 
 pub mod app;
+pub mod backup;
 mod commands;
 mod config;
 mod copy;

@@ -10,6 +10,7 @@ use anyhow::{Context, anyhow, bail};
 use gone::lock::Id;
 use standby::Record;
 use standby::status::Status;
+use standby_backup::{Archive, Follower};
 use standby_setup::{CopyState, Host, Runner};
 use tokio::runtime::Handle;
 
@@ -17,7 +18,7 @@ use crate::commands::ask_machine;
 use crate::copy::{self, LocalCopy};
 use crate::peer::Keys;
 use crate::store::{COMMAND_TIMEOUT, Store};
-use crate::{last_record, reached};
+use crate::{backup, last_record, reached};
 
 /// See [`standby_setup::this_machine`].
 pub(crate) fn this_machine(runtime: &Handle, is_confirmed: bool) -> Host {
@@ -90,6 +91,31 @@ impl Runner for OwnProgram {
 
     fn last_record(&self, state_dir: &Path) -> anyhow::Result<Option<Record>> {
         last_record::read(state_dir)
+    }
+
+    fn check_backup_directory(&self, id: &str, directory: &Path) -> anyhow::Result<()> {
+        backup::follow::check_is_not_mirrored(directory)?;
+        Follower::check_directory(directory, id)
+    }
+
+    fn backup_time(&self, directory: &Path) -> Option<i64> {
+        Some(Archive::open(directory).ok()?.timeline().ok()?.newest()?.mark().time)
+    }
+
+    fn forget_followed_group(&self, directory: &Path) -> anyhow::Result<()> {
+        backup::known::forget_group(directory)
+            .with_context(|| format!("cannot write to {}", directory.display()))
+    }
+
+    fn forget_backup(
+        &self,
+        id: &str,
+        secret_file: &Path,
+        directory: &Path,
+        machines: Vec<String>,
+    ) -> anyhow::Result<bool> {
+        let keys = Keys::read(secret_file, &Id::new(id).map_err(anyhow::Error::msg)?)?;
+        Ok(self.runtime.block_on(backup::forget(&keys, directory, machines)))
     }
 
     fn is_bookkeeping(&self, name: &str) -> bool {

@@ -13,8 +13,9 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use mirror::{Checksum, Doubt, History, Milestone, Point, Region, RelativePath, Scope};
 use serde::{Deserialize, Serialize};
-pub use standby::status::{Comparison, Progress};
+pub use standby::status::{Backup, Comparison, Progress};
 use standby::{Amendments, Hello, Id, Position, Report, Room};
+use standby_backup::Mark;
 
 pub use crate::service_details::{Concern, Finding, ServiceDetails, ServiceState};
 pub use crate::setup::Setup;
@@ -23,6 +24,8 @@ pub use crate::setup::Setup;
 pub const PATH: &str = "/standby/1";
 /// Only the refusal of a switchover that lacks a successor has these words, in every version.
 pub(crate) const READY_TO_TAKE_OVER: &str = "in sync and ready to take over";
+/// The refusal of a backup that follows an earlier group of the same name.
+pub(crate) const OTHER_GROUP: &str = "it belongs to another group of that name";
 const LARGEST_FRAME: usize = 2 << 20;
 const REGIONS_AT_ONCE: usize = 128;
 
@@ -37,8 +40,17 @@ pub enum Call {
     Status,
     /// A standby connects. [`Order`]s and [`Reply`]s follow.
     Follow { group: Id, hello: Hello, setup: Option<Setup> },
-    /// Like `Follow`, up to the end of one refill.
+    /// Like `Follow`, up to the end of one refill, which compares everything. Versions up to 0.4 know no other call
+    /// for a backup.
     Backup,
+    /// Answered with [`Heard`].
+    ReportBackup(BackupReport),
+    /// Takes the backup with this name out of the record.
+    ForgetBackup(String),
+    /// Answered with an [`Introduction`]. The installer's description of the service follows, without frames.
+    Introduce,
+    /// Answered with whether the primary can do that. If so, compressed [`Order`]s follow.
+    FeedBackup { group: Id, feed: Feed },
     /// Answered once the service has accepted the client. Its bytes follow, without frames.
     Relay(Client),
     /// A command begins on the mount of this epoch. One more frame says that it has ended, and is answered when
@@ -64,6 +76,46 @@ pub enum Call {
     FetchFile(PathBuf),
     /// Such a file follows as JSON, without frames.
     ReadFile(PathBuf),
+}
+
+/// What a backup wants of the primary.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum Feed {
+    /// A refill, which ends with `Follow`.
+    OneCopy,
+    /// A refill, which ends with a `Mark`, and then the changes and their marks.
+    CatchUp,
+    /// The changes after this position, and their marks.
+    Resume(Position),
+    /// A comparison with a copy of this position. It ends with `Discard` if that is damaged, and else with `Follow`.
+    Audit(Position),
+}
+
+/// What a backup that follows says of itself, about once a second.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct BackupReport {
+    /// `None` until it knows which group it follows.
+    pub group: Option<Id>,
+    pub name: String,
+    /// That of its newest state, in milliseconds since 1970.
+    pub time: Option<i64>,
+    pub problem: Option<String>,
+}
+
+/// A machine's answer to a [`BackupReport`].
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Heard {
+    /// The number changes when a new [`Introduction`] is worth asking for.
+    ByPrimary(u64),
+    /// One of these machines may be the primary.
+    ByOther(Vec<String>),
+}
+
+/// What a backup needs to know of its group.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Introduction {
+    pub group: Id,
+    pub machines: Vec<String>,
 }
 
 /// What a machine has at a path.
@@ -147,6 +199,8 @@ pub enum Order<'a> {
     Rescue { is_last: bool },
     /// Send each `Doubt` that power cuts have left since the copy last had a position, and then `Done`.
     Doubts,
+    /// Only for a backup: the changes so far lead to this state.
+    Mark(Mark),
 }
 
 /// From a standby to the primary.
@@ -201,6 +255,11 @@ pub struct Details {
     #[serde(default)]
     pub unreached: Vec<String>,
     pub standbys: Vec<StandbyDetails>,
+    #[serde(default)]
+    pub backups: Vec<Backup>,
+    /// Why a floating address or `on-takeover` does not lead clients to this machine, or could not.
+    #[serde(default)]
+    pub address_troubles: Vec<String>,
 }
 
 impl Details {

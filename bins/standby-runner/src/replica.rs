@@ -14,11 +14,11 @@ use crate::peer::{Receiver, Sender, Stream};
 use crate::protocol::Reply;
 
 /// Both ends of a backup say this.
-pub(crate) const BACKUP_TOO_SLOW: &str = "the service changes its files faster than the backup receives them: run \
-    `standby-runner backup` on the primary, over a faster link or at a quieter time";
+pub(crate) const BACKUP_TOO_SLOW: &str = "the service changes its files faster than the backup receives them: use a \
+    faster link or disk, or wait for a quieter time";
 
 const HEARTBEAT: Duration = Duration::from_millis(200);
-const CHECKSUMS_AT_ONCE: usize = 128;
+pub(crate) const CHECKSUMS_AT_ONCE: usize = 128;
 
 pub(crate) struct Replica {
     pub(crate) applier: Applier,

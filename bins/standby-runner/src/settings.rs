@@ -1,5 +1,8 @@
 //! The settings table: every flag, environment variable and file key of standby-runner.
 
+mod backup;
+mod installer;
+
 use daemon::settings::{Api, Argument, Kind, Program, Setting, Subcommand, Unit, Uses};
 use runner::{command, health, lease, service};
 
@@ -9,12 +12,34 @@ pub static PROGRAM: Program = Program {
                standby-runner setup --compose /srv/wiki/compose.yml\n\
                standby-runner status --watch\n\
                standby-runner switchover\n\
-               standby-runner backup /var/backups/monday",
+               standby-runner join TOKEN --backup /var/backups/wiki\n\
+               standby-runner restore --at '10 minutes ago' --into /srv/before",
     settings: SETTINGS,
     shared: &[runner::api::SETTINGS],
     subcommands: &[
-        SETUP, JOIN, TOKEN, LEAVE, RECOVER, INVITE, DISMISS, INIT, RUN, STATUS, PROTECT, IGNORE, SWITCHOVER,
-        PAUSE, RESUME, EXEC, RELOAD, BACKUP, VERIFY, REMOVE, MIN_COPIES, PROMOTE,
+        installer::SETUP,
+        installer::JOIN,
+        installer::TOKEN,
+        installer::LEAVE,
+        installer::RECOVER,
+        installer::INVITE,
+        installer::DISMISS,
+        INIT,
+        RUN,
+        STATUS,
+        PROTECT,
+        IGNORE,
+        SWITCHOVER,
+        PAUSE,
+        RESUME,
+        EXEC,
+        RELOAD,
+        backup::BACKUP,
+        backup::RESTORE,
+        VERIFY,
+        REMOVE,
+        MIN_COPIES,
+        PROMOTE,
     ],
     subcommand_required: true,
     find_config: Some(crate::group_file::find),
@@ -29,6 +54,9 @@ pub static PROGRAM: Program = Program {
         extra: &[
             "# The command shares this unit, and many programs expect the usual limit of open files.",
             "LimitNOFILE=1024:524288",
+            "# To announce a floating address.",
+            "CapabilityBoundingSet=CAP_NET_RAW",
+            "RestrictAddressFamilies=AF_PACKET",
             "# The runner itself deals with a command that ran out of memory.",
             "OOMPolicy=continue",
             "# SIGTERM goes only to the runner, which stops the command gracefully; the final SIGKILL goes to all.",
@@ -67,11 +95,6 @@ const STORE_FLAGS: &[&str] = &["id", "lock"];
 const GROUP_FLAGS: &[&str] = &["id", "lock", "secret-file"];
 
 const USES_GROUP_AND_COPY: Uses = Uses::only(&[GROUP_FLAGS, &["state-dir"]]);
-const USES_INSTALLED_GROUP: Uses =
-    Uses::only(&[&["id"]]).refusing_the_rest("it follows the settings of the group that --id names");
-
-const EDIT_AFTERWARDS: &str = "set that afterwards, in the group's file in /etc/standby-runner";
-const COMES_FROM_GROUP: &str = "leave that out, since it comes from the group";
 
 /// A subcommand that calls the machines of a group.
 const fn subcommand(name: &'static str, about: &'static str) -> Subcommand {
@@ -116,6 +139,35 @@ const USER: Setting = setting("user", Kind::Text, CHILD, "Run the command as thi
     .value_name("USER[:GROUP]")
     .default_note("the runner's")
     .at_start();
+
+const FLOATING_ADDRESS: Setting = setting(
+    "floating-address",
+    Kind::Texts,
+    CLIENTS,
+    "A free address of the machines' subnet, which the primary takes and announces",
+)
+.value_name("IP")
+.at_start();
+
+const ON_TAKEOVER: Setting = setting(
+    "on-takeover",
+    Kind::Text,
+    CLIENTS,
+    "A line for `sh -c`, which each new primary repeats until it succeeds",
+)
+.value_name("LINE")
+.at_start();
+
+const YES: Setting = option(
+    "yes",
+    Kind::Switch,
+    "Do not ask before changing anything; `setup` mirrors what is in doubt, if that is safe",
+);
+
+const AT: Setting =
+    option("at", Kind::Text, "The time in a backup, such as '2027-01-05 14:03:20' or '10 minutes ago'")
+        .value_name("TIME")
+        .default_note("its newest");
 
 const RUN: Subcommand = Subcommand {
     uses: Uses::ALL,
@@ -166,6 +218,8 @@ const RUN: Subcommand = Subcommand {
             "How long a connection waits for the service, or an answer for the standbys",
         )
         .default("2m"),
+        FLOATING_ADDRESS,
+        ON_TAKEOVER,
         setting(
             "expiry",
             Kind::WAIT,
@@ -237,100 +291,6 @@ const RUN: Subcommand = Subcommand {
     )
 };
 
-const YES: Setting = option(
-    "yes",
-    Kind::Switch,
-    "Do not ask before changing anything; `setup` mirrors what is in doubt, if that is safe",
-);
-
-const ADDRESS: Setting =
-    option("address", Kind::Text, "The IP address at which the other machines reach this one")
-        .value_name("IP")
-        .default_note("that of its route to them");
-
-const SETUP: Subcommand = Subcommand {
-    uses: Uses::only(&[GROUP_FLAGS, &["state-dir", "advertise"], runner::api::FLAGS])
-        .refusing_the_rest(EDIT_AFTERWARDS),
-    settings: &[
-        service::UNIT,
-        service::COMPOSE,
-        DIRECTORIES,
-        option("ignore", Kind::Texts, "Leave this path with each machine, or let a container lose it")
-            .value_name("PATH"),
-        ADDRESS,
-        YES,
-    ],
-    ..subcommand(
-        "setup",
-        "Begin a group on the machine on which the service runs, and print the line to join with",
-    )
-};
-
-const JOIN: Subcommand = Subcommand {
-    uses: Uses::only(&[&["state-dir"], runner::api::FLAGS])
-        .refusing(&[
-            ("id", COMES_FROM_GROUP),
-            ("lock", COMES_FROM_GROUP),
-            ("secret-file", COMES_FROM_GROUP),
-            ("advertise", "name this machine with --address"),
-        ])
-        .refusing_the_rest(EDIT_AFTERWARDS),
-    settings: &[
-        option(
-            "replace",
-            Kind::Text,
-            "Take the place of this machine: a lost one, or this one as it was before",
-        )
-        .value_name("IP"),
-        option(
-            "witness",
-            Kind::Switch,
-            "Run only a member of etcd, as the third beside two machines with the data",
-        ),
-        ADDRESS,
-        YES,
-    ],
-    arguments: &[Argument::required("token", "As `setup` or `token` has printed it")],
-    ..subcommand("join", "Add this machine to a group")
-};
-
-const TOKEN: Subcommand = Subcommand {
-    uses: USES_INSTALLED_GROUP,
-    ..subcommand("token", "Print a new line with which a machine can join")
-};
-
-const LEAVE: Subcommand = Subcommand {
-    uses: USES_INSTALLED_GROUP,
-    settings: &[
-        option(
-            "force",
-            Kind::Switch,
-            "Ask neither the store nor another machine, and keep this machine's copy",
-        ),
-        YES,
-    ],
-    ..subcommand("leave", "Take this machine out of its group; the last one runs the service as before")
-};
-
-const INVITE: Subcommand = Subcommand {
-    uses: USES_INSTALLED_GROUP,
-    ..subcommand("invite", "Serve the machines that join; `setup` and `token` start it as a unit")
-};
-
-const RECOVER: Subcommand = Subcommand {
-    uses: USES_INSTALLED_GROUP,
-    settings: &[ADDRESS.default_note("its address so far, if it still has that"), YES],
-    ..subcommand("recover", "Go on with this machine alone, from its copy, with a new store and new secrets")
-};
-
-const DISMISS: Subcommand = Subcommand {
-    uses: USES_INSTALLED_GROUP,
-    ..subcommand(
-        "dismiss",
-        "Stop the machines that were left behind, if they return; `recover` starts it as a unit",
-    )
-};
-
 const INIT: Subcommand = Subcommand {
     uses: Uses::only(&[STORE_FLAGS, &["state-dir"]]),
     settings: &[
@@ -339,6 +299,7 @@ const INIT: Subcommand = Subcommand {
             Kind::Path,
             "Begin with a copy of this directory: a stopped service's data, or a backup",
         ),
+        AT,
         option(
             "min-copies",
             Kind::Integer { min: 1, max: 9 },
@@ -458,25 +419,17 @@ const RELOAD: Subcommand = Subcommand {
     ..subcommand("reload", "Send the service its reload signal, wherever it runs")
 };
 
-const BACKUP: Subcommand = Subcommand {
-    uses: USES_GROUP_AND_COPY,
-    settings: &[option(
-        "share-with",
-        Kind::Path,
-        "An earlier backup on the same file system: link to its unchanged files, and fetch only what differs",
-    )],
-    arguments: &[Argument::required("dir", "A new or empty directory")],
-    ..subcommand("backup", "Copy the files as they are at one moment, while clients work")
-};
-
 const VERIFY: Subcommand = Subcommand {
     uses: USES_GROUP_AND_COPY,
     ..subcommand("verify", "Compare all copies now, and refill one that differs")
 };
 
 const REMOVE: Subcommand = Subcommand {
-    arguments: &[Argument::required("address", "Its address, as status shows it")],
-    ..subcommand("remove", "Forget a machine that is gone for good, and its member of the group's etcd")
+    arguments: &[Argument::required("address", "Its address, or a backup's name, as status shows it")],
+    ..subcommand(
+        "remove",
+        "Forget a backup or a machine that is gone for good, and its member of the group's etcd",
+    )
 };
 
 const MIN_COPIES: Subcommand = Subcommand {

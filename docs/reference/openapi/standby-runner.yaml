@@ -324,6 +324,33 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/Standby'
+        backups:
+          type: array
+          description: On the primary, the backups that follow the group.
+          items:
+            $ref: '#/components/schemas/Backup'
+        address_troubles:
+          type: array
+          description: Why it lacks a floating address or could not get it, or why `on-takeover` has not succeeded.
+          items:
+            type: string
+    Backup:
+      type: object
+      required:
+        - name
+        - age_seconds
+        - problem
+      properties:
+        name:
+          type: string
+          description: Its machine and its directory, as HOST:DIR.
+        age_seconds:
+          type: integer
+          nullable: true
+          description: The age of its newest state. Null until it has its first copy.
+        problem:
+          type: string
+          nullable: true
     Standby:
       type: object
       required:

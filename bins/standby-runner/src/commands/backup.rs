@@ -4,18 +4,40 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use anyhow::{Context, anyhow, ensure};
-use mirror::{Change, SharedCopy, Tree};
+use daemon::Failure;
+use daemon::settings::{Values, key};
+use mirror::{Change, Tree};
+use standby::Position;
+use standby_backup::Draft;
 use standby_setup::{HumanBytes, ProgressBar, byte_counter, spinner};
 
+use super::backup_index::{self, Entry};
 use super::group::{Group, say};
 use super::progress;
+use crate::backup::orders::{Orders, Refilled};
 use crate::config::Config;
 use crate::copy::real_path;
 use crate::mount_name::mount_name;
-use crate::protocol::{self, Call, Order, Reply};
-use crate::replica::{BACKUP_TOO_SLOW, Replica, unexpected};
+use crate::peer::Keys;
+use crate::protocol::{self, Feed, Order, unix_time};
+use crate::replica::{BACKUP_TOO_SLOW, unexpected};
 
-pub(crate) async fn run(config: &Config, dir: &Path, earlier: Option<&Path>) -> anyhow::Result<()> {
+/// A backup of which the new one shares the unchanged files.
+struct Earlier {
+    path: PathBuf,
+    tree: Tree,
+}
+
+pub(crate) async fn run(config: &Config, values: &Values, dir: &Path) -> anyhow::Result<()> {
+    let of_follower = [key!("machines"), key!("keep-changes"), key!("keep-days"), key!("copy-every")];
+    ensure!(
+        !values.switch(key!("follow")) && !of_follower.into_iter().any(|key| values.is_set(key)),
+        Failure::usage(
+            "--machine, --keep-changes, --keep-days and --copy-every need the flag --follow: add it, or leave them out"
+        )
+    );
+
+    let earlier = values.opt_path(key!("share-with"));
     let group = Group::find(config).await?;
     let dir = real_path(dir)?;
     let shown = dir.display();
@@ -28,18 +50,23 @@ pub(crate) async fn run(config: &Config, dir: &Path, earlier: Option<&Path>) -> 
         "{shown} is a mount point: name a new directory inside it"
     );
     check_is_outside_group(config, &group, &dir)?;
-    let earlier = earlier.map(|earlier| open_earlier(config, &group, earlier, &dir)).transpose()?.flatten();
+    let earlier = earlier.map(|earlier| open_earlier(config, &group, &earlier, &dir)).transpose()?.flatten();
 
     // It gets its name last, so that half a backup is never taken for a whole one.
     let partial = dir.with_added_extension(format!("partial-{:08x}", rand::random::<u32>()));
     let written = async {
         fs::create_dir_all(&partial)?;
         let tree = Tree::open(&partial)?;
-        let received = fill(config, &group, tree.clone(), earlier).await?;
+        let (received, entry) = fill(config, &group, tree.clone(), earlier).await?;
 
         tree.sync()?;
         fs::rename(&partial, &dir)?;
         tree.sync()?;
+
+        // Without it, the next backup only takes longer.
+        if let Err(error) = backup_index::add(&dir, &tree, entry) {
+            tracing::warn!(%error, "cannot note this backup's position, so the next one compares all files");
+        }
         anyhow::Ok(received)
     };
     let written = written.await.inspect_err(|_| drop(fs::remove_dir_all(&partial)));
@@ -65,7 +92,12 @@ fn check_is_outside_group(config: &Config, group: &Group, dir: &Path) -> anyhow:
 }
 
 /// `None` if it does not exist, so that one line serves a nightly job from its first night on.
-fn open_earlier(config: &Config, group: &Group, earlier: &Path, new: &Path) -> anyhow::Result<Option<Tree>> {
+fn open_earlier(
+    config: &Config,
+    group: &Group,
+    earlier: &Path,
+    new: &Path,
+) -> anyhow::Result<Option<Earlier>> {
     let earlier = real_path(earlier)?;
     let shown = earlier.display();
     if !earlier.try_exists().with_context(|| format!("cannot read {shown}: check --share-with"))? {
@@ -83,30 +115,47 @@ fn open_earlier(config: &Config, group: &Group, earlier: &Path, new: &Path) -> a
         !new.starts_with(&earlier),
         "the new backup would lie inside {shown}: name an earlier backup itself in --share-with"
     );
-    Ok(Some(Tree::open(&earlier).with_context(|| format!("cannot use {shown} as an earlier backup"))?))
+    let tree = Tree::open(&earlier).with_context(|| format!("cannot use {shown} as an earlier backup"))?;
+    Ok(Some(Earlier { path: earlier, tree }))
 }
 
-/// Returns how many bytes it has received.
-async fn fill(config: &Config, group: &Group, tree: Tree, earlier: Option<Tree>) -> anyhow::Result<u64> {
-    let shared = match earlier {
-        Some(earlier) => Some(link_to(earlier, tree.clone()).await?),
-        None => None,
-    };
+/// Returns how many bytes it has received, and what the index should say of the new backup.
+async fn fill(
+    config: &Config,
+    group: &Group,
+    tree: Tree,
+    earlier: Option<Earlier>,
+) -> anyhow::Result<(u64, Entry)> {
+    let id = group.record.group;
+    let known = earlier.as_ref().and_then(|earlier| backup_index::find(&earlier.path, &earlier.tree, id));
 
-    // Nobody knows in advance how much differs.
-    let progress = match shared {
-        Some(_) => byte_counter("comparing, and copying what differs"),
-        None => progress::over_the_data(config, "copying", 1).await,
+    let (mut draft, progress) = match earlier {
+        // Nobody knows in advance how much differs.
+        Some(earlier) => {
+            (link_to(earlier.tree, tree).await?, byte_counter("comparing, and copying what differs"))
+        }
+        None => (Draft::of_its_own(tree), progress::over_the_data(config, "copying", 1).await),
     };
-    let ((), stream) = group.call_primary(&Call::Backup).await?;
-    Ok(Replica::run(tree, stream, move |replica| receive(replica, shared, &progress)).await?)
+    if let Some(known) = known {
+        draft.set_position(known.position);
+    }
+
+    let keys = group.keys.clone();
+    let primary = group.primary()?.to_owned();
+    let mut target = Target { draft, progress };
+    threads::blocking(move || {
+        let position = receive(&keys, &primary, id, &mut target)?;
+        let compared = known.map_or_else(unix_time, |known| known.compared);
+        Ok((target.progress.position(), Entry { group: id, position, compared }))
+    })
+    .await
 }
 
-async fn link_to(earlier: Tree, new: Tree) -> anyhow::Result<SharedCopy> {
+async fn link_to(earlier: Tree, new: Tree) -> anyhow::Result<Draft> {
     let _progress = spinner("linking to the earlier backup");
-    let shared = threads::blocking(move || SharedCopy::begin(&earlier, new)).await;
+    let draft = threads::blocking(move || Draft::sharing(&earlier, new)).await;
 
-    shared.map_err(|error| {
+    draft.map_err(|error| {
         let advice = match error.kind() {
             io::ErrorKind::CrossesDevices => "put both on one file system",
             _ => "run this as root, and keep that backup until this one is done",
@@ -115,29 +164,39 @@ async fn link_to(earlier: Tree, new: Tree) -> anyhow::Result<SharedCopy> {
     })
 }
 
-fn receive(mut replica: Replica, mut shared: Option<SharedCopy>, progress: &ProgressBar) -> io::Result<u64> {
-    let mut rounds = 0;
-    loop {
-        let frame = replica.frame().map_err(|error| explain_end(&error, rounds))?;
-        match protocol::decode(&frame)? {
-            Order::Refill => {}
-            Order::Scan(after) => replica.begin_scan(after),
-            Order::Checksums => replica.send_checksums(),
-            Order::Change { change, .. } => {
-                let change = Change::decode(change)?;
-                match &mut shared {
-                    Some(shared) => shared.apply(&change, &mut replica.applier)?,
-                    None => replica.applier.apply(&change)?,
-                }
-                progress.inc(frame.len() as u64);
-            }
-            Order::Flush => {
-                rounds += 1;
-                replica.reply(&Reply::Done).map_err(|error| explain_end(&error, rounds))?;
-            }
-            Order::Follow(_) => return Ok(progress.position()),
-            _ => return Err(unexpected()),
+struct Target {
+    draft: Draft,
+    progress: ProgressBar,
+}
+
+impl Refilled for Target {
+    fn draft(&mut self) -> io::Result<&mut Draft> {
+        Ok(&mut self.draft)
+    }
+
+    fn apply(&mut self, encoded: &[u8]) -> io::Result<()> {
+        self.progress.inc(encoded.len() as u64);
+        self.draft.refill(&Change::decode(encoded)?)
+    }
+}
+
+fn receive(keys: &Keys, primary: &str, group: standby::Id, target: &mut Target) -> anyhow::Result<Position> {
+    let asked = match Orders::ask_for(Feed::OneCopy, keys, primary, group) {
+        // That is all that a version up to 0.4 says to a call which it does not know.
+        Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {
+            Orders::ask_old_version(keys, primary)
         }
+        asked => asked.and_then(|orders| orders.ok_or_else(unexpected)),
+    };
+    let mut orders = asked.with_context(|| format!("cannot get the files from the primary {primary}"))?;
+
+    let last = orders.take_refill(target).map_err(|error| match error.kind() {
+        io::ErrorKind::ConnectionAborted => explain_end(&error, orders.rounds),
+        _ => error,
+    })?;
+    match protocol::decode(&last)? {
+        Order::Follow(position) => Ok(position),
+        _ => Err(unexpected().into()),
     }
 }
 

@@ -71,8 +71,7 @@ impl Group {
 
     pub(super) async fn call_primary<T: DeserializeOwned>(&self, call: &Call) -> anyhow::Result<(T, Stream)> {
         let primary = self.primary()?;
-        let purpose = if matches!(call, Call::Backup) { Purpose::Backup } else { Purpose::Calls };
-        let peer = Peer::connect(&self.keys, primary, purpose).await;
+        let peer = Peer::connect(&self.keys, primary, Purpose::Calls).await;
         let peer = peer.with_context(|| format!("cannot reach the primary {primary}"))?;
         peer.call(call).await.with_context(|| format!("the primary {primary} cannot do that"))
     }
@@ -106,6 +105,13 @@ impl Survey {
     /// Whether this is a trial, in which a "machine" is only a runner.
     pub(crate) fn is_on_one_host(&self) -> bool {
         self.machines.windows(2).all(|pair| share_host(&pair[0].0, &pair[1].0))
+    }
+
+    /// Whether the group is meant to have one machine: no other could reach its store, and responses wait for none.
+    pub(crate) fn is_alone(&self) -> bool {
+        let has_local_store =
+            |primary: &Details| primary.store.as_ref().is_some_and(|store| store.starts_with("file:"));
+        self.machines.len() == 1 && self.record.min_copies == 1 && self.primary().is_some_and(has_local_store)
     }
 
     /// A machine as the primary sees it.

@@ -9,8 +9,10 @@ use daemon::settings::{Values, key};
 use managed_service::{Options, Plan};
 use mirror::{LiveCopy, Tree};
 use standby::{Id, Position, Record};
+use standby_backup::Archive;
 
 use super::group::say;
+use crate::backup::restore::Chosen;
 use crate::config::{Config, InitConfig};
 use crate::copy::{DATA, LocalCopy, real_path};
 use crate::layout::Layout;
@@ -32,22 +34,36 @@ pub(crate) async fn run(config: &Config, values: &Values) -> anyhow::Result<()> 
          store has lost that group",
         dir.display()
     );
-    check_sources(config, init, from.as_deref())?;
+    let backup = from
+        .as_deref()
+        .filter(|from| Archive::is_at(from))
+        .map(|from| Chosen::find(from, values))
+        .transpose()?;
+    ensure!(
+        backup.is_some() || !values.is_set(key!("at")),
+        Failure::usage("--at needs a backup that has followed a service: name its directory with --from")
+    );
+    check_sources(config, init, from.as_deref(), backup.is_some())?;
     let plan = plan_of_service(config, init, values.switch(key!("live")))?;
 
     let copy = LocalCopy::open(dir)?;
     let record = Record::new(Id::of(rand::random()), copy.id, values.integer(key!("min-copies")));
     gone::keeper::create_released(config.lock.as_ref(), id, COMMAND_TIMEOUT).await?;
+    let filled = match &backup {
+        Some(backup) => restore(config, &copy, init, backup, plan).await,
+        None => fill(&copy, init, from.as_deref(), plan).await,
+    };
     // The directory was empty, and must be so again for the next attempt.
-    fill(&copy, init, from.as_deref(), plan)
-        .await
-        .inspect_err(|_| drop(std::fs::remove_dir_all(copy.path().join(DATA))))?;
+    filled.inspect_err(|_| drop(std::fs::remove_dir_all(copy.path().join(DATA))))?;
     // The record comes last, so that no group exists whose data is not on disk.
     copy.mark(|marks| marks.accept(&record))?;
     copy.complete(Position { epoch: 0, number: 0 })?;
     copy.close()?;
     ensure!(store.write(&record).await?, "{exists}, since a moment ago: remove {} to join it", dir.display());
 
+    if let Some(backup) = backup {
+        say(format!("Restored the files of {}.", backup.time_in_words()))?;
+    }
     if record.min_copies == 1 {
         say(super::record::RISK_OF_ONE_COPY)?;
     }
@@ -68,9 +84,15 @@ pub(crate) async fn run(config: &Config, values: &Values) -> anyhow::Result<()> 
     ))
 }
 
-fn check_sources(config: &Config, init: &InitConfig, from: Option<&Path>) -> anyhow::Result<()> {
+fn check_sources(
+    config: &Config,
+    init: &InitConfig,
+    from: Option<&Path>,
+    is_archive: bool,
+) -> anyhow::Result<()> {
     let layout = Layout::of_directories(config.id.as_str(), init.directories.clone());
-    if let Some(backup) = from.filter(|from| from.is_dir() && layout.mismatch(from).is_some()) {
+    if let Some(backup) = from.filter(|from| !is_archive && from.is_dir() && layout.mismatch(from).is_some())
+    {
         bail!(
             "{} does not have exactly the configured directories under their whole paths, as a backup of such a group \
              has: leave out --from to copy them from their places",
@@ -137,12 +159,37 @@ async fn fill(
         copies.push(begin().with_context(|| failed(source))?);
     }
 
-    if let Some(plan) = plan {
-        // This also keeps a boot from starting the service on its own files, which the group is about to replace.
-        let managed = plan.install()?;
-        runner::service::inspect(&managed, Arc::new(Path::to_owned)).await;
-        let running = managed.running_parts()?;
-        ensure!(running.is_empty(), "cannot stop {}: stop it by hand, and run this again", running.join(" "));
-    }
+    stop_service(plan).await?;
     sources.iter().zip(copies).try_for_each(|(source, copy)| copy.finish().with_context(|| failed(source)))
+}
+
+async fn restore(
+    config: &Config,
+    copy: &LocalCopy,
+    init: &InitConfig,
+    backup: &Chosen,
+    plan: Option<Plan>,
+) -> anyhow::Result<()> {
+    let data = copy.path().join(DATA);
+    let progress = standby_setup::spinner("restoring");
+    backup.archive.restore(&backup.state, &data, &backup.clock)?;
+    drop(progress);
+
+    let layout = Layout::of_directories(config.id.as_str(), init.directories.clone());
+    if let Some(mismatch) = layout.mismatch(&data) {
+        bail!("the backup does not fit the configured directories, because {mismatch}");
+    }
+    stop_service(plan).await
+}
+
+async fn stop_service(plan: Option<Plan>) -> anyhow::Result<()> {
+    let Some(plan) = plan else { return Ok(()) };
+
+    // This also keeps a boot from starting the service on its own files, which the group is about to replace.
+    let managed = plan.install()?;
+    runner::service::inspect(&managed, Arc::new(Path::to_owned)).await;
+
+    let running = managed.running_parts()?;
+    ensure!(running.is_empty(), "cannot stop {}: stop it by hand, and run this again", running.join(" "));
+    Ok(())
 }

@@ -1,6 +1,7 @@
 //! The subcommands other than `run`.
 
 pub(crate) mod backup;
+mod backup_index;
 mod checks;
 mod compared_files;
 pub(crate) mod exec;

@@ -301,7 +301,10 @@ async fn say_what_is_left(config: &Config, group: &mut Group) -> anyhow::Result<
     let end = Instant::now() + LONGEST_SETTLING;
     loop {
         group.record = group.store.existing().await?;
-        match checks::advice(&status::run_checks(config, &group.keys, group.record.clone()).await) {
+        let is_alone = group.survey().await.is_alone();
+        let checks = status::run_checks(config, &group.keys, group.record.clone()).await;
+
+        match checks::advice(&checks, is_alone) {
             Ok(sentence) => return say(sentence),
             Err(sentence) if Instant::now() >= end => {
                 return say(format!("That is recorded, and `status` says:\n{sentence}"));

@@ -31,6 +31,10 @@ pub(crate) async fn remove(
     installed: Option<&InstalledGroup>,
     address: &str,
 ) -> anyhow::Result<()> {
+    if let Some(name) = remove_backup(config, address).await? {
+        return say(format!("Removed the backup {name}. If it still runs, it adds itself again."));
+    }
+
     let had_copy = match remove_copy(config, address).await {
         // A machine can be lost between its `join` and the group's start.
         Err(error) if error.is::<NoGroup>() && installed.is_some() => false,
@@ -49,6 +53,31 @@ pub(crate) async fn remove(
         say("Its member of etcd is removed too. To come back, it has to join again.")?;
     }
     Ok(())
+}
+
+/// Returns the backup's whole name, if `given` is that, or the name of a machine that has one backup and no copy.
+async fn remove_backup(config: &Config, given: &str) -> anyhow::Result<Option<String>> {
+    if ip_of(given).is_some() {
+        return Ok(None);
+    }
+
+    let mut store = Store::new(config, COMMAND_TIMEOUT)?;
+    let mut record = store.existing().await?;
+    let is_on_that_host = |name: &&String| name.split_once(':').is_some_and(|(host, _)| host == given);
+    let has_copy = record.copies.values().any(|address| is_on_that_host(&address));
+
+    let named: Vec<String> = record
+        .backups
+        .keys()
+        .filter(|name| *name == given || !has_copy && is_on_that_host(name))
+        .cloned()
+        .collect();
+    ensure!(named.len() <= 1, "{given} has the backups {}: name one of them", named.join(" and "));
+    let Some(name) = named.into_iter().next() else { return Ok(None) };
+
+    record.backups.remove(&name);
+    write(&mut store, &record).await?;
+    Ok(Some(name))
 }
 
 /// Returns whether the record had this machine.

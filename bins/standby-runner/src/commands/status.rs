@@ -15,9 +15,10 @@ use super::compared_files::ComparedFiles;
 use super::group::{Group, Survey, say};
 use super::store_members::StoreMembers;
 use super::takeover;
+use crate::backup::restore::age_in_words;
 use crate::config::Config;
 use crate::peer::Keys;
-use crate::protocol::{Answer, Comparison, Details, Progress, unix_time};
+use crate::protocol::{Answer, Backup, Comparison, Details, Progress, unix_time};
 use crate::store::{NoGroup, Unreachable};
 
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
@@ -108,7 +109,7 @@ async fn look(
 
     let Record { epoch, min_copies, paused, .. } = survey.record;
     let checks = checks::run(&survey, &members, &files);
-    let advice = checks::advice(&checks);
+    let advice = checks::advice(&checks, survey.is_alone());
     let status = Status {
         id: id.to_owned(),
         store: store.clone(),
@@ -119,6 +120,8 @@ async fn look(
         primary: survey.primary().map(|primary| primary.address.clone()),
         machines: survey.machines.iter().map(|(address, answer)| row(&survey, address, answer)).collect(),
         store_members: members.list().map(|members| members.iter().cloned().map(store_member).collect()),
+        backups: survey.primary().map(|primary| primary.backups.clone()).unwrap_or_default(),
+        is_alone: survey.is_alone(),
         can_lose_machine: advice.is_ok(),
         advice: advice.unwrap_or_else(|sentence| sentence),
         checks,
@@ -128,12 +131,15 @@ async fn look(
         to_json(&status)
     } else {
         let has_own_store = installed.is_some_and(InstalledGroup::has_own_store);
+        let way_back = way_back_into_store(&status).filter(|_| has_own_store).unwrap_or_default();
+        let of_store =
+            if status.is_alone { String::new() } else { format!("{}{way_back}\n", members.summary()) };
+
         format!(
-            "{id} in {store}: epoch {epoch}, min-copies {min_copies}\n\n{}\n{}{}{}\n{}",
+            "{id} in {store}: epoch {epoch}, min-copies {min_copies}\n\n{}\n{}{}{of_store}{}",
             table(&status.machines, &survey),
+            table_of_backups(&status.backups),
             further_failures(&status),
-            members.summary(),
-            way_back_into_store(&status).filter(|_| has_own_store).unwrap_or_default(),
             status.advice
         )
     };
@@ -221,6 +227,24 @@ fn table(rows: &[Row], survey: &Survey) -> String {
         text.extend(row.obstacle.iter().map(|why| format!("  the service could not start, because {why}\n")));
     }
     text
+}
+
+fn table_of_backups(backups: &[Backup]) -> String {
+    if backups.is_empty() {
+        return String::new();
+    }
+
+    let width = backups.iter().map(|backup| backup.name.len()).fold(6, usize::max);
+    let mut text = format!("{:width$}  AGE\n", "BACKUP");
+    for backup in backups {
+        text += &format!(
+            "{:width$}  {}\n",
+            backup.name,
+            backup.age_seconds.map_or("no copy yet".to_owned(), age_in_words)
+        );
+        text.extend(backup.problem.iter().map(|problem| format!("  {problem}\n")));
+    }
+    text + "\n"
 }
 
 fn state_of_copy(row: &Row) -> String {

@@ -1,5 +1,6 @@
 //! Connections between machines: HTTP/2 in TLS, with one stream for each call.
 
+mod compression;
 mod keys;
 mod stream;
 
@@ -26,6 +27,8 @@ const PING_TIMEOUT: Duration = Duration::from_secs(5);
 /// read holds up no other.
 const WINDOW: u32 = 256 << 10;
 const MIRROR_WINDOW: u32 = 4 << 20;
+/// Pings queue behind the data, and on a slow link more than this would make them late.
+const BACKUP_WINDOW: u32 = 512 << 10;
 const UNLIMITED: u32 = i32::MAX as u32;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -41,7 +44,11 @@ pub(crate) struct Peer(SendRequest<Bytes>);
 
 impl Peer {
     pub(crate) async fn connect(keys: &Keys, address: &str, purpose: Purpose) -> io::Result<Self> {
-        let window = if purpose == Purpose::Calls { WINDOW } else { MIRROR_WINDOW };
+        let window = match purpose {
+            Purpose::Calls => WINDOW,
+            Purpose::Backup => BACKUP_WINDOW,
+            Purpose::Following => MIRROR_WINDOW,
+        };
         let (requests, mut connection) = within(HANDSHAKE, async {
             let socket = TcpStream::connect(address).await?;
             // Once heartbeats have not arrived for this long, the primary has given the connection up.
@@ -71,7 +78,7 @@ impl Peer {
         let request = Request::post(format!("https://standby{PATH}")).body(()).map_err(io::Error::other)?;
         let mut requests = self.0.clone().ready().await.map_err(stream::broken)?;
         let (response, body) = requests.send_request(request, false).map_err(stream::broken)?;
-        let mut sender = Sender(body);
+        let mut sender = Sender::new(body);
         sender.json(call).await?;
         let response = response.await.map_err(stream::broken)?;
         if response.status() != StatusCode::OK {
@@ -107,7 +114,7 @@ impl Incoming {
                 let (mut response, is_known) = (Response::new(()), request.uri().path() == PATH);
                 *response.status_mut() = if is_known { StatusCode::OK } else { StatusCode::NOT_FOUND };
                 if let (Ok(body), true) = (respond.send_response(response, !is_known), is_known) {
-                    start(Stream { sender: Sender(body), receiver: Receiver::new(request.into_body()) });
+                    start(Stream { sender: Sender::new(body), receiver: Receiver::new(request.into_body()) });
                 }
             }
         };

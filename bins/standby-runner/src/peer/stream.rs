@@ -2,12 +2,15 @@
 
 use std::future::poll_fn;
 use std::io;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use h2::{RecvStream, SendStream};
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::compression::{Compressor, Expander};
 use crate::protocol::{self, Answer, Frames};
 
 pub(crate) struct Stream {
@@ -16,17 +19,38 @@ pub(crate) struct Stream {
 }
 
 /// Sends as fast as the other side reads. After a cancelled send, the stream is of no more use.
-pub(crate) struct Sender(pub(super) SendStream<Bytes>);
+pub(crate) struct Sender {
+    body: SendStream<Bytes>,
+    compressor: Option<Arc<Mutex<Compressor>>>,
+}
 
 impl Sender {
+    pub(super) fn new(body: SendStream<Bytes>) -> Self {
+        Self { body, compressor: None }
+    }
+
+    /// Compresses all that follows. The other side must [expand](Receiver::expand) it from the same point on.
+    pub(crate) fn compress(&mut self) -> io::Result<()> {
+        self.compressor = Some(Arc::new(Mutex::new(Compressor::new()?)));
+        Ok(())
+    }
+
     pub(crate) async fn bytes(&mut self, mut bytes: Bytes) -> io::Result<()> {
+        if let Some(compressor) = self.compressor.clone() {
+            // This thread also passes the service's responses on.
+            bytes = threads::blocking(move || compressor.lock().compress(&bytes)).await?;
+        }
+
         while !bytes.is_empty() {
-            self.0.reserve_capacity(bytes.len());
-            while self.0.capacity() == 0 {
-                poll_fn(|context| self.0.poll_capacity(context)).await.ok_or_else(ended)?.map_err(broken)?;
+            self.body.reserve_capacity(bytes.len());
+            while self.body.capacity() == 0 {
+                poll_fn(|context| self.body.poll_capacity(context))
+                    .await
+                    .ok_or_else(ended)?
+                    .map_err(broken)?;
             }
-            let part = bytes.split_to(self.0.capacity().min(bytes.len()));
-            self.0.send_data(part, false).map_err(broken)?;
+            let part = bytes.split_to(self.body.capacity().min(bytes.len()));
+            self.body.send_data(part, false).map_err(broken)?;
         }
         Ok(())
     }
@@ -58,12 +82,12 @@ impl Sender {
     }
 
     pub(crate) fn finish(&mut self) -> io::Result<()> {
-        self.0.send_data(Bytes::new(), true).map_err(broken)
+        self.body.send_data(Bytes::new(), true).map_err(broken)
     }
 
     /// Resolves when the other side has given up.
     pub(crate) async fn abandoned(&mut self) {
-        let _ = poll_fn(|context| self.0.poll_reset(context)).await;
+        let _ = poll_fn(|context| self.body.poll_reset(context)).await;
     }
 }
 
@@ -72,14 +96,34 @@ pub(crate) struct Receiver {
     body: RecvStream,
     received: Bytes,
     frames: Frames,
+    expander: Option<Expander>,
 }
 
 impl Receiver {
     pub(super) fn new(body: RecvStream) -> Self {
-        Self { body, received: Bytes::new(), frames: Frames::default() }
+        Self { body, received: Bytes::new(), frames: Frames::default(), expander: None }
+    }
+
+    /// Takes all that follows the last frame for compressed.
+    pub(crate) fn expand(&mut self) -> io::Result<()> {
+        self.expander = Some(Expander::new(std::mem::take(&mut self.received))?);
+        Ok(())
     }
 
     async fn more(&mut self) -> io::Result<Option<Bytes>> {
+        loop {
+            if let Some(expanded) = self.expander.as_mut().map(Expander::step).transpose()?.flatten() {
+                return Ok(Some(expanded));
+            }
+
+            match (self.arrival().await?, &mut self.expander) {
+                (Some(compressed), Some(expander)) => expander.input = compressed,
+                (plain, _) => return Ok(plain),
+            }
+        }
+    }
+
+    async fn arrival(&mut self) -> io::Result<Option<Bytes>> {
         if self.body.is_end_stream() {
             return Ok(None);
         }
@@ -95,6 +139,18 @@ impl Receiver {
         } else {
             Ok(Some(std::mem::take(&mut self.received)))
         }
+    }
+
+    /// All bytes up to the end, unless they are more than `most`.
+    pub(crate) async fn rest(&mut self, most: usize) -> io::Result<Vec<u8>> {
+        let mut rest = Vec::new();
+        while let Some(bytes) = self.bytes().await? {
+            if rest.len() + bytes.len() > most {
+                return Err(io::Error::other("it sends too much"));
+            }
+            rest.extend_from_slice(&bytes);
+        }
+        Ok(rest)
     }
 
     /// The next frame, if it came together with the last one.

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 
 use super::checks::probe;
 use super::clients::gate;
-use super::primary::{adoption, feed, jobs};
+use super::primary::{adoption, backup_feed, backups, feed, jobs};
 use super::state::node::Node;
 use super::state::term::Term;
 use super::{examination, observe, single_files, timers};
@@ -43,11 +43,13 @@ async fn answer(node: Arc<Node>, mut stream: Stream) -> io::Result<()> {
     let (call, sender) = (stream.receiver.json().await?, &mut stream.sender);
     let ours = node.ask(|machine| machine.record().map(|record| record.group));
     match (call, node.term()) {
-        (Call::Report { group, .. } | Call::Follow { group, .. } | Call::Promise { group, .. }, _)
-            if Some(group) != ours =>
-        {
-            sender.refuse("it does not know this group").await
-        }
+        (
+            Call::Report { group, .. }
+            | Call::Follow { group, .. }
+            | Call::Promise { group, .. }
+            | Call::FeedBackup { group, .. },
+            _,
+        ) if Some(group) != ours => sender.refuse("it does not know this group").await,
         (Call::Report { report, .. }, _) => {
             observe::heard(&node, report);
             sender.answer(Ok(node.ask(Machine::report))).await
@@ -79,12 +81,16 @@ async fn answer(node: Arc<Node>, mut stream: Stream) -> io::Result<()> {
             sender.answer(in_words(examined)).await
         }
         (Call::FetchFile(path), _) => sender.answer(in_words(single_files::fetch(&node, path).await)).await,
+        (Call::ReportBackup(report), _) => sender.answer(backups::hear(&node, report).await).await,
+        (Call::ForgetBackup(name), _) => sender.answer(in_words(backups::forget(&node, &name).await)).await,
         (_, None) => sender.refuse("it is not the primary now: see `standby-runner status`").await,
         (Call::Adopt(path), Some(term)) => {
             sender.answer(in_words(adoption::adopt(&node, &term, &path).await)).await
         }
         (Call::ReadFile(path), _) => single_files::send(&node, path, sender).await,
-        (Call::Backup, Some(term)) => feed::backup(&node, &term, stream).await,
+        (Call::Backup, Some(term)) => backup_feed::serve_old_version(&node, &term, stream).await,
+        (Call::FeedBackup { feed, .. }, Some(term)) => backup_feed::serve(&node, &term, feed, stream).await,
+        (Call::Introduce, _) => backups::introduce(node, sender).await,
         (Call::Exec { epoch }, Some(term)) => jobs::attend(&node, &term, epoch, stream).await,
         (Call::Switchover { to }, _) => {
             sender.answer(node.update(|machine| switch_over(machine, to.as_ref()))).await

@@ -14,7 +14,7 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::timeout;
 
 use super::checks::{damage, preflight, verify};
-use super::primary::{adoption, deadline, service};
+use super::primary::{adoption, deadline, service, takeover_command};
 use super::standby::follow;
 use super::state::node::{Node, Topic};
 use super::state::term::{Fence, Term, VerifyRequest};
@@ -121,6 +121,7 @@ async fn lead(node: &Arc<Node>, fence: &Fence) {
         () = verify::keep_comparing(node, &term, requests) => {}
         () = report_quorum(node) => {}
         never = adoption::clear_leftovers(node, &term) => match never {},
+        never = takeover_command::run(node, &term, fence) => match never {},
         never = damage::hand_over(node, &term) => match never {},
     }
     write_last_floor(node).await;
@@ -189,6 +190,7 @@ async fn begin(node: &Arc<Node>, epoch: u64, verify: mpsc::Sender<VerifyRequest>
         adopting: tokio::sync::Mutex::default(),
         syncs_released: Notify::new(),
         jobs: Default::default(),
+        takeover_trouble: Mutex::default(),
     })
 }
 

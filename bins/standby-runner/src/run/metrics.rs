@@ -74,7 +74,7 @@ impl fmt::Debug for Gauges {
 
 impl Collector for Gauges {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let (node, Details { report, service_runs, reaches_store, standbys, .. }) =
+        let (node, Details { report, service_runs, reaches_store, standbys, backups, .. }) =
             (&self.0, self.0.details());
         let works = node.term().is_some_and(|term| term.service_state() == ServiceState::Working);
         let checks = node.checks.lock().clone();
@@ -117,6 +117,14 @@ impl Collector for Gauges {
             )?)?;
         }
 
+        let help = "On the primary: the age of this backup's newest state; +Inf until it has one.";
+        let mut family = encoder.encode_descriptor("backup_age_seconds", help, None, MetricType::Gauge)?;
+        for backup in &backups {
+            let labels = [("backup", as_label(&backup.name))];
+            let age = backup.age_seconds.map_or(f64::INFINITY, |seconds| seconds as f64);
+            ConstGauge::new(age).encode(family.encode_family(&labels)?)?;
+        }
+
         let help = "On the primary: whether this check of status has failed.";
         let mut family = encoder.encode_descriptor("check_failed", help, None, MetricType::Gauge)?;
         for check in &checks {
@@ -125,4 +133,9 @@ impl Collector for Gauges {
         }
         Ok(())
     }
+}
+
+/// The encoder writes a label's value as it is.
+fn as_label(text: &str) -> String {
+    text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }

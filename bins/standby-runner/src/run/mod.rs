@@ -35,7 +35,7 @@ use crate::store::Store;
 use checks::{kept, owners, preflight, probe, unprotected, upkeep};
 use clients::gate;
 use preparation::{Prepared, prepare_with_amendments};
-use primary::service;
+use primary::{floating, service};
 use state::node::Node;
 
 /// How long the last sync may take before the shutdown is reported as late.
@@ -77,6 +77,7 @@ pub(crate) async fn run(start: &Start<Config>) -> anyhow::Result<()> {
     tasks.spawn(observe::exchange_reports(node.clone()));
     tasks.spawn(kept::keep_showing(node.clone()));
     tasks.spawn(lease::take_turns(node.clone()));
+    tasks.spawn(floating::keep(node.clone()));
     tasks.spawn(calls::listen(node.clone(), peers));
     tasks.spawn(preflight::keep_inspecting(node.clone()));
     tasks.spawn(owners::keep_looking(node.clone()));

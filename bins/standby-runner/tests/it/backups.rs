@@ -40,6 +40,27 @@ async fn only_what_differs_is_fetched() {
 }
 
 #[tokio::test]
+async fn the_primary_does_not_read_what_has_not_changed() {
+    testkit::needs::root();
+    let mut group = group_with_first_backup().await;
+    let statistics = format!("/proc/{}/io", group.runner(0).pid());
+    let bytes_read = || -> u64 {
+        fs::read_to_string(&statistics).unwrap().split_whitespace().nth(1).unwrap().parse().unwrap()
+    };
+    group.ask(0, "put a tuesday").await;
+
+    let before = bytes_read();
+    group.done("backup tuesday --share-with monday").await;
+    assert!(bytes_read() - before < 4 << 20, "it has read the archive of 8 MiB");
+    assert_eq!(fs::read_to_string(group.dir.join("tuesday/a")).unwrap(), "tuesday");
+
+    // What someone has changed in a backup is not in the trail.
+    fs::remove_file(group.dir.join("tuesday/archive")).unwrap();
+    group.done("backup wednesday --share-with tuesday").await;
+    assert!(fs::read(group.dir.join("wednesday/archive")).unwrap() == vec![7; 8 << 20]);
+}
+
+#[tokio::test]
 async fn an_interrupted_run_leaves_the_earlier_backup_as_it_was() {
     testkit::needs::root();
     let group = group_with_first_backup().await;

@@ -2,12 +2,13 @@
 
 use std::fs::Permissions;
 use std::io;
+use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use serde_json::Value;
-use testkit::{Process, Program, TempDir, eventually, free_port, scaled};
+use testkit::{FaultLink, Process, Program, TempDir, eventually, free_port, scaled};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -18,7 +19,15 @@ pub(crate) struct Machine {
     pub(crate) address: String,
     pub(crate) public: u16,
     pub(crate) service: u16,
+    /// See [`Group::with_links`]. The address is that at which the runner listens.
+    link: Option<(FaultLink, SocketAddr)>,
     process: Option<Process>,
+}
+
+impl Machine {
+    pub(crate) fn link(&self) -> &FaultLink {
+        &self.link.as_ref().unwrap().0
+    }
 }
 
 pub(crate) struct Group {
@@ -51,6 +60,7 @@ impl Group {
             address: format!("127.0.0.1:{}", free_port()),
             public: free_port(),
             service: free_port(),
+            link: None,
             process: None,
         };
         Self {
@@ -65,6 +75,18 @@ impl Group {
             preload: None,
             dir,
         }
+    }
+
+    /// All connections to a runner pass a link that can fail.
+    pub(crate) fn with_links() -> Self {
+        let mut group = Self::new();
+        for machine in &mut group.machines {
+            let listen = machine.address.parse().unwrap();
+            let link = FaultLink::to(listen);
+            machine.address = link.addr().to_string();
+            machine.link = Some((link, listen));
+        }
+        group
     }
 
     /// Each machine has its own `/srv` and `/var/lib`, and the group mirrors `/srv/notes`. What a service does in the
@@ -121,8 +143,11 @@ impl Group {
     }
 
     pub(crate) fn start_with_command_of(&mut self, n: usize, model: usize) -> &mut Process {
-        let Machine { address, public, service, .. } = &self.machines[n];
+        let Machine { address, public, service, link, .. } = &self.machines[n];
         let mut own = format!("run --api 127.0.0.1:0 --advertise {address}");
+        if let Some((_, listen)) = link {
+            own += &format!(" --listen {listen}");
+        }
         if self.has_ports {
             own += &format!(" --port 127.0.0.1:{public}=127.0.0.1:{service}");
         }

@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "the helpers of tests may panic")]
 
+mod backup_history;
 mod backups;
 mod bad_input;
 mod bare;
@@ -9,6 +10,8 @@ mod catch_up;
 mod commands;
 mod damage;
 mod faults;
+mod follower;
+mod following;
 mod fuzz;
 mod gate;
 mod guide;
@@ -23,6 +26,7 @@ mod starting;
 mod status;
 mod stores;
 mod syncs;
+mod takeover;
 mod two_copies;
 mod unprotected;
 mod upgrade;

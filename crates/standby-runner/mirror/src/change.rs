@@ -93,6 +93,16 @@ impl Time {
 }
 
 impl<'a> Change<'a> {
+    /// A change that leaves the mtime of what it modifies as it is.
+    pub fn keeping_time(path: &RelativePath, operation: Operation<'a>) -> Self {
+        Self { path: path.clone(), time: None, operation }
+    }
+
+    /// Whether it only orders the writes to a disk, and leaves the files as they are.
+    pub fn alters_nothing(&self) -> bool {
+        self.is_barrier() || matches!(self.operation, Operation::Sync { .. })
+    }
+
     /// How many bytes of a file it writes.
     pub fn data_length(&self) -> u64 {
         match self.operation {

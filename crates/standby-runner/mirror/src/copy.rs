@@ -224,7 +224,7 @@ impl<'a> Copier<'a> {
     }
 
     /// Sent after the content, since a write clears file capabilities.
-    fn attributes(&mut self, path: &RelativePath, inode: &Inode) -> io::Result<()> {
+    pub(crate) fn attributes(&mut self, path: &RelativePath, inode: &Inode) -> io::Result<()> {
         let (found, mtime) = (inode.metadata()?, Some(inode.mtime()?));
         let [mode, uid, gid] = [found.mode(), found.uid(), found.gid()].map(Some);
         self.edit(path, Edit::Set(Attributes { mode, uid, gid, atime: None, mtime }))?;

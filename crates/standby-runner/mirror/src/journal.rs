@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
@@ -165,6 +165,11 @@ impl Journal {
         self.add_reader(position, true, false)
     }
 
+    /// A reader for which no writer ever waits.
+    pub fn reader_for_backup(self: &Arc<Self>, position: Position) -> Reader {
+        self.add_reader(position, false, false)
+    }
+
     /// The reader that takes over from a refill, at the head.
     pub(crate) fn reader_after_refill(self: &Arc<Self>, urgency: Urgency) -> Reader {
         self.add_reader(self.head(), urgency == Urgency::Needed, urgency != Urgency::Backup)
@@ -176,7 +181,7 @@ impl Journal {
         state
             .readers
             .insert(id, Follower { acknowledged: position.number, is_needed, is_joining, measured: None });
-        Reader { journal: self.clone(), id, sent: Mutex::new(position) }
+        Reader { journal: self.clone(), id, sent: Mutex::new(position), created: SystemTime::now() }
     }
 
     pub(crate) fn wait_for_readers(&self) {
@@ -255,12 +260,18 @@ pub struct Reader {
     journal: Arc<Journal>,
     id: u64,
     sent: Mutex<Position>,
+    created: SystemTime,
 }
 
 impl Reader {
     /// The position up to which it has read.
     pub fn position(&self) -> Position {
         *self.sent.lock()
+    }
+
+    /// After a refill, this is when the files were as that has left them.
+    pub fn created(&self) -> SystemTime {
+        self.created
     }
 
     /// Waits for the next changes. Fails if the ring has dropped them. Cancel-safe.

@@ -11,6 +11,7 @@
 
 mod apply;
 mod aside;
+mod audit;
 mod change;
 mod compare;
 mod copy;
@@ -19,6 +20,7 @@ mod damage;
 mod dirty;
 mod fuse;
 mod identity;
+mod inventory;
 mod journal;
 mod live_copy;
 mod path;
@@ -40,6 +42,7 @@ mod verdict;
 
 pub use apply::{Applied, Applier};
 pub use aside::{UNFINISHED, keep_aside};
+pub use audit::audit;
 pub use change::{Attributes, Change, Edit, Operation, Time};
 pub use compare::{Mismatch, verify};
 pub use copy::copy_tree;
@@ -47,6 +50,7 @@ pub use fuse::{
     Mount, MountInfo, MountWatch, PendingSync, abort_mount, abort_mount_at, mounts, mounts_of,
     remove_stale_mount,
 };
+pub use inventory::{outline, sockets, visit_contents};
 pub use journal::{Journal, Reader, Spent};
 pub use live_copy::LiveCopy;
 pub use path::RelativePath;
@@ -58,6 +62,6 @@ pub use sharing::SharedCopy;
 pub use source::{Damage, Fault, Source};
 pub use syncs::Syncs;
 pub use target::Target;
-pub use trail::{Doubt, Doubts, Ending, History, Milestone, OwnChanges, Point, Step, Trail};
+pub use trail::{Doubt, Doubts, Ending, History, Milestone, OwnChanges, Point, Step, Trail, regions_of};
 pub use tree::{Tree, is_full};
 pub use verdict::{Verdict, judge};

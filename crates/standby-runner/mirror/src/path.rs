@@ -52,7 +52,8 @@ impl RelativePath {
         self.0.ancestors()
     }
 
-    pub(crate) fn as_bytes(&self) -> &[u8] {
+    /// Its names, with slashes between them.
+    pub fn as_bytes(&self) -> &[u8] {
         self.0.as_os_str().as_bytes()
     }
 

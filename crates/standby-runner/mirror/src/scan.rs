@@ -1,6 +1,6 @@
 //! Describes a tree by checksums, in an order that lets two descriptions be merged as they arrive.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fs::File;
 use std::io;
 use std::ops::Range;
@@ -47,6 +47,8 @@ pub struct Scan {
     after: Option<RelativePath>,
     reading: Option<Reading>,
     pub(crate) links: Links,
+    /// Files whose further names all lie in other trees.
+    single_names: HashSet<InodeId>,
 }
 
 #[derive(Debug)]
@@ -69,7 +71,18 @@ impl Scan {
     /// Scans a part of the tree.
     pub fn within(tree: &Tree, scope: Scope) -> Self {
         let sees_all_names = scope.has_all_names();
-        Self { walk: scope.walk(tree), sees_all_names, after: None, reading: None, links: Links::new() }
+        Self {
+            walk: scope.walk(tree),
+            sees_all_names,
+            after: None,
+            reading: None,
+            links: Links::new(),
+            single_names: HashSet::new(),
+        }
+    }
+
+    pub(crate) fn with_single_names(self, single_names: HashSet<InodeId>) -> Self {
+        Self { single_names, ..self }
     }
 
     /// Leaves out the content of the file or directory that was described last.
@@ -100,7 +113,8 @@ impl Scan {
 
     fn describe(&mut self, path: &RelativePath, inode: &Inode, bytes: &Ranges) -> io::Result<Checksum> {
         let (found, mut same_as) = (inode.metadata()?, None);
-        if has_several_names(&found) {
+        let is_linked = has_several_names(&found) && !self.single_names.contains(&inode.id);
+        if is_linked {
             let names = self.links.entry(inode.id).or_default();
             same_as = names.first().cloned();
             names.push(path.clone());
@@ -117,7 +131,7 @@ impl Scan {
         let value = hash(&(found.mode(), found.uid(), found.gid(), inode.mtime()?, size, inode.xattrs()?));
         let shape = hash(&(inode.kind().as_raw_mode(), found.rdev(), inode.target()?));
         // A file whose other names may lie outside the scope must be replaced: an edit would alter those too.
-        let shape = if has_several_names(&found) && !self.sees_all_names { !shape } else { shape };
+        let shape = if is_linked && !self.sees_all_names { !shape } else { shape };
         Ok(Checksum { path: path.clone(), block: None, value, shape, same_as })
     }
 }
@@ -156,7 +170,7 @@ pub fn block_values(tree: &Tree, path: &RelativePath, blocks: &[u64]) -> Vec<Opt
     blocks.iter().map(|block| block_value(file.as_ref().ok()?, *block).ok()?).collect()
 }
 
-fn block_value(file: &File, block: u64) -> io::Result<Option<u128>> {
+pub(crate) fn block_value(file: &File, block: u64) -> io::Result<Option<u128>> {
     let data = match read_at(file, block.saturating_mul(BLOCK), BLOCK as usize) {
         Err(error) if is_unreadable(&error) => return Ok(None),
         read => read?,
@@ -172,6 +186,6 @@ pub(crate) fn value_of(checksum: Option<&Checksum>) -> Option<u128> {
     Some(checksum.map_or(0, |checksum| checksum.value)).filter(|value| *value != UNREADABLE)
 }
 
-fn hash(value: &impl Serialize) -> u128 {
+pub(crate) fn hash(value: &impl Serialize) -> u128 {
     XxHash3_128::oneshot(&postcard::to_stdvec(value).expect("numbers and bytes can be encoded"))
 }

@@ -7,7 +7,7 @@ use std::{fmt, io};
 
 use parking_lot::{Mutex, MutexGuard};
 use rustix::io::Errno;
-use standby::{Allowance, Brake};
+use standby::{Allowance, Brake, Position};
 
 use crate::apply::{self, Applier, Failure};
 use crate::change::{Attributes, Change, Edit, Operation};
@@ -138,6 +138,16 @@ impl Source {
     /// Returns once the change that is being applied, if any, is done. A sync does not count, since it may take long.
     pub fn wait_for_current_change(&self) {
         drop(self.writer.lock());
+    }
+
+    /// Returns the present position, from which the trail can then tell what has changed, even after a crash.
+    pub fn mark_position(&self) -> io::Result<Position> {
+        let writer = self.writer.lock();
+        writer.applier.as_ref().ok_or_else(|| io::Error::other("this machine is no longer the primary"))?;
+
+        let head = self.journal.head();
+        self.trail.mark(head)?;
+        Ok(head)
     }
 
     /// The first damage that was found in this copy. Unlike a [`Fault`], it does not stop the source.

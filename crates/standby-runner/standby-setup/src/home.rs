@@ -39,8 +39,15 @@ pub(crate) const PUT_BACK: &str = "put-back.json";
 pub(crate) const DEPARTURE: &str = "departure.json";
 /// Exists while `recover` replaces the store and the secrets, and has the address that it has chosen.
 pub(crate) const RECOVERY: &str = "recovery.json";
+/// Exists until `setup --from` has started the runner.
+pub(crate) const RESTORING: &str = "restoring.json";
 /// The notes of commands that are under way.
-pub(crate) const NOTES: [&str; 7] = [INVITATION, JOINED, SWITCHING, PROBATION, PUT_BACK, DEPARTURE, RECOVERY];
+pub(crate) const NOTES: [&str; 8] =
+    [INVITATION, JOINED, SWITCHING, PROBATION, PUT_BACK, DEPARTURE, RECOVERY, RESTORING];
+
+/// A machine can be in a group and keep its backup too, so a backup's files have a directory of their own.
+const BACKUP_SUFFIX: &str = ".backup";
+pub(crate) const BACKUP_SETTINGS: &str = "settings.toml";
 
 /// What a machine is to its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -195,8 +202,12 @@ impl Home {
     }
 
     pub(crate) fn write_new_secret(&self) -> anyhow::Result<()> {
+        self.write_random(SECRET)
+    }
+
+    pub(crate) fn write_random(&self, name: &str) -> anyhow::Result<()> {
         let secret: String = rand::random::<[u8; 32]>().iter().map(|byte| format!("{byte:02x}")).collect();
-        self.write(SECRET, &format!("{secret}\n"))
+        self.write(name, &format!("{secret}\n"))
     }
 
     /// Keeps a second installer of this group out, until the result is dropped.
@@ -213,10 +224,39 @@ impl Home {
         Path::new(DATA).join(&self.name)
     }
 
+    /// The store of a group that has only this machine.
+    pub(crate) fn local_store(&self) -> PathBuf {
+        self.default_state_dir().with_added_extension("store")
+    }
+
+    /// The value of `lock` in such a group.
+    pub(crate) fn local_lock(&self) -> String {
+        format!("file:{}", self.local_store().display())
+    }
+
+    pub(crate) fn is_alone(&self, settings: &Settings) -> bool {
+        settings.lock() == self.local_lock()
+    }
+
+    /// The directory with the settings and the secret of this machine's backup.
+    pub(crate) fn backup_directory(&self) -> PathBuf {
+        Path::new(SETTINGS).join(format!("{}{BACKUP_SUFFIX}", self.name))
+    }
+
+    pub(crate) fn write_backup_file(&self, name: &str, text: &str) -> anyhow::Result<()> {
+        self.disk().create_directory(Path::new(SETTINGS), 0o755)?;
+        self.disk().create_directory(&self.backup_directory(), 0o700)?;
+        self.disk().write(&self.backup_directory().join(name), text, 0o600)
+    }
+
     /// A repeated `leave` needs the settings, the role and its own note, so those go last. If the last two are left
     /// behind, the next `setup` or `join` replaces them.
     pub(crate) fn remove(&self) -> anyhow::Result<()> {
         let disk = self.disk();
+        if disk.exists(&self.local_store())? {
+            disk.remove_durably(&self.local_store())?;
+        }
+
         for name in disk.names(&self.directory())? {
             if name != ROLE && name != DEPARTURE {
                 disk.remove(&self.directory().join(name))?;
@@ -263,6 +303,24 @@ pub(crate) fn groups(disk: &dyn Disk) -> anyhow::Result<Vec<(String, PathBuf)>> 
     let mut groups: Vec<_> = files.into_iter().filter_map(|file| Some((id_in(&file)?, file))).collect();
     groups.sort();
     Ok(groups)
+}
+
+/// The id and the file of each backup.
+pub(crate) fn backups(disk: &dyn Disk) -> anyhow::Result<Vec<(String, PathBuf)>> {
+    let names = match disk.names(Path::new(SETTINGS)) {
+        Err(error) if is_forbidden(&error) => Vec::new(),
+        names => names?,
+    };
+
+    let backup = |name: &std::ffi::OsString| {
+        let id = name.to_str()?.strip_suffix(BACKUP_SUFFIX)?;
+        let file = Path::new(SETTINGS).join(name).join(BACKUP_SETTINGS);
+        // A user who may not look into the directory gets an error for that file.
+        disk.exists(&file).unwrap_or(true).then(|| (id.to_owned(), file))
+    };
+    let mut backups: Vec<_> = names.iter().filter_map(backup).collect();
+    backups.sort();
+    Ok(backups)
 }
 
 fn is_forbidden(error: &anyhow::Error) -> bool {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use etcd_gateway::Seat;
+use floating_address::FloatingAddress;
 use managed_service::Service;
 use serde_json::Value;
 use standby::status::Status;
@@ -112,6 +113,24 @@ pub trait Runner: Send + Sync {
     /// The last record that the runner of this state directory has seen.
     fn last_record(&self, state_dir: &Path) -> anyhow::Result<Option<Record>>;
 
+    /// Fails unless this directory can hold the backup of the group with this name. It changes nothing.
+    fn check_backup_directory(&self, id: &str, directory: &Path) -> anyhow::Result<()>;
+
+    /// The time of the newest state in a backup. It rises while the backup follows.
+    fn backup_time(&self, directory: &Path) -> Option<i64>;
+
+    /// Lets the backup in this directory go on with whichever group has its name.
+    fn forget_followed_group(&self, directory: &Path) -> anyhow::Result<()>;
+
+    /// Has a group forget this machine's backup. Returns whether one of its machines has responded.
+    fn forget_backup(
+        &self,
+        id: &str,
+        secret_file: &Path,
+        directory: &Path,
+        machines: Vec<String>,
+    ) -> anyhow::Result<bool>;
+
     /// Whether this entry of a state directory is one of the runner's own, without any of the service's data.
     fn is_bookkeeping(&self, name: &str) -> bool;
 }
@@ -132,6 +151,12 @@ pub(crate) trait Network: Send + Sync {
     fn can_listen(&self, address: SocketAddr) -> bool;
 
     fn connects(&self, address: SocketAddr) -> bool;
+
+    /// Fails with the reason, as the end of a sentence, if this machine could not take that address.
+    fn check_subnet(&self, address: FloatingAddress) -> anyhow::Result<()>;
+
+    /// The hardware address of another machine that has it.
+    fn holder_of(&self, address: FloatingAddress) -> anyhow::Result<Option<String>>;
 
     /// Asks the machine that has made this token. Fails with [`crate::protocol::NoResponse`] if it is away.
     fn ask(&self, token: &Token, request: &Request) -> anyhow::Result<Value>;

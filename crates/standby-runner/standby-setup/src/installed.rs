@@ -1,9 +1,11 @@
 //! What the runner's daily commands need to know about a group that `setup` or `join` has made.
 
 use std::net::IpAddr;
+use std::path::Path;
 
 use anyhow::{bail, ensure};
 
+use crate::description::Description;
 use crate::home::{Home, Role};
 use crate::host::Host;
 use crate::settings::Settings;
@@ -27,6 +29,21 @@ impl InstalledGroup {
         (settings.lock() == lock).then_some(Self { home, settings })
     }
 
+    /// Like [`Self::find`], for the runner that has its copy in this directory.
+    pub fn run_at(host: &Host, name: &str, state_dir: &Path) -> Option<Self> {
+        let (home, settings) = Home::existing(host, name).ok()?;
+        (settings.state_dir().canonicalize().ok()? == state_dir.canonicalize().ok()?)
+            .then_some(Self { home, settings })
+    }
+
+    /// What a backup keeps, so that [`crate::setup_from`] can run the service. `machines` are those of the record.
+    ///
+    /// # Errors
+    /// If the service cannot be inspected.
+    pub fn describe(&self, machines: Vec<String>) -> anyhow::Result<String> {
+        Ok(serde_json::to_string(&Description::of(&self.home, &self.settings, machines)?)?)
+    }
+
     fn member(&self) -> Option<Member<'_>> {
         Member::of(&self.home, &self.settings)
     }
@@ -47,6 +64,10 @@ impl InstalledGroup {
     /// That step.
     pub fn check_is_complete(&self, store_responds: bool) -> anyhow::Result<()> {
         self.home.check_nothing_is_unfinished()?;
+
+        if self.home.is_alone(&self.settings) {
+            bail!("`setup` has not taken the service over: if it does not run now, run it again");
+        }
 
         let has_copy = StateDir::of(&self.home.host, &self.settings).has_copy()?;
         if store_responds && (self.home.role()? == Role::Founder || !has_copy) {

@@ -7,17 +7,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use parking_lot::Mutex;
 use serde_json::{Value, to_value};
 
-use crate::home::{Home, INVITATION, JOINED, Role, SWITCHING};
+use crate::home::{Home, INVITATION, JOINED, PROBATION, Role, SWITCHING};
 use crate::host::{Desk, Host, MOMENT};
 use crate::inviter::Inviter;
 use crate::protocol::{Offer, Request, Secrets, Stage, Step};
 use crate::settings::{Addresses, Settings};
 use crate::state_dir::StateDir;
 use crate::store::Member;
+use crate::terminal::spinner;
 use crate::token::{Invitation, Token};
 use crate::{place, switch};
 
@@ -55,8 +56,9 @@ pub fn print_token(host: &Host, name: &str) -> anyhow::Result<()> {
     );
 
     let line = new_token(&home, &settings)?;
+    let purpose = if home.is_alone(&settings) { ", and add `--backup DIR` to it" } else { "" };
     host.say(format!(
-        "Run this on the new machine within an hour. It replaces any earlier token of this machine.\n\n{line}"
+        "Run this on the new machine within an hour{purpose}. It replaces any earlier token of this machine.\n\n{line}"
     ));
     Ok(())
 }
@@ -66,7 +68,7 @@ pub(crate) fn new_token(home: &Home, settings: &Settings) -> anyhow::Result<Stri
     let host = &home.host;
     let addresses = settings.addresses();
     let token = Token::new(addresses.invitations(), host.clock.date());
-    let seats = if home.role()? == Role::Founder { MACHINES_TO_BEGIN } else { 1 };
+    let seats = if home.role()? == Role::Founder && !home.is_alone(settings) { MACHINES_TO_BEGIN } else { 1 };
     home.write_json(INVITATION, &Invitation { token: token.clone(), seats, admitted: Vec::new() })?;
 
     // It may just be ending, because its last token has expired.
@@ -78,6 +80,22 @@ pub(crate) fn new_token(home: &Home, settings: &Settings) -> anyhow::Result<Stri
     host.retry(responds)
         .with_context(|| format!("no machine could join: see `journalctl -u {}`", home.invite_unit()))?;
     Ok(format!("standby-runner join {token}"))
+}
+
+/// Waits for the switch of a group that has only this machine.
+pub(crate) fn until_switched(home: &Home) -> anyhow::Result<()> {
+    let host = &home.host;
+    let _progress = spinner("copying the service's data, and restarting it under the runner");
+    let Invitation { token, .. } = home.read_json(INVITATION)?.context("this machine has no token")?;
+    let inviter = Inviter { host, machine: token.address.ip(), token };
+
+    loop {
+        match host.retry(|| inviter.ask(Step::Progress))? {
+            Stage::Switched => return Ok(()),
+            Stage::Failed(explanation) => bail!(explanation),
+            Stage::Waiting | Stage::Switching => host.clock.sleep(MOMENT),
+        }
+    }
 }
 
 /// `invite`: returns when the token has expired, and no switch is under way.
@@ -107,7 +125,8 @@ impl Invitations {
     pub(crate) fn open(host: &Host, name: &str) -> anyhow::Result<Arc<Self>> {
         let (home, settings) = Home::existing(host, name)?;
         let stage = match home.role()? {
-            Role::Founder if are_enough(&home.joined()?) => Stage::Switching,
+            Role::Founder if home.is_alone(&settings) || are_enough(&home.joined()?) => Stage::Switching,
+            Role::Member if home.is_alone(&settings) && home.has(PROBATION)? => Stage::Switching,
             Role::Founder => Stage::Waiting,
             Role::Member | Role::Witness => Stage::Switched,
         };
@@ -152,7 +171,7 @@ impl Invitations {
         let settings = self.settings()?;
         let mut present = self.home.joined()?;
         present.retain(|ip, _| self.responds(settings.addresses().at(*ip)));
-        if !are_enough(&present) && !has_begun {
+        if !are_enough(&present) && !has_begun && !self.home.is_alone(&settings) {
             *self.stage.lock() = Stage::Waiting;
             return Ok(());
         }
@@ -169,6 +188,15 @@ impl Invitations {
 
     fn settings(&self) -> anyhow::Result<Settings> {
         self.home.settings()?.context("this machine has left the group")
+    }
+
+    fn admit(&self, invitation: &mut Invitation, machine: IpAddr) -> anyhow::Result<()> {
+        if !invitation.admitted.contains(&machine) {
+            invitation.admitted.push(machine);
+            self.home.write_json(INVITATION, invitation)?;
+        }
+        tracing::info!(%machine, "a machine has used the token, and gets the group's secrets");
+        Ok(())
     }
 
     fn secrets(&self) -> anyhow::Result<Secrets> {
@@ -243,7 +271,11 @@ impl Desk for Invitations {
         let changing = self.changing.lock();
         let mut invitation = self.invitation()?;
         ensure!(invitation.token == *proved, "the token was replaced just now: use the new one");
-        invitation.check(machine, self.home.host.clock.date()).map_err(anyhow::Error::msg)?;
+
+        // The copy of much data can outlast the token, and the command that waits for it here needs no seat.
+        if !matches!(step, Step::Progress) || machine != proved.address.ip() {
+            invitation.check(machine, self.home.host.clock.date()).map_err(anyhow::Error::msg)?;
+        }
 
         match step {
             Step::Describe => {
@@ -251,12 +283,16 @@ impl Desk for Invitations {
                 Ok(to_value(self.offer()?)?)
             }
             Step::Admit => {
-                if !invitation.admitted.contains(&machine) {
-                    invitation.admitted.push(machine);
-                    self.home.write_json(INVITATION, &invitation)?;
-                }
-                tracing::info!(%machine, "a machine has used the token, and gets the group's secrets");
+                self.admit(&mut invitation, machine)?;
                 Ok(to_value(self.secrets()?)?)
+            }
+            Step::AdmitBackup => {
+                ensure!(
+                    self.home.role()? != Role::Founder,
+                    "the group has not taken the service over yet: let its machines join first, or set it up with --alone"
+                );
+                self.admit(&mut invitation, machine)?;
+                Ok(to_value(self.secrets()?.secret)?)
             }
             Step::File { index } => {
                 ensure!(invitation.admitted.contains(&machine), "{machine} has not been admitted");

@@ -10,14 +10,13 @@ use crate::fitting::{Candidate, Comparison};
 use crate::home::{API_TOKEN, Home, NOTES, Role, SECRET};
 use crate::host::Host;
 use crate::inviter::Inviter;
-use crate::place;
 use crate::protocol::{Offer, Secrets, Step};
 use crate::settings::{Choices, Settings};
-use crate::single_file::REPLACED_FILES;
 use crate::state_dir::StateDir;
 use crate::store::Member;
 use crate::terminal::spinner;
 use crate::token::Token;
+use crate::{place, reachability};
 
 /// What the operator has said to `join`.
 #[derive(Debug, Default)]
@@ -39,7 +38,10 @@ pub struct JoinOptions {
 pub fn join(host: &Host, token: &str, options: &JoinOptions) -> anyhow::Result<()> {
     let token: Token = token.parse()?;
     let ip = options.address.map_or_else(|| host.network.address_towards(Some(token.address.ip())), Ok)?;
-    ensure!(ip != token.address.ip(), "this machine has made the token: run this on another one");
+    ensure!(
+        ip != token.address.ip(),
+        "this machine has made the token: run this on another one, or add `--backup DIR`"
+    );
     place::check_address(host, ip)?;
 
     let inviter = Inviter { host, token, machine: ip };
@@ -47,6 +49,12 @@ pub fn join(host: &Host, token: &str, options: &JoinOptions) -> anyhow::Result<(
     let mut settings = Settings::parse(&offer.settings)?.for_machine(ip)?;
     let home = Home::new(host, settings.id())?;
     let _only_installer = home.lock()?;
+    ensure!(
+        !home.is_alone(&settings),
+        "{} was set up for one machine: add `--backup DIR`; for a failover, run `standby-runner leave` there, and then \
+         `setup` without --alone",
+        home.name
+    );
 
     let earlier = Earlier::find(&home)?;
     if let Some(earlier) = &earlier {
@@ -165,6 +173,7 @@ impl Joining<'_> {
         place::check_directories(home, settings)?;
         place::check_tls_files(&home.host, settings)?;
         service.check_kernel(settings)?;
+        reachability::check_subnets(&home.host, settings)?;
         let comparison = fitting.compare(&self.candidate()?)?;
 
         // The runner of an earlier membership may have the ports.
@@ -196,32 +205,7 @@ impl Joining<'_> {
         host.say(
             "The service is stopped here, and from then on runs only on the group's data. This machine's own data is kept.\n",
         );
-        self.show_changes(comparison);
-    }
-
-    fn show_changes(&self, comparison: &Comparison) {
-        let Comparison { files, renamed, accounts, restarted_units, additions, differences } = comparison;
-        let host = &self.home.host;
-        let inviter = self.inviter.ip();
-
-        host.say_list(
-            &format!("These files are copied from {inviter}. What they replace is kept in {REPLACED_FILES}:"),
-            files.iter().map(|file| file.display()),
-        );
-        host.say_list(
-            "These directories are in their way, and get `.replaced` and a number added to their names:",
-            renamed.iter().map(|directory| directory.display()),
-        );
-        host.say_list(&format!("The owners of the service's files must be as on {inviter}, so:"), accounts);
-        host.say_list(
-            "These units run as one of those accounts, and are stopped meanwhile:",
-            restarted_units,
-        );
-        host.say_list("These are created:", additions);
-        host.say_list(
-            "These are not mirrored, so the service would change with them in a failover:",
-            differences,
-        );
+        comparison.show(host, &self.inviter.ip().to_string());
     }
 
     fn install(&self) -> anyhow::Result<()> {

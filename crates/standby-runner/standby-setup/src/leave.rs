@@ -10,7 +10,6 @@ use standby::status::{Activity, Status};
 use crate::departure::{
     Departure, Outcome, Step, check_quorum_without, decide, is_copy_redundant, successors,
 };
-use crate::dismiss;
 use crate::home::{DEPARTURE, Home, Role, SWITCHING, unless_damaged};
 use crate::host::Host;
 use crate::restore::Restore;
@@ -18,6 +17,7 @@ use crate::settings::Settings;
 use crate::state_dir::StateDir;
 use crate::store::Member;
 use crate::terminal::spinner;
+use crate::{backup_machine, dismiss};
 
 /// How long the group gets to finish a failover or a short catch-up before `leave` refuses.
 const WAIT_FOR_GROUP: Duration = Duration::from_secs(20);
@@ -28,6 +28,10 @@ const WAY_OUT: &str = "`standby-runner leave --force` takes this machine out in 
 /// # Errors
 /// If the group needs this machine, or a step has failed. This can be repeated.
 pub fn leave(host: &Host, name: &str, is_forced: bool) -> anyhow::Result<()> {
+    if backup_machine::is_only_backup(&Home::new(host, name)?)? {
+        return backup_machine::leave_as_backup(host, name);
+    }
+
     let (home, settings) = Home::existing(host, name)?;
     let _only_installer = home.lock()?;
     let leaving = Leaving { host, home, settings };

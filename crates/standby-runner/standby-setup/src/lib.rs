@@ -9,11 +9,13 @@
 //! | `setup`, `plan`, `switch` | begins a group; says what it will cover; moves the data under the runner |
 //! | `probation`, `put_back` | checks that the service works there; otherwise gives the plain one back |
 //! | `join`, `earlier`, `arrival` | adds a machine; ends its earlier membership; waits until it has the data |
+//! | `backup_machine`, `description`, `from_backup` | adds and removes a backup; what that keeps of the service; runs the service from it |
+//! | `reachability` | floating addresses, and the command for a takeover |
 //! | `invite`, `inviter`, `token`, `protocol` | lets the holder of a token in |
 //! | `leave`, `departure`, `restore` | takes a machine out; decides whether it may go; moves the data back |
 //! | `recover`, `dismiss` | goes on with one machine; stops the ones that were left behind |
 //! | `state_dir`, `aside` | the only places that delete data, or move it out of the way |
-//! | `survey`, `requirements`, `accounts`, `place` | what the service uses; whether a machine has that |
+//! | `survey`, `requirements`, `accounts`, `place`, `comparison` | what the service uses; whether a machine has that |
 //! | `container_files` | what a container has written outside its volumes |
 //! | `single_file`, `offered_files` | copies a file that cannot be mirrored; those that `join` copies |
 //! | `home`, `settings`, `amended`, `units` | a group's files on one machine |
@@ -28,13 +30,17 @@ mod accounts;
 mod amended;
 mod arrival;
 mod aside;
+mod backup_machine;
 mod certificates;
+mod comparison;
 mod container_files;
 mod departure;
+mod description;
 mod disk;
 mod dismiss;
 mod earlier;
 mod fitting;
+mod from_backup;
 mod home;
 mod host;
 mod installed;
@@ -49,6 +55,7 @@ mod plan;
 mod probation;
 mod protocol;
 mod put_back;
+mod reachability;
 mod recover;
 mod requirements;
 mod restore;
@@ -66,15 +73,18 @@ mod terminal;
 mod token;
 mod units;
 
+pub use backup_machine::{join_as_backup, leave_as_backup};
 pub use container_files::ContainerFiles;
 pub use dismiss::dismiss;
+pub use from_backup::{Backup, setup_from};
 pub use host::{CopyState, Host, Runner};
 pub use indicatif::{HumanBytes, ProgressBar};
 pub use installed::InstalledGroup;
 pub use invite::{invite, print_token};
 pub use join::{JoinOptions, join};
 pub use leave::leave;
-pub use linux::{MOUNT_PREFIX, groups_on_this_machine, this_machine};
+pub use linux::{MOUNT_PREFIX, backups_on_this_machine, groups_on_this_machine, this_machine};
+pub use reachability::Reachability;
 pub use recover::recover;
 pub use requirements::size_of;
 pub use settings::Choices;

@@ -12,7 +12,7 @@ use crate::terminal::list;
 const WIDEST_COLUMN: usize = 60;
 
 /// Each is a heading with a list.
-pub(crate) fn paragraphs(survey: &Survey, settings: &Settings) -> Vec<String> {
+pub(crate) fn paragraphs(survey: &Survey, settings: &Settings, is_alone: bool) -> Vec<String> {
     let shown = |paths: &[PathBuf]| paths.iter().map(|path| path.display().to_string()).collect::<Vec<_>>();
     let with_reasons = |heading: &str, entries: &[String]| list(heading, rows(survey, entries));
 
@@ -21,11 +21,24 @@ pub(crate) fn paragraphs(survey: &Survey, settings: &Settings) -> Vec<String> {
     let no_directory =
         "The service seems to have no directory of its own. If it has one, add it with --dir.\n";
 
+    let [of_files, of_units, of_ports] = match is_alone {
+        true => [
+            "These files will be kept in the backup too:",
+            "These units belong to the service too:",
+            "The runner will accept clients at these ports:",
+        ],
+        false => [
+            "These files will be copied to the other machines:",
+            "These units will also run only on the primary:",
+            "Every machine will accept clients at these ports:",
+        ],
+    };
+
     let paragraphs = [
         with_reasons(&mirrored, &shown(&survey.directories)).or(Some(no_directory.to_owned())),
-        with_reasons("These files will be copied to the other machines:", &shown(settings.equal_files())),
-        with_reasons("These units will also run only on the primary:", &survey.further_units),
-        with_reasons("Every machine will accept clients at these ports:", settings.ports()),
+        with_reasons(of_files, &shown(settings.equal_files())),
+        with_reasons(of_units, &survey.further_units),
+        with_reasons(of_ports, settings.ports()),
         with_reasons(
             "Cron does not follow the service. Put these jobs on every machine, with `standby-runner exec --if-primary --` \
              before each command:",

@@ -22,6 +22,8 @@ pub(crate) enum Step {
     Describe,
     /// Uses the token, and gets the [`Secrets`].
     Admit,
+    /// Uses the token, and gets only the secret of the runners, as a text.
+    AdmitBackup,
     /// Gets a [`crate::SingleFile`] of the offer, once admitted. Version 0.4 offers none.
     File { index: usize },
     /// The machine has joined.

@@ -7,6 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use anyhow::{anyhow, bail, ensure};
+use floating_address::FloatingAddress;
 use managed_service::{ComposeProject, Options, Plan, STANDBY, Service};
 use serde::Deserialize;
 use toml_edit::{Array, DocumentMut, Value, table, value};
@@ -99,6 +100,9 @@ struct Keys {
     ports: Vec<String>,
     #[serde(default)]
     equal_files: Vec<PathBuf>,
+    /// One text, or a list.
+    floating_address: Option<toml::Value>,
+    on_takeover: Option<String>,
     #[serde(default)]
     api: ApiKeys,
     #[serde(default)]
@@ -239,6 +243,20 @@ impl Settings {
         &self.keys.equal_files
     }
 
+    pub(crate) fn floating_addresses(&self) -> anyhow::Result<Vec<FloatingAddress>> {
+        let values = self
+            .keys
+            .floating_address
+            .iter()
+            .flat_map(|value| value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice));
+        let texts = values.filter_map(toml::Value::as_str).flat_map(str::split_whitespace);
+        texts.map(|text| text.parse().map_err(anyhow::Error::msg)).collect()
+    }
+
+    pub(crate) fn on_takeover(&self) -> Option<&String> {
+        self.keys.on_takeover.as_ref()
+    }
+
     /// The numbers of the ports that the service keeps.
     pub(crate) fn port_numbers(&self) -> impl Iterator<Item = u16> {
         let kept = self.ports().iter().filter(|port| !port.contains('='));
@@ -270,6 +288,12 @@ impl Settings {
         };
         *setting = value(text.to_string());
 
+        Self::parse(&file.to_string())
+    }
+
+    pub(crate) fn with_floating_addresses(&self, addresses: &[FloatingAddress]) -> anyhow::Result<Self> {
+        let mut file: DocumentMut = self.text.parse()?;
+        file["floating-address"] = value(Array::from_iter(addresses.iter().map(ToString::to_string)));
         Self::parse(&file.to_string())
     }
 

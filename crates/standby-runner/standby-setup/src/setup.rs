@@ -9,7 +9,8 @@ use managed_service::Service;
 use crate::certificates::Authority;
 use crate::home::{Home, NOTES, PUT_BACK, Role, SECRET, SWITCHING};
 use crate::host::Host;
-use crate::invite::new_token;
+use crate::invite::{new_token, until_switched};
+use crate::reachability::{self, Reachability};
 use crate::settings::{Addresses, Choices, Draft, Settings};
 use crate::state_dir::StateDir;
 use crate::store::{self, Member};
@@ -34,6 +35,10 @@ pub struct SetupOptions {
     pub first_port: Option<u16>,
     /// Such as an existing store, in place of an etcd of the group's own.
     pub choices: Choices,
+    /// The group is to have only this machine, and a backup.
+    pub is_alone: bool,
+    /// How clients find the primary.
+    pub reachability: Reachability,
 }
 
 /// Shows the plan, asks, and prints the line with which the other machines join.
@@ -66,7 +71,7 @@ pub fn setup(host: &Host, options: &SetupOptions) -> anyhow::Result<()> {
         secret_file: home.file(SECRET),
         state_dir: home.default_state_dir(),
         addresses,
-        lock: store::lock_url(&home, addresses),
+        lock: if options.is_alone { home.local_lock() } else { store::lock_url(&home, addresses) },
         service: &service,
         directories: if survey.directories.is_empty() { &placeholder } else { &survey.directories },
         ports: &survey.ports,
@@ -74,21 +79,42 @@ pub fn setup(host: &Host, options: &SetupOptions) -> anyhow::Result<()> {
         accepted: &survey.accepted,
         undecided: &survey.undecided,
     };
-    let settings = draft.into_settings()?.with_choices(&options.choices)?;
+    let settings = options.reachability.add_to(draft.into_settings()?.with_choices(&options.choices)?)?;
 
     check(&home, &settings, earlier.as_ref(), &survey)?;
-    show_plan(&home, &settings, &survey);
+    show_plan(&home, &settings, &survey)?;
     host.operator.confirm()?;
 
     if earlier.is_none() {
         home.delete(&NOTES)?;
     }
     let line = install(&home, &settings)?;
+    if options.is_alone {
+        return switch_alone(&home, &line);
+    }
 
     host.say(
         "The service runs as before until two more machines have joined. Install it on them, and run this there within an hour:\n",
     );
     host.say(line);
+    Ok(())
+}
+
+/// The unit that serves the token makes the switch, so that goes on if this command is interrupted.
+fn switch_alone(home: &Home, line: &str) -> anyhow::Result<()> {
+    if let Err(failure) = until_switched(home) {
+        // It would try again at the next boot.
+        if !home.has(SWITCHING)? {
+            home.remove_unit(&home.invite_unit())?;
+        }
+        return Err(failure);
+    }
+
+    home.host.say(
+        "The service runs under the runner now. There is no automatic failover, and no backup yet.\n\
+         To get one, run this on another machine within an hour, and add `--backup DIR` to it:\n",
+    );
+    home.host.say(line);
     Ok(())
 }
 
@@ -171,6 +197,7 @@ fn check(
     }
 
     host.service.check_kernel(settings)?;
+    reachability::check_are_free(host, settings)?;
     StateDir::of(host, settings).check_room(survey.bytes)?;
     if Member::of(home, settings).is_some() {
         host.etcd.program()?;
@@ -178,12 +205,27 @@ fn check(
     Ok(())
 }
 
-fn show_plan(home: &Home, settings: &Settings, survey: &Survey) {
+fn show_plan(home: &Home, settings: &Settings, survey: &Survey) -> anyhow::Result<()> {
     let host = &home.host;
     let addresses = settings.addresses();
     host.say(format!("The group {} begins on this machine, {}.\n", home.name, addresses.ip()));
 
-    plan::paragraphs(survey, settings).into_iter().for_each(|paragraph| host.say(paragraph));
+    plan::paragraphs(survey, settings, home.is_alone(settings))
+        .into_iter()
+        .for_each(|paragraph| host.say(paragraph));
+    reachability::show(host, settings)?;
+
+    if home.is_alone(settings) {
+        host.say(format!(
+            "This machine keeps the service's files in {}.\n\
+             A backup reaches it at TCP ports {} and {}.\n\
+             The service is restarted once, now. Its original files stay where they are.\n",
+            settings.state_dir().display(),
+            addresses.runner.port(),
+            addresses.invitations().port()
+        ));
+        return Ok(());
+    }
 
     let store =
         if Member::of(home, settings).is_some() { ", where each also runs a member of etcd" } else { "" };
@@ -195,6 +237,7 @@ fn show_plan(home: &Home, settings: &Settings, survey: &Survey) {
         settings.state_dir().display(),
         addresses.port_range()
     ));
+    Ok(())
 }
 
 fn install(home: &Home, settings: &Settings) -> anyhow::Result<String> {
@@ -216,6 +259,12 @@ fn install(home: &Home, settings: &Settings) -> anyhow::Result<String> {
     if let Some(member) = Member::of(home, settings) {
         member.certify(&member.authority()?.map_or_else(Authority::generate, Ok)?)?;
         member.found()?;
+    }
+    if home.is_alone(settings) {
+        home.disk().create_directory(&home.local_store(), 0o700)?;
+        home.disk().sync(&home.local_store())?;
+        // That of an earlier attempt has given the switch up.
+        home.remove_unit(&home.invite_unit())?;
     }
     home.call(&["run", "--check-config"])?;
 

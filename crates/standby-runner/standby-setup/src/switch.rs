@@ -93,7 +93,7 @@ fn exists(home: &Home) -> anyhow::Result<bool> {
 }
 
 /// A copy that has never had a primary is only what an interrupted attempt has read from the service's directories.
-fn remove_unused_copy(home: &Home, settings: &Settings) -> anyhow::Result<()> {
+pub(crate) fn remove_unused_copy(home: &Home, settings: &Settings) -> anyhow::Result<()> {
     let state_dir = StateDir::of(&home.host, settings);
     let copy = home.host.runner.copy_in(settings.state_dir());
     let is_unused = copy.is_ok_and(|copy| copy.and_then(|copy| copy.reached).is_none_or(|at| at.epoch == 0));

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 
 use crate::certificates::CREDENTIALS;
-use crate::home::Home;
+use crate::home::{BACKUP_SETTINGS, Home};
 
 const DIRECTORY: &str = "/etc/systemd/system";
 /// The variables of the store's member, among the group's files.
@@ -18,8 +18,14 @@ fn path_of(unit: &str) -> PathBuf {
 /// A primary needs the store to hand over when its machine shuts down. Without the disk of its state directory, a runner
 /// would take itself for a new machine, and fill the disk below with another copy.
 fn dependencies(store_unit: &str, state_dir: &Path) -> String {
-    let path = state_dir.display().to_string().replace('\\', "\\\\").replace('"', "\\\"").replace('%', "%%");
-    format!("[Unit]\nAfter={store_unit}\nRequiresMountsFor=\"{path}\"\n")
+    format!("[Unit]\nAfter={store_unit}\nRequiresMountsFor={}\n", quoted(state_dir))
+}
+
+fn quoted(path: &Path) -> String {
+    format!(
+        "\"{}\"",
+        path.display().to_string().replace('\\', "\\\\").replace('"', "\\\"").replace('%', "%%")
+    )
 }
 
 impl Home {
@@ -37,6 +43,10 @@ impl Home {
 
     pub(crate) fn dismiss_unit(&self) -> String {
         format!("standby-runner-dismiss-{}.service", self.name)
+    }
+
+    pub(crate) fn backup_unit(&self) -> String {
+        format!("standby-runner-backup-{}.service", self.name)
     }
 
     /// systemd keeps the state of a dynamic user in `private`, and a link to it one level up.
@@ -104,6 +114,35 @@ impl Home {
         );
         self.write_unit(&self.store_unit(), &text)?;
         self.enable_and_start(&self.store_unit())
+    }
+
+    /// It runs as root, so that the files keep their owners.
+    pub(crate) fn start_backup(&self, directory: &Path) -> anyhow::Result<()> {
+        let text = format!(
+            "[Unit]\n\
+             Description=A backup that follows {name}\n\
+             After=network-online.target\n\
+             Wants=network-online.target\n\
+             RequiresMountsFor={directory}\n\
+             StartLimitIntervalSec=0\n\
+             \n\
+             [Service]\n\
+             Type=exec\n\
+             ExecStart=\"{program}\" backup --follow {argument} --config {settings}\n\
+             Restart=always\n\
+             RestartSec=5s\n\
+             NoNewPrivileges=yes\n\
+             \n\
+             [Install]\n\
+             WantedBy=multi-user.target\n",
+            name = self.name,
+            directory = quoted(directory),
+            argument = quoted(directory).replace('$', "$$"),
+            program = self.host.runner.program()?.display(),
+            settings = self.backup_directory().join(BACKUP_SETTINGS).display(),
+        );
+        self.write_unit(&self.backup_unit(), &text)?;
+        self.enable_and_start(&self.backup_unit())
     }
 
     pub(crate) fn start_invitations(&self) -> anyhow::Result<()> {

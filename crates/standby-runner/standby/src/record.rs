@@ -67,6 +67,10 @@ pub struct Record {
     /// Versions up to 0.4 ignore this field too, and drop it when they write.
     #[serde(default, skip_serializing_if = "Amendments::is_empty")]
     pub amendments: Amendments,
+    /// The backups that follow the group, by name, and how far each had come some minutes ago, in seconds since 1970.
+    /// They decide nothing. Versions up to 0.4 drop this field, and each backup then adds itself again.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub backups: BTreeMap<String, Option<u64>>,
 }
 
 impl Record {
@@ -85,6 +89,7 @@ impl Record {
             paused: false,
             setback: None,
             amendments: Amendments::default(),
+            backups: BTreeMap::new(),
         }
     }
 

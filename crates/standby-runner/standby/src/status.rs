@@ -30,6 +30,12 @@ pub struct Status {
     pub machines: Vec<Row>,
     /// `None` if the store does not list them.
     pub store_members: Option<Vec<StoreMember>>,
+    /// Those that follow the group. Empty without a primary.
+    #[serde(default)]
+    pub backups: Vec<Backup>,
+    /// The group is meant to have one machine, so it has no failover, and only a backup can stand in for that one.
+    #[serde(default)]
+    pub is_alone: bool,
     /// Whether `status` exits with 0.
     pub can_lose_machine: bool,
     /// What to do, in one sentence.
@@ -66,6 +72,20 @@ pub enum Outcome {
 /// The codes of the checks that fail until the owner has used `protect` or `ignore`.
 pub const CHECKS_OF_COVERAGE: [&str; 4] =
     ["writes_mirrored", "files_equal", "ports_covered", "nothing_undecided"];
+
+/// The code of the check that fails while a backup is too old.
+pub const CHECK_OF_BACKUPS: &str = "backups_current";
+
+/// A backup that follows the group.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Backup {
+    /// Its machine's name and its directory, as `HOST:DIR`.
+    pub name: String,
+    /// How old its newest state is. `None` until it has its first copy.
+    pub age_seconds: Option<u64>,
+    /// Why it is not current, if it is not.
+    pub problem: Option<String>,
+}
 
 /// One machine.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -152,17 +172,22 @@ impl Status {
             primary: None,
             machines: Vec::new(),
             store_members: None,
+            backups: Vec::new(),
+            is_alone: false,
             can_lose_machine: false,
             advice,
             checks: Vec::new(),
         }
     }
 
-    /// Whether any one machine can be lost, as far as the group has been told what its service consists of.
+    /// Whether any one machine can be lost, as far as the group has been told what its service consists of. The state
+    /// of its backups does not count.
     pub fn is_whole(&self) -> bool {
         let mut failed = self.checks.iter().filter(|check| check.result == Outcome::Failed).peekable();
-        let awaits_owner =
-            failed.peek().is_some() && failed.all(|check| CHECKS_OF_COVERAGE.contains(&check.code.as_str()));
+        let is_for_owner = |check: &Check| {
+            CHECKS_OF_COVERAGE.contains(&check.code.as_str()) || check.code == CHECK_OF_BACKUPS
+        };
+        let awaits_owner = failed.peek().is_some() && failed.all(is_for_owner);
         self.can_lose_machine || awaits_owner
     }
 

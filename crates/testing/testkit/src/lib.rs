@@ -37,6 +37,7 @@ mod snapshot;
 mod temp;
 mod thread;
 mod wait;
+pub mod workload;
 mod zookeeper;
 
 pub use beats::Beats;

@@ -40,7 +40,7 @@ pub(super) fn have_room(&Facts { primary, .. }: &Facts<'_>) -> Vec<String> {
 }
 
 pub(super) fn have_a_spare(&Facts { survey, .. }: &Facts<'_>) -> Vec<String> {
-    if survey.machines.len() - hindrances(survey).len() > survey.record.min_copies {
+    if survey.is_alone() || survey.machines.len() - hindrances(survey).len() > survey.record.min_copies {
         return Vec::new();
     }
     vec![format!("The service runs, but no machine can be lost now: {}.", next_step(survey))]

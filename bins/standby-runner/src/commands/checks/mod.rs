@@ -3,6 +3,7 @@
 //! A check is one function and one row of [`CHECKS`]. Its code also labels the metric `check_failed`.
 
 mod agreement;
+mod backups;
 pub(super) mod copies;
 pub(super) mod leadership;
 mod service;
@@ -10,7 +11,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 
-use standby::status::{CHECKS_OF_COVERAGE, Check, Outcome};
+use standby::status::{CHECK_OF_BACKUPS, CHECKS_OF_COVERAGE, Check, Outcome};
 
 use super::compared_files::ComparedFiles;
 use super::group::Survey;
@@ -19,7 +20,8 @@ use crate::protocol::Details;
 
 /// The check that all others depend on.
 const HAS_PRIMARY: &str = "has_primary";
-const ALL_IS_WELL: &str = "Any one machine can be lost now: there is nothing to do.";
+const REDUNDANT: &str = "Any one machine can be lost now";
+const BACKED_UP: &str = "There is no automatic failover, but the service works, and its backup is current";
 
 /// All that is known of a group that has a primary.
 pub(super) struct Facts<'a> {
@@ -34,7 +36,7 @@ pub(super) struct Facts<'a> {
 type Row = (&'static str, Outcome, fn(&Facts<'_>) -> Vec<String>);
 
 /// The most urgent comes first, since its first sentence is the advice.
-const CHECKS: [Row; 21] = [
+const CHECKS: [Row; 24] = [
     ("copies_equal", Outcome::Failed, copies::are_equal),
     ("primary_disk_responds", Outcome::Failed, copies::primary_disk_responds),
     ("enough_copies", Outcome::Failed, copies::are_enough),
@@ -42,6 +44,7 @@ const CHECKS: [Row; 21] = [
     ("has_room", Outcome::Failed, copies::have_room),
     ("service_works", Outcome::Failed, service::works),
     ("service_reads", Outcome::Failed, service::reads_its_clients),
+    ("address_follows", Outcome::Failed, service::has_its_address),
     ("standbys_can_start", Outcome::Failed, service::could_start_elsewhere),
     ("spare_copy", Outcome::Failed, copies::have_a_spare),
     ("store_redundant", Outcome::Failed, store::is_redundant),
@@ -52,6 +55,8 @@ const CHECKS: [Row; 21] = [
     (CHECKS_OF_COVERAGE[1], Outcome::Failed, agreement::on_files),
     (CHECKS_OF_COVERAGE[2], Outcome::Failed, service::ports_are_covered),
     (CHECKS_OF_COVERAGE[3], Outcome::Failed, service::nothing_is_undecided),
+    (CHECK_OF_BACKUPS, Outcome::Failed, backups::are_current),
+    ("backups_well", Outcome::Warning, backups::are_well),
     ("store_healthy", Outcome::Warning, store::has_healthy_members),
     ("machines_ready", Outcome::Warning, copies::are_all_ready),
     ("no_problems", Outcome::Warning, no_problems),
@@ -86,16 +91,18 @@ fn without_reassurance(finding: String) -> String {
     format!("Also, {subject}{rest}")
 }
 
-/// `Ok` if the service works, and would work as it does now after the loss of any one machine.
-pub(super) fn advice(checks: &[Check]) -> Result<String, String> {
+/// `Ok` if the service works, and would work as it does now after the loss of any one machine. For a group that
+/// `is_alone`, that takes a person and a backup.
+pub(super) fn advice(checks: &[Check], is_alone: bool) -> Result<String, String> {
+    let state = if is_alone { BACKED_UP } else { REDUNDANT };
     let first = |result| {
         checks.iter().filter(|check| check.result == result).flat_map(|check| &check.findings).next()
     };
 
     match (first(Outcome::Failed), first(Outcome::Warning)) {
         (Some(sentence), _) => Err(sentence.clone()),
-        (None, Some(step)) => Ok(format!("Any one machine can be lost now; still, {step}.")),
-        (None, None) => Ok(ALL_IS_WELL.to_owned()),
+        (None, Some(step)) => Ok(format!("{state}; still, {step}.")),
+        (None, None) => Ok(format!("{state}: there is nothing to do.")),
     }
 }
 

@@ -22,6 +22,20 @@ pub(super) fn reads_its_clients(facts: &Facts<'_>) -> Vec<String> {
     reported(facts, Concern::Hang)
 }
 
+pub(super) fn has_its_address(&Facts { survey, primary, .. }: &Facts<'_>) -> Vec<String> {
+    let of_primary = primary
+        .address_troubles
+        .iter()
+        .map(|trouble| format!("Clients may not find the service on {}: {trouble}.", primary.address));
+    let of_standbys = survey.answering().filter(|machine| !survey.is_primary(machine)).flat_map(|standby| {
+        let sentence = |trouble| {
+            format!("The service runs, but clients would not find it on {}: {trouble}.", standby.address)
+        };
+        standby.address_troubles.iter().map(sentence)
+    });
+    of_primary.chain(of_standbys).collect()
+}
+
 /// Any standby may win the lease, so each must be able to start the service.
 pub(super) fn could_start_elsewhere(&Facts { survey, .. }: &Facts<'_>) -> Vec<String> {
     let trouble = |standby: &Details| {

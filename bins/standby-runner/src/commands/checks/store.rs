@@ -3,6 +3,10 @@
 use super::Facts;
 
 pub(super) fn is_redundant(facts: &Facts<'_>) -> Vec<String> {
+    if facts.survey.is_alone() {
+        return Vec::new();
+    }
+
     let sentence =
         |step| format!("The service runs, but the loss of one machine could stop the store: {step}.");
     facts.store.weakness(facts.survey).map(sentence).into_iter().collect()

@@ -1,13 +1,13 @@
 use super::*;
 use crate::commands::samples::{service, survey_after};
-use crate::protocol::{Concern, Finding, Fingerprint, ServiceState};
+use crate::protocol::{Backup, Concern, Finding, Fingerprint, ServiceState};
 
 fn checks_after(change: impl FnOnce(&mut [Details; 3]), files: &ComparedFiles) -> Vec<Check> {
     run(&survey_after(change), &StoreMembers::Unknown, files)
 }
 
 fn advice_after(change: fn(&mut [Details; 3])) -> Result<String, String> {
-    advice(&checks_after(change, &ComparedFiles::default()))
+    advice(&checks_after(change, &ComparedFiles::default()), false)
 }
 
 /// The codes of the checks that do not pass.
@@ -153,4 +153,46 @@ fn no_finding_vouches_for_what_another_has_refuted() {
     let findings: Vec<&String> = checks.iter().flat_map(|check| &check.findings).collect();
     assert_eq!(findings.len(), 4, "{findings:?}");
     assert!(findings.iter().all(|text| !text.contains("service runs") && !text.contains("Any one machine")));
+}
+
+fn backup(age_seconds: Option<u64>, problem: Option<&str>) -> Vec<Backup> {
+    vec![Backup { name: "far:/b".into(), age_seconds, problem: problem.map(str::to_owned) }]
+}
+
+#[test]
+fn a_backup_fails_above_fifteen_minutes_and_warns_before() {
+    assert!(failing_after(|all| all[0].backups = backup(Some(2), None)).is_empty());
+    assert_eq!(failing_after(|all| all[0].backups = backup(Some(900), None)), ["backups_well"]);
+    assert_eq!(failing_after(|all| all[0].backups = backup(Some(2), Some("full"))), ["backups_well"]);
+    assert_eq!(failing_after(|all| all[0].backups = backup(None, None)), ["backups_current"]);
+
+    let advice = advice_after(|all| all[0].backups = backup(Some(901), Some("its disk is full")));
+    assert!(advice.unwrap_err().contains("far:/b is 15 min old, because its disk is full"));
+}
+
+#[test]
+fn a_single_machine_needs_a_backup_in_place_of_a_spare() {
+    let advice_with = |store: &str, backups| {
+        let mut survey = survey_after(|all| {
+            all[0].store = Some(store.to_owned());
+            all[0].backups = backups;
+        });
+        survey.machines.truncate(1);
+        survey.record.min_copies = 1;
+        advice(&run(&survey, &StoreMembers::Unknown, &ComparedFiles::default()), survey.is_alone())
+    };
+
+    assert!(advice_with("file:/s", backup(Some(1), None)).unwrap().contains("no automatic failover"));
+    assert!(advice_with("file:/s", Vec::new()).unwrap_err().contains("it has no backup"));
+    assert!(advice_with("etcd://s", backup(Some(1), None)).unwrap_err().contains("one more machine"));
+}
+
+#[test]
+fn every_machine_must_be_able_to_draw_the_clients() {
+    for machine in 0..3 {
+        assert_eq!(
+            failing_after(|all| all[machine].address_troubles = vec!["no".into()]),
+            ["address_follows"]
+        );
+    }
 }

@@ -1,7 +1,7 @@
 //! Accepts clients, and connects each to the service, here or on the primary.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -57,9 +57,19 @@ pub(crate) async fn listen(node: Arc<Node>, port: usize, listener: TcpListener, 
         let ports = &node.run.ports;
         let client = Client { from, to, port, ports: ports.len(), service: ports[port].service_name() };
         node.counters.connections.inc();
-        tokio::spawn(
-            serve(node.clone(), uplink.clone(), client, socket, waiting.guard()).map(|_| drop(permit)),
-        );
+
+        let served = serve(node.clone(), uplink.clone(), client, socket, waiting.guard());
+        tokio::spawn(while_address_stays(node.clone(), to.ip(), served).map(|()| drop(permit)));
+    }
+}
+
+/// A client that waits for data would never learn that its floating address has moved, so it is reset before that.
+async fn while_address_stays(node: Arc<Node>, address: IpAddr, served: impl Future) {
+    let is_floating =
+        node.run.floating_addresses.iter().any(|floating| floating.ip() == address.to_canonical());
+    tokio::select! {
+        _ = served => {}
+        () = node.addresses_end.notified(), if is_floating => {}
     }
 }
 

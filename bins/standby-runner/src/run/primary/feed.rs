@@ -1,4 +1,4 @@
-//! The primary's work for one standby or one backup.
+//! The primary's work for one standby.
 
 use std::convert::Infallible;
 use std::io;
@@ -12,14 +12,12 @@ use tokio::time::{sleep, timeout};
 use super::refill::{self, Recipient, Refilled};
 use crate::peer::{Stream, within};
 use crate::protocol::{Comparison, Order, Progress, Reply, unix_time};
-use crate::replica::{BACKUP_TOO_SLOW, unexpected};
+use crate::replica::unexpected;
 use crate::run::state::link::{DISK_TIMEOUT, Link};
 use crate::run::state::node::{Node, Topic};
 use crate::run::state::term::Term;
 
 const PROGRESS_EVERY: Duration = Duration::from_secs(10);
-/// A backup takes no orders while it copies a large file from an earlier one.
-const BACKUP_TIMEOUT: Duration = Duration::from_secs(3600);
 const REVIEW_EVERY: Duration = Duration::from_millis(200);
 
 pub(crate) async fn standby(node: &Arc<Node>, mut hello: Hello, mut stream: Stream) -> io::Result<()> {
@@ -213,31 +211,6 @@ impl Drop for Standby {
     }
 }
 
-struct Backup;
-
-impl Recipient for Backup {
-    fn urgency(&self) -> Urgency {
-        Urgency::Backup
-    }
-
-    fn falls_behind(&self) -> io::Result<()> {
-        tracing::warn!("gave up a backup, because {BACKUP_TOO_SLOW}");
-        Err(io::Error::other(BACKUP_TOO_SLOW))
-    }
-
-    fn ask_witness(&self, _: &RelativePath, _: Vec<u64>) -> Vec<Option<u128>> {
-        Vec::new()
-    }
-
-    fn may_have_more(&self) -> bool {
-        false
-    }
-
-    fn revision(&self) -> u32 {
-        0
-    }
-}
-
 async fn refill(
     node: &Arc<Node>,
     term: &Term,
@@ -266,18 +239,4 @@ async fn refill(
         *link.comparison.lock() = Some(Comparison { time: unix_time(), differs_at: None });
     }
     Ok(reader)
-}
-
-pub(crate) async fn backup(node: &Node, term: &Term, mut stream: Stream) -> io::Result<()> {
-    // Until then, a tail may still be fetched, which a refill would not notice.
-    while node.ask(standby::Machine::is_gathering) {
-        sleep(Duration::from_millis(50)).await;
-    }
-    stream.sender.accept().await?;
-    let (link, listening) = Link::new(stream, BACKUP_TIMEOUT, drop);
-    let send = async {
-        let position = refill::refill(&link, term.source.clone(), Backup).await?.reader.position();
-        link.order(&Order::Follow(position)).await
-    };
-    tokio::try_join!(listening, send).map(drop)
 }

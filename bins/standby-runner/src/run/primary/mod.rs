@@ -1,11 +1,15 @@
 //! The tasks of the primary: it runs the service, and sends its changes to the standbys.
 
 pub(super) mod adoption;
+pub(super) mod backup_feed;
+pub(super) mod backups;
 pub(super) mod deadline;
 pub(super) mod feed;
+pub(super) mod floating;
 pub(super) mod jobs;
 mod listening;
 mod refill;
 pub(super) mod service;
 mod start;
 mod syncs;
+pub(super) mod takeover_command;

@@ -13,7 +13,7 @@ use supervise::{Boottime, Status, Why};
 use tokio::net::unix::pipe;
 use tokio::time::{sleep, timeout};
 
-use super::{listening, start, syncs};
+use super::{floating, listening, start, syncs};
 use crate::copy::DATA;
 use crate::mount_name::mount_name;
 use crate::mount_watchdog::MountWatchdog;
@@ -134,8 +134,10 @@ fn obstacle_in_files(node: &Node, mount: &Mount) -> Option<String> {
 
 async fn run_once(node: &Arc<Node>, term: &Term, mount: &Arc<Mount>, fence: &Fence) -> Result<(), Failure> {
     let Some(_turn) = node.unless(stops_service, term.turn.lock()).await else { return Ok(()) };
-    let preparation = async { tokio::join!(listening::ports_are_free(node), timers::catch_up(node)) };
-    let Some((free, ())) = node.unless(stops_service, preparation).await else {
+    let preparation = async {
+        tokio::join!(listening::ports_are_free(node), timers::catch_up(node), floating::until_tried(node))
+    };
+    let Some((free, (), ())) = node.unless(stops_service, preparation).await else {
         return Ok(());
     };
     free.map_err(Failure::Other)?;

@@ -125,6 +125,7 @@ impl<'a> Standby<'a> {
             Order::Pass(milestone) => self.written(copy.trail.pass(milestone))?,
             Order::Rescue { is_last } => self.rescue(is_last)?,
             Order::Doubts => self.send_doubts()?,
+            Order::Mark(_) => return Err(unexpected()),
             Order::Discard(path) => {
                 copy.doubt();
                 let error = io::Error::other(format!("this copy differs from the others at {path}"));

@@ -9,7 +9,7 @@ use rustix::process::geteuid;
 use super::node::{Findings, Node, Topic};
 use crate::coverage::Coverage;
 use crate::port::Port;
-use crate::protocol::{Concern, Details, Finding, ServiceDetails};
+use crate::protocol::{Backup, Concern, Details, Finding, ServiceDetails, unix_time};
 use crate::run::host::gaps::{self, Gap};
 
 impl Node {
@@ -68,13 +68,18 @@ impl Node {
             Service::Compose(project) => format!("the compose project {project}"),
             Service::Command(_) => "a command".to_owned(),
         };
-        let check = if self.health.borrow().check.is_some() { "one" } else { "none" };
+        let one_or_none = |is_set| if is_set { "one" } else { "none" }.to_owned();
 
         let definition = [
             ("the service", service),
             ("`directories`", sorted(directories.collect())),
             ("`ports`", sorted(ports.collect())),
-            ("the health check", check.to_owned()),
+            ("the health check", one_or_none(self.health.borrow().check.is_some())),
+            (
+                "`floating-address`",
+                sorted(self.run.floating_addresses.iter().map(ToString::to_string).collect()),
+            ),
+            ("`on-takeover`", one_or_none(self.run.on_takeover.is_some())),
         ];
         definition.into_iter().map(|(subject, value)| (subject.to_owned(), value)).collect()
     }
@@ -130,11 +135,24 @@ impl Node {
                 && self.has_problem(Topic::Service),
             standbys_are_full: self.term().is_some_and(|term| term.journal.are_standbys_full()),
             verified_bytes: self.term().map_or(0, |term| *term.verified_bytes.lock()),
-            reaches_store: !self.has_problem(Topic::Store),
+            reaches_store: self.reaches_store(),
             store: Some(self.config.lock.address()),
             problems,
             unreached,
             standbys,
+            backups: self.backup_details(),
+            address_troubles: self.all_address_troubles(),
         }
+    }
+
+    fn backup_details(&self) -> Vec<Backup> {
+        let record = self.term().and_then(|_| self.record());
+        record.map(|record| self.backups.lock().describe(&record, unix_time())).unwrap_or_default()
+    }
+
+    fn all_address_troubles(&self) -> Vec<String> {
+        let mut troubles = self.address_troubles.lock().clone();
+        troubles.extend(self.term().and_then(|term| term.takeover_trouble.lock().clone()));
+        troubles
     }
 }

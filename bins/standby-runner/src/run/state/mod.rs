@@ -1,6 +1,7 @@
 //! What the tasks share: a [`Node`](node::Node) for the life of the runner, and a [`Term`](term::Term) for each time
 //! that it is the primary.
 
+pub(super) mod backups;
 mod beginning;
 mod details;
 pub(super) mod link;

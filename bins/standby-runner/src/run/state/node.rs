@@ -13,6 +13,7 @@ use standby::status::Check;
 use standby::{Amendments, Gate, Id, LinkId, Machine, Plan, Record};
 use tokio::sync::{Notify, watch};
 
+use super::backups::BackupReports;
 use super::term::{Service, Term};
 use super::traffic::Traffic;
 use crate::config::{Config, RunConfig, Tuning};
@@ -120,6 +121,13 @@ pub(crate) struct Node {
     pub(crate) predecessor: Mutex<Option<String>>,
     /// On the primary: the checks of `status`, as they were a moment ago.
     pub(crate) checks: Mutex<Vec<Check>>,
+    pub(crate) backups: Mutex<BackupReports>,
+    /// Why this machine does not have a floating address, or could not get it.
+    pub(crate) address_troubles: Mutex<Vec<String>>,
+    /// In this term, it has added the floating addresses, or has failed to.
+    pub(crate) has_tried_addresses: watch::Sender<bool>,
+    /// Resets the connections to the floating addresses, which this machine is about to lose.
+    pub(crate) addresses_end: Notify,
     pub(crate) counters: Counters,
     pub(crate) drain: Drain,
     pub(crate) fatal: Mutex<Option<anyhow::Error>>,
@@ -178,6 +186,10 @@ impl Node {
             unreached: Mutex::default(),
             predecessor: Mutex::default(),
             checks: Mutex::default(),
+            backups: Mutex::default(),
+            address_troubles: Mutex::default(),
+            has_tried_addresses: watch::Sender::new(false),
+            addresses_end: Notify::new(),
             counters: Counters::default(),
             fatal: Mutex::default(),
         })
@@ -306,6 +318,10 @@ impl Node {
     /// Returns whether there was a problem.
     pub(crate) fn solved(&self, topic: Topic) -> bool {
         self.problems.lock().remove(&topic).is_some()
+    }
+
+    pub(crate) fn reaches_store(&self) -> bool {
+        !self.has_problem(Topic::Store)
     }
 
     pub(super) fn has_problem(&self, topic: Topic) -> bool {

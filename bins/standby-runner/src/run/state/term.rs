@@ -45,6 +45,8 @@ pub(crate) struct Term {
     /// Fails the syncs that wait for the standbys.
     pub(crate) syncs_released: Notify,
     pub(crate) jobs: Jobs,
+    /// Present until `on-takeover` has succeeded.
+    pub(crate) takeover_trouble: Mutex<Option<String>>,
     pub(crate) verify: mpsc::Sender<VerifyRequest>,
     /// How far the running or last comparison has come.
     pub(crate) verified_bytes: Mutex<u64>,

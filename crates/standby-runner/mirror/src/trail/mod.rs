@@ -35,6 +35,11 @@ const MOST_BYTES: u64 = 128 << 20;
 const REGIONS_BETWEEN_MARKS: usize = 256;
 const BYTES_BETWEEN_MARKS: u64 = 8 << 20;
 
+/// The regions that a change is about to alter. Call it before `applier` makes the change.
+pub fn regions_of(change: &Change<'_>, applier: &mut Applier) -> impl Iterator<Item = Region> + use<> {
+    footprints(change, applier).into_iter().map(|footprint| footprint.region)
+}
+
 /// Where a copy has been.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct History {

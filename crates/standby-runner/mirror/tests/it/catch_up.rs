@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use mirror::{Ending, Point, Trail};
+use testkit::workload::Workload;
 use testkit::{Rng, snapshot};
 
 use crate::rig::{Primary, rounds, shell};
-use crate::workload::Workload;
 use machine::{Cost, Machine};
 
 const MIB: u64 = 1 << 20;

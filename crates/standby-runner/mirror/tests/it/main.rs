@@ -18,4 +18,3 @@ mod rig;
 mod sharing;
 mod space;
 mod syncs;
-mod workload;

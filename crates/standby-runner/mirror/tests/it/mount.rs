@@ -12,9 +12,9 @@ use mirror::{abort_mount_at, mounts, remove_stale_mount};
 use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate};
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, UnmountFlags, unmount};
+use testkit::workload::Workload;
 
 use crate::rig::{Primary, Standby, drop_privileges, repeating, rounds, shell, tmpfs};
-use crate::workload::Workload;
 
 fn is_mounted(primary: &Primary) -> bool {
     mounts().unwrap().iter().any(|(_, path)| *path == primary.at)

@@ -4,11 +4,11 @@ use std::thread;
 use std::time::Duration;
 
 use rustix::fs::{Gid, Uid};
+use testkit::workload::{USER, Workload};
 use testkit::{Rng, snapshot};
 
 use crate::disk::Disk;
 use crate::rig::{Primary, Standby, Step, repeating, rounds, shell};
-use crate::workload::{USER, Workload};
 
 /// The plain directory, the primary's copy and the standby's are all of one `kind` of file system.
 fn acts_as_a_plain_directory(user: u32, kind: &str) {

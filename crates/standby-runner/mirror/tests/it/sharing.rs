@@ -6,10 +6,10 @@ use std::path::Path;
 
 use bytes::Bytes;
 use mirror::{Applier, Change, Checksums, RelativePath, Scan, Scope, SharedCopy, Target, Tree};
+use testkit::workload::Workload;
 use testkit::{Rng, TempDir, snapshot};
 
 use crate::rig::{Primary, rounds, shell};
-use crate::workload::Workload;
 
 struct Backup {
     tree: Tree,

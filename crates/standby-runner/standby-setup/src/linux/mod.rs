@@ -47,6 +47,14 @@ pub fn groups_on_this_machine() -> anyhow::Result<Vec<(String, PathBuf)>> {
     home::groups(&LocalDisk)
 }
 
+/// The id and the file of settings of each backup that this machine has joined as.
+///
+/// # Errors
+/// As for [`groups_on_this_machine`].
+pub fn backups_on_this_machine() -> anyhow::Result<Vec<(String, PathBuf)>> {
+    home::backups(&LocalDisk)
+}
+
 struct Systemctl;
 
 impl Systemd for Systemctl {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, anyhow};
+use floating_address::FloatingAddress;
 use parking_lot::Mutex;
 use secret_tls::{ConnectError, SharedKeys};
 use serde::Serialize;
@@ -74,6 +75,14 @@ impl Network for Tcp {
 
     fn connects(&self, address: SocketAddr) -> bool {
         std::net::TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).is_ok()
+    }
+
+    fn check_subnet(&self, address: FloatingAddress) -> anyhow::Result<()> {
+        Ok(address.check_subnet()?)
+    }
+
+    fn holder_of(&self, address: FloatingAddress) -> anyhow::Result<Option<String>> {
+        address.other_holder().with_context(|| format!("cannot find out whether {address} is free"))
     }
 
     fn ask(&self, token: &Token, request: &Request) -> anyhow::Result<Value> {

@@ -113,7 +113,7 @@ impl Lab {
         self.last_token()
     }
 
-    fn last_token(&self) -> String {
+    pub(super) fn last_token(&self) -> String {
         self.0.transcript.lock().last().unwrap().rsplit(' ').next().unwrap().to_owned()
     }
 
@@ -227,6 +227,8 @@ pub(super) fn setup_options(choices: &Choices) -> SetupOptions {
         address: None,
         first_port: None,
         choices: choices.clone(),
+        is_alone: false,
+        reachability: Default::default(),
     }
 }
 

@@ -21,6 +21,7 @@ pub(super) const RUNNER: &str = "standby-runner@wiki.service";
 pub(super) const STORE: &str = "standby-runner-store-wiki.service";
 pub(super) const INVITE: &str = "standby-runner-invite-wiki.service";
 pub(super) const DISMISS: &str = "standby-runner-dismiss-wiki.service";
+pub(super) const BACKUP: &str = "standby-runner-backup-wiki.service";
 
 pub(super) const ENABLED: &str = "/etc/systemd/system/multi-user.target.wants";
 /// While it exists, only a runner can start the service.
@@ -29,6 +30,8 @@ pub(super) const SETTINGS_FILE: &str = "/etc/standby-runner/wiki.toml";
 pub(super) const HOME: &str = "/etc/standby-runner/wiki";
 /// Has the id of the member's seat.
 pub(super) const STORE_DATA: &str = "/var/lib/private/standby-runner-store-wiki/member/wal";
+/// The store of a machine that is alone.
+const LOCAL_STORE: &str = "/var/lib/standby-runner/wiki.store";
 const EXPIRY: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]
@@ -71,8 +74,10 @@ pub(super) struct Runner {
     pub(super) secret: String,
 }
 
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(super) struct Cluster {
+    /// It is no etcd, but a directory on this machine.
+    pub(super) local_to: Option<usize>,
     pub(super) authority: String,
     pub(super) seats: Vec<Seat>,
     pub(super) record: Option<Record>,
@@ -225,6 +230,23 @@ impl World {
         self.clusters.iter().position(|cluster| cluster.seats.iter().any(|seat| seat.id == own))
     }
 
+    pub(super) fn local_store_of(&self, machine: usize) -> Option<usize> {
+        self.clusters.iter().position(|cluster| cluster.local_to == Some(machine))
+    }
+
+    pub(super) fn works(&self, cluster: usize) -> bool {
+        self.clusters[cluster].local_to.is_some() || self.has_quorum(&self.clusters[cluster].seats)
+    }
+
+    /// A local store, and the record in it, last as long as its directory.
+    fn settle_local_store(&mut self, number: usize) {
+        match (self.machines[number].files.get(LOCAL_STORE), self.local_store_of(number)) {
+            (Some(_), None) => self.clusters.push(Cluster { local_to: Some(number), ..Cluster::default() }),
+            (None, Some(cluster)) => self.clusters[cluster] = Cluster::default(),
+            _ => {}
+        }
+    }
+
     pub(super) fn is_running(&self, seat: &Seat) -> bool {
         self.machines.iter().any(|machine| machine.seat == Some(seat.id))
     }
@@ -237,6 +259,7 @@ impl World {
     /// Lets the daemons react to what has changed.
     pub(super) fn settle(&mut self) {
         for number in 0..self.machines.len() {
+            self.settle_local_store(number);
             if !self.machines[number].units.contains(STORE) {
                 self.machines[number].seat = None;
             } else if self.cluster_of(number).is_none() {
@@ -281,7 +304,7 @@ impl World {
         let stored = files.text(STORE_DATA);
         if stored.is_none() && environment.contains("CLUSTER_STATE=new") {
             let seats = vec![Seat { id, name: String::new(), peer_url, is_learner: false }];
-            self.clusters.push(Cluster { authority: authority.clone(), seats, record: None });
+            self.clusters.push(Cluster { authority: authority.clone(), seats, ..Cluster::default() });
         }
 
         let is_ours = |seat: &&mut Seat| {
@@ -306,7 +329,7 @@ impl World {
             record.primary = candidate;
             record.epoch += 10;
         }
-        if record.primary.is_some() || !self.has_quorum(&self.clusters[cluster].seats) {
+        if record.primary.is_some() || !self.works(cluster) {
             record.lease_ends = self.now + EXPIRY;
         }
 
@@ -338,12 +361,12 @@ impl World {
 
     /// The machines whose runners reach this record, with the ids of their copies. One with a foreign copy exits.
     fn runners_of(&mut self, cluster: usize, record: &Record) -> BTreeMap<usize, Option<u64>> {
-        let has_quorum = self.has_quorum(&self.clusters[cluster].seats);
+        let has_quorum = self.works(cluster);
         let mut runners = BTreeMap::new();
 
         for number in 0..self.machines.len() {
             if !has_quorum
-                || self.cluster_of(number) != Some(cluster)
+                || self.cluster_of(number).or(self.local_store_of(number)) != Some(cluster)
                 || self.machines[number].runner.is_none()
             {
                 continue;

@@ -3,7 +3,9 @@
 #![expect(clippy::unwrap_used, reason = "a test that meets what it did not expect has failed")]
 #![expect(clippy::print_stderr, reason = "a failed test shows how far it came, and what its machines logged")]
 
+mod backup;
 mod faults;
+mod floating;
 mod gone;
 mod machines;
 mod one_machine;

@@ -108,6 +108,24 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, job: git, instance: c}
             exp_annotations: {summary: "git cannot lose another machine"}
+  - name: a server that is alone has one backup that is current, and one that is not
+    interval: 1m
+    input_series:
+      - {series: 'standby_runner_primary{job="wiki", instance="a"}', values: 1+0x40}
+      - {series: 'standby_runner_standbys_in_sync{job="wiki", instance="a"}', values: 0+0x40}
+      - {series: 'standby_runner_min_copies{job="wiki", instance="a"}', values: 1+0x40}
+      - {series: 'standby_runner_check_failed{job="wiki", instance="a", check="spare_copy"}', values: 0+0x40}
+      - {series: 'standby_runner_backup_age_seconds{job="wiki", instance="a", backup="near:/b"}', values: 1+0x40}
+      - {series: 'standby_runner_backup_age_seconds{job="wiki", instance="a", backup="far:/b"}', values: 0+60x40}
+    alert_rule_test:
+      - alertname: StandbyNoSpareCopy
+        eval_time: 35m
+        exp_alerts: []
+      - alertname: StandbyBackupOld
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: wiki, instance: a, backup: "far:/b"}
+            exp_annotations: {summary: "the backup far:/b of wiki is not current: standby-runner status says why"}
   - name: one group is well, one is paused, and one has a standby that could not take over
     interval: 1m
     input_series:

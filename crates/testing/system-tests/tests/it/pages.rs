@@ -65,7 +65,7 @@ fn every_command_of_ours_is_understood() {
 }
 
 /// The guides that are run, either below or by a test of their own.
-const RUN: [&str; 17] = [
+const RUN: [&str; 18] = [
     "cluster-node",
     "compose",
     "consul-template",
@@ -82,6 +82,7 @@ const RUN: [&str; 17] = [
     "spawn-proxy-machines",
     "stack",
     "standby-runner",
+    "standby-runner-backup",
     "standby-runner-manual",
 ];
 

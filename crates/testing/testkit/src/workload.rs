@@ -11,14 +11,18 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{
     self as raw, AtFlags, CWD, FallocateFlags, FileType, Mode, OFlags, RenameFlags, XattrFlags,
 };
-use testkit::Rng;
+
+use crate::seed::Rng;
 
 const NAMES: [&[u8]; 5] = [b"a", b"a.b", b"c", b"d \n", b"\xff\xfe"];
 const XATTRS: [&str; 4] = ["user.a", "user.b", "system.posix_acl_access", "system.posix_acl_default"];
 const MODES: [u32; 9] = [0o777, 0o777, 0o755, 0o700, 0o644, 0o444, 0o2777, 0o4777, 0o1777];
-pub(crate) const USER: u32 = 4321;
+/// The owner that some files get.
+pub const USER: u32 = 4321;
 
-pub(crate) struct Workload {
+/// Works in one directory. It keeps a few files open until it is dropped.
+#[derive(Debug)]
+pub struct Workload {
     top: PathBuf,
     rng: Rng,
     open: Vec<File>,
@@ -28,21 +32,24 @@ pub(crate) struct Workload {
 }
 
 impl Workload {
-    pub(crate) fn new(top: &Path, seed: u64) -> Self {
+    /// The same seed gives the same calls in equal directories.
+    pub fn new(top: &Path, seed: u64) -> Self {
         let mut rng = Rng::new(seed);
         Self { top: top.into(), noise: rng.bytes(1001).repeat(200), rng, open: Vec::new(), links: 100 }
     }
 
-    pub(crate) fn with_links(self, percent: u64) -> Self {
+    /// Makes only this share of its hard links.
+    pub fn with_links(self, percent: u64) -> Self {
         Self { links: percent, ..self }
     }
 
-    pub(crate) fn run(&mut self, steps: u64) {
+    /// Makes so many calls, of which many fail.
+    pub fn run(&mut self, steps: u64) {
         (0..steps).for_each(|_| drop(self.step()));
     }
 
     /// Makes one call, and describes it and its result.
-    pub(crate) fn step(&mut self) -> String {
+    pub fn step(&mut self) -> String {
         let (kind, one, other) = (self.rng.within(0..40), self.path(), self.path());
         let result = match kind {
             0..28 => self.by_name(kind, &self.top.join(&one), &other).map(|()| String::new()),

@@ -1,0 +1,182 @@
+//! Finds the primary without the store, and tells it how far the backup has come.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use standby_backup::Origin;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::following::{Following, Primary, Topic, name_of};
+use super::known::{self, Known};
+use crate::peer::{Keys, Peer, Purpose, within};
+use crate::protocol::{BackupReport, Call, Heard, Introduction, OTHER_GROUP};
+
+/// The primary may write its record before it answers.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
+/// Describing a service reads its whole directory tree.
+const INTRODUCTION_TIMEOUT: Duration = Duration::from_secs(300);
+const LARGEST_DESCRIPTION: usize = 200 << 20;
+/// Packages and single files change without the primary's knowledge.
+const INTRODUCE_EVERY: Duration = Duration::from_secs(6 * 3600);
+const SEARCH_EVERY: Duration = Duration::from_secs(1);
+/// A report follows each mark, but no sooner and no later than this.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(500);
+const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+const MOST_MACHINES: usize = 32;
+
+struct Contact {
+    shared: Arc<Following>,
+    name: String,
+    /// Those of the settings. They are always asked, since they may be the only way through a firewall.
+    given: Vec<String>,
+    known: Option<Known>,
+    /// What machines other than the primary have named since it last answered.
+    hints: BTreeSet<String>,
+    /// The number of the last introduction, and when that was.
+    introduced: Option<(u64, Instant)>,
+}
+
+pub(super) async fn keep(shared: Arc<Following>, given: Vec<String>, known: Option<Known>) -> Infallible {
+    let name = name_of(&shared.directory);
+    let mut contact = Contact { shared, name, given, known, hints: BTreeSet::new(), introduced: None };
+
+    loop {
+        match contact.find_primary().await {
+            Ok((address, peer)) => {
+                let Err(error) = contact.keep_reporting(&address, &peer).await;
+                tracing::info!(primary = address, "lost the primary: {error}");
+            }
+            Err(problem) => contact.shared.problem(Topic::Contact, problem),
+        }
+        contact.shared.primary.send_replace(None);
+        sleep(SEARCH_EVERY).await;
+    }
+}
+
+impl Contact {
+    async fn report(&self, peer: &Peer) -> io::Result<Heard> {
+        let shared = self.shared.clone();
+        let newest = threads::blocking(move || shared.follower.newest()).await;
+
+        // That it has not found the primary is over when the primary hears this.
+        let problem =
+            self.shared.problems.lock().range(Topic::Receiving..).next().map(|(_, text)| text.clone());
+        let report = BackupReport {
+            group: self.known.as_ref().map(|known| known.group),
+            name: self.name.clone(),
+            time: newest.map(|mark| mark.time),
+            problem,
+        };
+        Ok(within(ANSWER_TIMEOUT, peer.call(&Call::ReportBackup(report))).await?.0)
+    }
+
+    async fn find_primary(&mut self) -> Result<(String, Peer), String> {
+        let remembered = self.known.iter().flat_map(|known| &known.machines);
+        let addresses: BTreeSet<String> =
+            self.given.iter().chain(remembered).chain(&self.hints).cloned().collect();
+        let ask = async |address: &String| {
+            let peer = Peer::connect(&self.shared.keys, address, Purpose::Calls).await?;
+            io::Result::Ok((self.report(&peer).await?, peer))
+        };
+        let answers = join_all(addresses.iter().map(ask)).await;
+
+        let mut reasons = Vec::new();
+        for (address, answer) in addresses.into_iter().zip(answers) {
+            match answer {
+                Ok((Heard::ByPrimary(_), peer)) => return Ok((address, peer)),
+                Ok((Heard::ByOther(machines), _)) => {
+                    self.hints
+                        .extend(machines.into_iter().take(MOST_MACHINES.saturating_sub(self.hints.len())));
+                    reasons.push(format!("{address} is not the primary"));
+                }
+                Err(error) => reasons.push(format!("{address}: {error}")),
+            }
+        }
+        Err(format!("cannot find the primary ({}){}", reasons.join("; "), self.way_out(&reasons)))
+    }
+
+    fn way_out(&self, reasons: &[String]) -> String {
+        let says = |text: &str| reasons.iter().any(|reason| reason.contains(text));
+        if says(OTHER_GROUP) {
+            let file = self.shared.directory.join(known::FILE_NAME);
+            format!(
+                ": to follow that group from now on, run `join --backup` again, or delete {} and start this again",
+                file.display()
+            )
+        } else if says(Keys::OTHER_SECRET) {
+            ": if the group was set up anew or recovered, run `join --backup` again".to_owned()
+        } else {
+            String::new()
+        }
+    }
+
+    async fn keep_reporting(&mut self, address: &str, peer: &Peer) -> io::Result<Infallible> {
+        loop {
+            let Heard::ByPrimary(version) = self.report(peer).await? else {
+                return Err(io::Error::other("it is no longer the primary"));
+            };
+            if self.introduced.is_none_or(|(last, at)| last != version || at.elapsed() > INTRODUCE_EVERY) {
+                within(INTRODUCTION_TIMEOUT, self.take_introduction(peer)).await?;
+                self.introduced = Some((version, Instant::now()));
+            }
+            self.announce(address);
+
+            sleep(SHORTEST_PAUSE).await;
+            let _ = timeout(LONGEST_PAUSE - SHORTEST_PAUSE, self.shared.advanced.notified()).await;
+        }
+    }
+
+    async fn take_introduction(&mut self, peer: &Peer) -> io::Result<()> {
+        let (Introduction { group, machines }, mut stream) = peer.call(&Call::Introduce).await?;
+        let description =
+            String::from_utf8(stream.receiver.rest(LARGEST_DESCRIPTION).await?).map_err(io::Error::other)?;
+
+        let known = Known { group, machines };
+        let news = Some(known.clone()).filter(|known| self.known.as_ref() != Some(known));
+        self.known = Some(known);
+        self.hints.clear();
+
+        let shared = self.shared.clone();
+        threads::blocking(move || {
+            if !description.is_empty() {
+                shared.follower.describe(description);
+            }
+            // On a full disk, it must still be able to say so.
+            if let Some(Err(error)) = news.map(|known| known.write(&shared.directory)) {
+                tracing::warn!(%error, "cannot note the group's machines");
+            }
+        })
+        .await;
+        Ok(())
+    }
+
+    fn announce(&self, address: &str) {
+        let origin =
+            self.known.as_ref().map(|known| Origin { name: self.shared.id.clone(), group: known.group });
+        let primary = origin.map(|origin| Primary { address: address.to_owned(), origin });
+
+        self.shared.solved(Topic::Contact);
+        if self.shared.primary.send_replace(primary).is_none() {
+            tracing::info!(primary = address, "found the primary");
+        }
+    }
+}
+
+/// Has the group forget the backup in this directory, whose follower has stopped. Returns whether a machine has done so.
+pub(crate) async fn forget(keys: &Keys, directory: &Path, given: Vec<String>) -> bool {
+    let remembered = Known::read(directory).ok().flatten().map(|known| known.machines).unwrap_or_default();
+    let call = Call::ForgetBackup(name_of(directory));
+
+    for address in BTreeSet::from_iter(given.into_iter().chain(remembered)) {
+        let ask = async { Peer::connect(keys, &address, Purpose::Calls).await?.call::<()>(&call).await };
+        if within(ANSWER_TIMEOUT, ask).await.is_ok() {
+            return true;
+        }
+    }
+    false
+}

@@ -1,0 +1,13 @@
+//! The receiving end of a backup, and the commands of a machine that keeps one. The crate `standby-backup` has the
+//! files.
+
+mod contact;
+pub mod follow;
+mod following;
+pub(crate) mod known;
+pub(crate) mod orders;
+mod receiving;
+pub mod restore;
+mod upkeep;
+
+pub(crate) use contact::forget;

@@ -1,0 +1,123 @@
+//! Carries out the primary's orders for a backup, on a thread that may wait for the disk.
+
+use std::io;
+
+use bytes::Bytes;
+use mirror::{Scan, Scope};
+use standby::Id;
+use standby_backup::{CatchUp, Draft};
+use tokio::runtime::Handle;
+
+use crate::peer::{Keys, Peer, Purpose, Stream};
+use crate::protocol::{self, Call, Feed, Order, Reply};
+use crate::replica::{CHECKSUMS_AT_ONCE, unexpected};
+
+/// What a refill writes to.
+pub(crate) trait Refilled {
+    fn draft(&mut self) -> io::Result<&mut Draft>;
+    fn apply(&mut self, encoded: &[u8]) -> io::Result<()>;
+}
+
+impl Refilled for CatchUp<'_> {
+    fn draft(&mut self) -> io::Result<&mut Draft> {
+        CatchUp::draft(self)
+    }
+
+    fn apply(&mut self, encoded: &[u8]) -> io::Result<()> {
+        CatchUp::apply(self, encoded)
+    }
+}
+
+/// One call to the primary. Its methods block.
+pub(crate) struct Orders {
+    stream: Stream,
+    runtime: Handle,
+    /// How many rounds of a refill have ended.
+    pub(crate) rounds: u32,
+}
+
+impl Orders {
+    /// `None` if the primary cannot send that.
+    pub(crate) fn ask_for(feed: Feed, keys: &Keys, primary: &str, group: Id) -> io::Result<Option<Self>> {
+        let (is_possible, mut orders) = Self::call(&Call::FeedBackup { group, feed }, keys, primary)?;
+        orders.stream.receiver.expand()?;
+        Ok(Some(orders).filter(|_| is_possible))
+    }
+
+    /// One refill from a primary of version 0.4 or earlier.
+    pub(crate) fn ask_old_version(keys: &Keys, primary: &str) -> io::Result<Self> {
+        Self::call(&Call::Backup, keys, primary).map(|((), orders)| orders)
+    }
+
+    fn call<T: serde::de::DeserializeOwned>(
+        call: &Call,
+        keys: &Keys,
+        primary: &str,
+    ) -> io::Result<(T, Self)> {
+        let runtime = Handle::current();
+        let (answer, stream) = runtime
+            .block_on(async { Peer::connect(keys, primary, Purpose::Backup).await?.call(call).await })?;
+        Ok((answer, Self { stream, runtime, rounds: 0 }))
+    }
+
+    pub(crate) fn frame(&mut self) -> io::Result<Bytes> {
+        match self.stream.receiver.buffered_frame()? {
+            Some(frame) => Ok(frame),
+            None => self.runtime.block_on(self.stream.receiver.frame()),
+        }
+    }
+
+    fn reply(&mut self, reply: &Reply) -> io::Result<()> {
+        self.runtime.block_on(self.stream.sender.message(reply))
+    }
+
+    /// Returns the frame of the first order that is no part of the refill.
+    pub(crate) fn take_refill(&mut self, target: &mut impl Refilled) -> io::Result<Bytes> {
+        let mut included = Scope::default();
+        let mut scan = None;
+
+        loop {
+            let frame = self.frame()?;
+            match protocol::decode(&frame)? {
+                Order::Refill => {}
+                Order::History => self.reply(&Reply::History(target.draft()?.history()))?,
+                Order::ChangedSince(point) => self.send_regions(&target.draft()?.changed_since(point))?,
+                Order::Include(regions) => included.extend(regions),
+                Order::ScanIncluded => scan = Some(target.draft()?.scan(std::mem::take(&mut included))),
+                Order::Scan(None) => scan = Some(target.draft()?.scan(Scope::everything())),
+                Order::Checksums => self.send_checksums(scan.as_mut().ok_or_else(unexpected)?)?,
+                // The earlier copies keep their version.
+                Order::Keep { .. } => self.reply(&Reply::Kept(Ok(())))?,
+                Order::Change { change, .. } => target.apply(change)?,
+                Order::Pass(milestone) => target.draft()?.pass(milestone),
+                Order::Flush => {
+                    self.rounds += 1;
+                    self.reply(&Reply::Done)?;
+                }
+                _ => return Ok(frame),
+            }
+        }
+    }
+
+    /// Returns the frame of the verdict.
+    pub(crate) fn take_audit(&mut self, mut scan: Scan) -> io::Result<Bytes> {
+        loop {
+            let frame = self.frame()?;
+            match protocol::decode(&frame)? {
+                Order::Scan(None) => {}
+                Order::Checksums => self.send_checksums(&mut scan)?,
+                _ => return Ok(frame),
+            }
+        }
+    }
+
+    fn send_regions(&mut self, scope: &Scope) -> io::Result<()> {
+        protocol::in_batches(scope).try_for_each(|regions| self.reply(&Reply::Regions(regions)))?;
+        self.reply(&Reply::Done)
+    }
+
+    fn send_checksums(&mut self, scan: &mut Scan) -> io::Result<()> {
+        let checksums = scan.take(CHECKSUMS_AT_ONCE).collect::<io::Result<_>>()?;
+        self.reply(&Reply::Checksums(Ok(checksums)))
+    }
+}

@@ -1,0 +1,176 @@
+//! A backup's directory, and the copies in it.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, ensure};
+use serde::{Deserialize, Serialize};
+use standby::Id;
+
+use crate::log::Cursor;
+use crate::mark::Mark;
+
+pub(crate) const COPIES: &str = "copies";
+pub(crate) const CHANGES: &str = "changes";
+pub(crate) const LATEST: &str = "latest";
+/// While anyone has a shared lock on this file, `latest` stays and nothing is deleted.
+pub(crate) const LOCK: &str = "lock";
+
+/// In a copy: the service's files.
+pub(crate) const FILES: &str = "files";
+pub(crate) const POINT: &str = "point.json";
+pub(crate) const FORMAT: u64 = 1;
+
+/// What a copy is a copy of.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Point {
+    pub(crate) format: u64,
+    /// The group's name, and its id.
+    pub(crate) name: String,
+    pub(crate) group: Id,
+    #[serde(flatten)]
+    pub(crate) mark: Mark,
+    /// When the copy was made, by this machine's clock.
+    pub(crate) made: i64,
+    /// Where the changes after it begin.
+    pub(crate) next_change: Cursor,
+    /// What a machine needs to run the service. Only a group that `setup` has made has it.
+    pub(crate) description: Option<String>,
+    /// See [`mirror::sockets`].
+    pub(crate) sockets: Vec<Vec<u8>>,
+}
+
+/// The service's files at one mark, as a plain directory.
+#[derive(Clone, Debug)]
+pub struct Copy {
+    pub(crate) path: PathBuf,
+    pub(crate) point: Point,
+}
+
+impl Copy {
+    fn read(path: PathBuf) -> anyhow::Result<Self> {
+        let file = path.join(POINT);
+        let read = || {
+            let json: serde_json::Value = serde_json::from_slice(&fs::read(&file)?)?;
+            ensure!(json["format"] == FORMAT, "it has format {}, and needs a newer version", json["format"]);
+            Ok(serde_json::from_value(json)?)
+        };
+
+        let point = read().with_context(|| format!("{} cannot be read", file.display()))?;
+        Ok(Self { path, point })
+    }
+
+    /// The directory with the service's files.
+    pub fn files(&self) -> PathBuf {
+        self.path.join(FILES)
+    }
+
+    /// The state that it has.
+    pub fn mark(&self) -> Mark {
+        self.point.mark
+    }
+
+    /// The name of the group.
+    pub fn name(&self) -> &str {
+        &self.point.name
+    }
+
+    /// The id of the group.
+    pub fn group(&self) -> Id {
+        self.point.group
+    }
+}
+
+/// The copies of a backup.
+#[derive(Default)]
+pub(crate) struct Copies {
+    /// The oldest first.
+    pub(crate) usable: Vec<Copy>,
+    /// A sentence for each of the others.
+    pub(crate) unreadable: Vec<String>,
+}
+
+/// A backup, or what another tool has kept of one: `latest` and `changes`.
+#[derive(Clone, Debug)]
+pub struct Archive {
+    pub(crate) directory: PathBuf,
+}
+
+impl Archive {
+    /// Whether this is the directory of a backup that has a copy.
+    pub fn is_at(directory: &Path) -> bool {
+        let archive = Self { directory: directory.to_owned() };
+        archive.copies().is_ok_and(|copies| !copies.usable.is_empty())
+            || directory.join(LATEST).join(POINT).is_file() && archive.changes().is_dir()
+    }
+
+    /// # Errors
+    /// If there is no backup in this directory.
+    pub fn open(directory: &Path) -> anyhow::Result<Self> {
+        let shown = directory.display();
+        directory.read_dir().with_context(|| format!("cannot read {shown}"))?;
+
+        let archive = Self { directory: directory.to_owned() };
+        let copies = archive.copies()?;
+        let has_copy = !copies.usable.is_empty() || !copies.unreadable.is_empty();
+        ensure!(
+            has_copy || archive.changes().is_dir(),
+            "{shown} is no backup that follows a service: name the directory that has `latest` and `changes`"
+        );
+        ensure!(
+            has_copy,
+            "{shown} has no complete copy yet: `standby-runner status` on the service's machine says why"
+        );
+        Ok(archive)
+    }
+
+    pub(crate) fn changes(&self) -> PathBuf {
+        self.directory.join(CHANGES)
+    }
+
+    /// The last copy that can be read.
+    ///
+    /// # Errors
+    /// If the directory cannot be read.
+    pub fn newest_copy(&self) -> anyhow::Result<Option<Copy>> {
+        Ok(self.copies()?.usable.pop())
+    }
+
+    pub(crate) fn copies(&self) -> anyhow::Result<Copies> {
+        let directory = self.directory.join(COPIES);
+        let listed =
+            directory.read_dir().and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+        let mut paths: Vec<PathBuf> = match listed {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            listed => listed.with_context(|| format!("cannot read {}", directory.display()))?,
+        };
+
+        let latest = self.directory.join(LATEST);
+        if latest.symlink_metadata().is_ok_and(|found| found.is_dir()) {
+            paths.push(latest);
+        }
+
+        let mut copies = Copies::default();
+        for path in paths.into_iter().filter(|path| path.is_dir()) {
+            match Copy::read(path) {
+                Ok(copy) => copies.usable.push(copy),
+                Err(error) => copies.unreadable.push(format!("{error:#}")),
+            }
+        }
+        copies.usable.sort_by_key(|copy| copy.point.next_change);
+        Ok(copies)
+    }
+
+    /// Keeps the follower from deleting anything, until the result is dropped.
+    ///
+    /// # Errors
+    /// If the lock cannot be taken. A directory without that file has no follower.
+    pub fn hold(&self) -> anyhow::Result<Option<File>> {
+        let path = self.directory.join(LOCK);
+        match File::open(&path).and_then(|file| file.lock_shared().map(|()| file)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            locked => locked.map(Some).with_context(|| format!("cannot lock {}", path.display())),
+        }
+    }
+}

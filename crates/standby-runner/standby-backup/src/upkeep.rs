@@ -1,0 +1,112 @@
+//! What a follower does now and then, beside receiving: it makes a copy, and deletes what has expired.
+
+use std::fs::{self, File, TryLockError};
+use std::io;
+use std::path::Path;
+use std::time::SystemTime;
+
+use crate::archive::{COPIES, Copy, LATEST, LOCK, Point};
+use crate::follower::{Course, Follower};
+use crate::mark::milliseconds;
+use crate::retention::{Retention, Times};
+use crate::{disk, log};
+
+/// A copy is moved here before it is deleted, so that half a copy is never taken for a whole one.
+const EXPIRED: &str = "expired-copy.partial";
+
+impl Follower {
+    /// Makes a copy of the newest state, if one is due. Changes go on arriving meanwhile.
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub fn make_copy(&self, retention: &Retention) -> io::Result<Option<Copy>> {
+        let Some(mut next_copy) = self.next_copy.try_lock() else { return Ok(None) };
+        let is_catching_up = next_copy.as_ref().is_some_and(|next| !matches!(next.course, Course::At(_)));
+
+        let tip = self.tip.lock();
+        let newest = tip.newest.clone().filter(|_| tip.is_open && !is_catching_up);
+        drop(tip);
+
+        let due =
+            newest.filter(|newest| retention.is_copy_due(newest.copy.mark().second(), newest.mark.second()));
+        let Some(state) = due else { return Ok(None) };
+        self.advance(&mut next_copy, &state)?;
+        let Some(next) = next_copy.take() else { return Ok(None) };
+
+        // The copy's sync also covers the marks before it, which must not be lost once it names a place after them.
+        let point = Point {
+            mark: state.mark,
+            next_change: state.end,
+            description: state.description,
+            ..state.copy.point
+        };
+        let copy = self.publish(&next, point)?;
+        if let Some(newest) = &mut self.tip.lock().newest {
+            newest.copy = copy.clone();
+        }
+        Ok(Some(copy))
+    }
+
+    /// Points `latest` at the newest copy, and deletes what has expired. It does neither while the backup is being read.
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub fn tidy(&self, retention: &Retention) -> anyhow::Result<()> {
+        let copies = self.archive.copies()?.usable;
+        let Some((newest_copy, newest_mark)) = copies.last().zip(self.newest()) else { return Ok(()) };
+
+        let lock = File::open(self.archive.directory.join(LOCK))?;
+        match lock.try_lock() {
+            Err(TryLockError::WouldBlock) => {}
+            locked => {
+                locked?;
+                self.point_latest_at(newest_copy)?;
+                let now =
+                    Times { of_primary: newest_mark.time, of_follower: milliseconds(SystemTime::now()) };
+                self.delete_expired(&copies, retention, now)?;
+            }
+        }
+        drop(lock);
+
+        disk::remove_tree(&self.archive.directory.join(EXPIRED))?;
+        Ok(newest_copy.add_checksums()?)
+    }
+
+    fn point_latest_at(&self, copy: &Copy) -> io::Result<()> {
+        let latest = self.archive.directory.join(LATEST);
+        let target = Path::new(COPIES).join(copy.path.file_name().unwrap_or_default());
+        if copy.path == latest || latest.read_link().is_ok_and(|present| present == target) {
+            return Ok(());
+        }
+
+        // An archiver has given it back as a directory.
+        if latest.symlink_metadata().is_ok_and(|found| found.is_dir()) {
+            disk::rename(&latest, &self.archive.directory.join(COPIES).join("restored"))?;
+        }
+
+        let new = latest.with_added_extension("new");
+        disk::remove_tree(&new)?;
+        std::os::unix::fs::symlink(target, &new)?;
+        disk::rename(&new, &latest)
+    }
+
+    fn delete_expired(&self, copies: &[Copy], retention: &Retention, now: Times) -> io::Result<()> {
+        let times_of = |copy: &Copy| Times { of_primary: copy.mark().second(), of_follower: copy.point.made };
+        let expiry = retention.expiry(&copies.iter().map(times_of).collect::<Vec<_>>(), now);
+
+        let changes = self.archive.changes();
+        let first_needed = copies[expiry.first_with_changes].point.next_change.file;
+        for number in log::numbers(&changes)?.into_iter().take_while(|number| *number < first_needed) {
+            fs::remove_file(log::path_of(&changes, number))?;
+        }
+
+        let expired = self.archive.directory.join(EXPIRED);
+        for copy in
+            expiry.copies.iter().map(|index| &copies[*index]).filter(|copy| !copy.path.ends_with(LATEST))
+        {
+            disk::remove_tree(&expired)?;
+            disk::rename(&copy.path, &expired)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,225 @@
+//! `join --backup`, and `leave` on such a machine. A backup is no member: it gets the secret, and a unit that follows.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use indicatif::HumanBytes;
+use serde::Deserialize;
+use toml_edit::{Array, DocumentMut, value};
+
+use crate::home::{BACKUP_SETTINGS, Home, SECRET};
+use crate::host::Host;
+use crate::inviter::Inviter;
+use crate::protocol::{Offer, Step};
+use crate::settings::Settings;
+use crate::terminal::spinner;
+use crate::token::Token;
+
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The unit goes on without this command, so that only waits while the disk fills.
+const LONGEST_STANDSTILL: Duration = Duration::from_secs(120);
+
+const FIRST_SETTINGS: &str = "# Written by `standby-runner join --backup`. After a change, restart the backup's unit.\n\
+                              keep-changes = \"48h\"\n\
+                              keep-days = 30\n";
+
+/// The keys of a backup's settings that the installer needs.
+#[derive(Deserialize)]
+#[serde(rename_all = "kebab-case")]
+struct BackupKeys {
+    backup_dir: PathBuf,
+    secret_file: PathBuf,
+    machines: Vec<String>,
+}
+
+/// Checks, asks, starts the unit, and returns when the backup is current.
+///
+/// # Errors
+/// What is missing or has failed. This can be repeated.
+pub fn join_as_backup(host: &Host, token: &str, directory: &Path) -> anyhow::Result<()> {
+    let token: Token = token.parse()?;
+    let machine = host.network.address_towards(Some(token.address.ip()))?;
+    let inviter = Inviter { host, token, machine };
+
+    let offer: Offer = inviter.ask_patiently(Step::Describe)?;
+    let settings = Settings::parse(&offer.settings)?;
+    let home = Home::new(host, settings.id())?;
+    let _only_installer = home.lock()?;
+
+    let has_history = host.runner.backup_time(directory).is_some();
+    check(&home, &settings, directory, if has_history { 0 } else { offer.requirements.data_bytes })?;
+    show_plan(&home, &inviter, directory, has_history)?;
+    host.operator.confirm()?;
+
+    let secret: String = inviter.ask_patiently(Step::AdmitBackup)?;
+    if let Some(earlier) = keys_of(&home)?.filter(|earlier| earlier.backup_dir != directory) {
+        stop(&home, &earlier)?;
+    }
+    home.remove_unit(&home.backup_unit())?;
+    let last_time = host.runner.backup_time(directory);
+
+    let machines =
+        offer.alive.iter().chain([&inviter.ip()]).map(|ip| settings.addresses().at(*ip).runner).collect();
+    home.write_backup_file(SECRET, &secret)?;
+    write_settings(&home, directory, machines)?;
+    host.runner.forget_followed_group(directory)?;
+    home.start_backup(directory)?;
+
+    until_current(&home, directory, last_time)?;
+    host.say(format!(
+        "The backup follows {}. `standby-runner restore --list` shows what it has, and `standby-runner status` on the \
+         service's machine shows its age.",
+        home.name
+    ));
+    Ok(())
+}
+
+fn check(home: &Home, settings: &Settings, directory: &Path, needed_bytes: u64) -> anyhow::Result<()> {
+    let shown = directory.display();
+    ensure!(
+        directory.to_str().is_some_and(|text| !text.contains(char::is_control)),
+        "{shown} cannot stand in a unit: name a directory without control characters"
+    );
+    home.host.runner.check_backup_directory(&home.name, directory)?;
+
+    // On a standby, those are not mounted yet.
+    let own_groups = home.other_groups()?.into_iter().chain(home.settings().ok().flatten());
+    for group in own_groups {
+        let is_inside =
+            group.directories().iter().chain([group.state_dir()]).any(|own| directory.starts_with(own));
+        ensure!(!is_inside, "{shown} lies inside the files of {}: name a directory outside", group.id());
+    }
+
+    let runner = settings.addresses().runner;
+    let free = home.disk().volume(directory)?.free_bytes;
+    ensure!(
+        free >= needed_bytes,
+        "{shown} needs {}, and its disk has {} free: make room",
+        HumanBytes(needed_bytes),
+        HumanBytes(free)
+    );
+    ensure!(
+        home.host.network.connects(runner),
+        "cannot reach {runner}: open that TCP port for this machine; if the group still waits for its machines, let those \
+         join first"
+    );
+    Ok(())
+}
+
+fn show_plan(home: &Home, inviter: &Inviter<'_>, directory: &Path, has_history: bool) -> anyhow::Result<()> {
+    let host = &home.host;
+    host.say(format!(
+        "This machine keeps a backup of {} in {}, which follows the service.\n\
+         It has no vote, and the service never waits for it.\n\
+         The files are not encrypted, and this machine gets the group's secret, so it must be one that you trust.\n",
+        home.name,
+        directory.display()
+    ));
+
+    if has_history {
+        host.say("That directory has a backup already. Its history stays, and expires as usual.\n");
+    }
+    if let Some(earlier) = keys_of(home)?.filter(|earlier| earlier.backup_dir != directory) {
+        host.say(format!("The backup in {} stops following, and is kept.\n", earlier.backup_dir.display()));
+    }
+    if inviter.machine == inviter.ip() {
+        host.say("The service runs on this machine too, so copy the backup elsewhere, as with restic.\n");
+    }
+    Ok(())
+}
+
+fn settings_file(home: &Home) -> PathBuf {
+    home.backup_directory().join(BACKUP_SETTINGS)
+}
+
+/// `None` if this machine keeps no backup of the group.
+fn keys_of(home: &Home) -> anyhow::Result<Option<BackupKeys>> {
+    let file = settings_file(home);
+    let parse = |text: String| {
+        toml::from_str(&text)
+            .with_context(|| format!("cannot use {}: correct it, or delete it", file.display()))
+    };
+    home.disk().read(&file)?.map(parse).transpose()
+}
+
+/// What the operator has set, such as the retention, stays.
+fn write_settings(
+    home: &Home,
+    directory: &Path,
+    machines: std::collections::BTreeSet<SocketAddr>,
+) -> anyhow::Result<()> {
+    let mut file: DocumentMut =
+        home.disk().read(&settings_file(home))?.as_deref().unwrap_or(FIRST_SETTINGS).parse()?;
+    file["id"] = value(&home.name);
+    file["backup-dir"] = value(directory.display().to_string());
+    file["secret-file"] = value(home.backup_directory().join(SECRET).display().to_string());
+    file["machines"] = value(Array::from_iter(machines.iter().map(ToString::to_string)));
+
+    home.write_backup_file(BACKUP_SETTINGS, &file.to_string())
+}
+
+fn until_current(home: &Home, directory: &Path, last_time: Option<i64>) -> anyhow::Result<()> {
+    let host = &home.host;
+    let _progress = spinner("copying the data, which goes on if you interrupt this");
+    let mut least_free = u64::MAX;
+    let mut last_change = host.clock.elapsed();
+
+    while host.runner.backup_time(directory) == last_time {
+        let free = home.disk().volume(directory)?.free_bytes;
+        if free < least_free {
+            least_free = free;
+            last_change = host.clock.elapsed();
+        }
+
+        ensure!(
+            host.clock.elapsed() < last_change + LONGEST_STANDSTILL,
+            "the backup is not current yet, and keeps trying: `journalctl -u {}` says why",
+            home.backup_unit()
+        );
+        host.clock.sleep(LOOK_EVERY);
+    }
+    Ok(())
+}
+
+/// Returns whether the group has learnt of it.
+fn stop(home: &Home, keys: &BackupKeys) -> anyhow::Result<bool> {
+    home.remove_unit(&home.backup_unit())?;
+    let told = home.host.runner.forget_backup(
+        &home.name,
+        &keys.secret_file,
+        &keys.backup_dir,
+        keys.machines.clone(),
+    );
+    Ok(told.unwrap_or(false))
+}
+
+pub(crate) fn is_only_backup(home: &Home) -> anyhow::Result<bool> {
+    Ok(!home.disk().exists(&home.settings_file())? && home.disk().exists(&settings_file(home))?)
+}
+
+/// Asks, and stops following. The backup itself stays.
+///
+/// # Errors
+/// If this machine keeps none, or a step has failed. This can be repeated.
+pub fn leave_as_backup(host: &Host, name: &str) -> anyhow::Result<()> {
+    let home = Home::new(host, name)?;
+    let _only_installer = home.lock()?;
+    let keys = keys_of(&home)?.with_context(|| format!("this machine keeps no backup of {name}"))?;
+    let directory = keys.backup_dir.display();
+
+    host.say(format!("This machine stops following {name}. The backup in {directory} is kept."));
+    host.operator.confirm()?;
+
+    let has_told_group = stop(&home, &keys)?;
+    home.disk().remove_durably(&home.backup_directory())?;
+
+    host.say(format!(
+        "The backup no longer follows. `standby-runner restore --from {directory}` still reads it."
+    ));
+    if !has_told_group {
+        host.say("No machine of the group has responded. If that goes on, `standby-runner remove` this backup there.");
+    }
+    Ok(())
+}

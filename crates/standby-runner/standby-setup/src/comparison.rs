@@ -1,0 +1,31 @@
+//! Shows the operator how a machine is about to be changed.
+
+use crate::fitting::Comparison;
+use crate::host::Host;
+use crate::single_file::REPLACED_FILES;
+
+impl Comparison {
+    /// `inviter` names the machine that this one is made equal to.
+    pub(crate) fn show(&self, host: &Host, inviter: &str) {
+        let Self { files, renamed, accounts, restarted_units, additions, differences } = self;
+
+        host.say_list(
+            &format!("These files are copied from {inviter}. What they replace is kept in {REPLACED_FILES}:"),
+            files.iter().map(|file| file.display()),
+        );
+        host.say_list(
+            "These directories are in their way, and get `.replaced` and a number added to their names:",
+            renamed.iter().map(|directory| directory.display()),
+        );
+        host.say_list(&format!("The owners of the service's files must be as on {inviter}, so:"), accounts);
+        host.say_list(
+            "These units run as one of those accounts, and are stopped meanwhile:",
+            restarted_units,
+        );
+        host.say_list("These are created:", additions);
+        host.say_list(
+            "These are not mirrored, so the service would change with them in a failover:",
+            differences,
+        );
+    }
+}

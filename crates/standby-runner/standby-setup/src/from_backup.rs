@@ -1,0 +1,248 @@
+//! `setup --from`: runs the service of a backup on this machine, as a new group of one.
+//!
+//! It changes neither the backup nor this machine's own data, so an attempt that was interrupted simply begins again. Once
+//! the files are restored, it goes on with them instead, because the service may have run.
+
+use std::net::{IpAddr, SocketAddr};
+
+use anyhow::{Context, bail, ensure};
+use serde::{Deserialize, Serialize};
+
+use crate::description::Description;
+use crate::fitting::{Candidate, Comparison};
+use crate::home::{API_TOKEN, Home, NOTES, RESTORING, Role, SECRET};
+use crate::host::Host;
+use crate::probation::{self, Verdict};
+use crate::reachability::{self, Reachability};
+use crate::settings::{Addresses, Choices, Settings};
+use crate::state_dir::StateDir;
+use crate::terminal::spinner;
+use crate::{place, switch};
+
+/// One state of a backup, and what the operator has said about the machine that is to run it.
+pub struct Backup<'a> {
+    /// As [`crate::InstalledGroup::describe`] has made it.
+    pub description: &'a str,
+    /// Its time and its age.
+    pub time_in_words: String,
+    /// With these, `init` restores it.
+    pub arguments_of_init: Vec<String>,
+    /// This machine's address, if it is not that of the default route.
+    pub address: Option<IpAddr>,
+    /// The first of the group's ports, if it is not to be the first that is free.
+    pub first_port: Option<u16>,
+    /// What is to differ from the machine that the backup has followed.
+    pub choices: Choices,
+    /// Likewise.
+    pub reachability: Reachability,
+}
+
+/// The note of an attempt that is under way.
+#[derive(Serialize, Deserialize)]
+struct Attempt {
+    /// The time of the files in words, once they are complete.
+    restored: Option<String>,
+}
+
+/// Checks that this machine could run the service, asks, gives it what it lacks, and returns when the service works.
+///
+/// # Errors
+/// What is missing or has failed. This can be repeated.
+pub fn setup_from(host: &Host, backup: &Backup<'_>) -> anyhow::Result<()> {
+    let description: Description = serde_json::from_str(backup.description)
+        .context("cannot read how the backup's service runs: use a newer version")?;
+    let old = Settings::parse(&description.settings)?;
+    let home = Home::new(host, old.id())?;
+    let _only_installer = home.lock()?;
+
+    let earlier = earlier_attempt(&home)?;
+    check_old_group_is_gone(&home, &description)?;
+    if let (Some(settings), Some(Attempt { restored: Some(time) })) = (&earlier, home.read_json(RESTORING)?) {
+        host.say("An earlier attempt has restored the files, and those stay. For another time, `leave` afterwards.");
+        return start_service(&home, settings, &time);
+    }
+
+    let settings = settings_for_this_machine(&home, &old, backup, earlier.as_ref())?;
+    let candidate = Candidate {
+        settings: &settings,
+        other_groups: home.other_groups()?,
+        wanted: &description.requirements,
+        inviter: old.addresses().ip(),
+    };
+
+    let comparison = check(&home, &candidate, earlier.is_some())?;
+    show_plan(&home, &old, &settings, backup, &comparison)?;
+    host.operator.confirm()?;
+    check_old_group_is_gone(&home, &description)?;
+
+    let fetch =
+        |index| description.files.get(&index).cloned().context("the backup lacks a file of the service");
+    host.fitting.adapt(&candidate, &fetch)?.iter().for_each(|remark| host.say(remark));
+    create_group(&home, &settings, backup).context("`setup --from` is not complete, and can be run again")?;
+    start_service(&home, &settings, &backup.time_in_words)
+}
+
+fn start_service(home: &Home, settings: &Settings, time_in_words: &str) -> anyhow::Result<()> {
+    let progress = spinner("starting the service");
+    home.start_runner()?;
+    home.delete(&[RESTORING])?;
+
+    if let Verdict::Failed(how) = probation::watch(home, settings)? {
+        bail!(
+            "the files are restored, but the service does not work, because {how}: see `standby-runner status`"
+        );
+    }
+    drop(progress);
+
+    home.host.say(format!(
+        "The service runs on this machine, as it was at {time_in_words}.\n\
+         It is a new group, and has no backup yet: `standby-runner token` prints the line for one."
+    ));
+    Ok(())
+}
+
+fn earlier_attempt(home: &Home) -> anyhow::Result<Option<Settings>> {
+    let Some(earlier) = home.settings()? else { return Ok(None) };
+    home.check_nothing_is_unfinished()?;
+    ensure!(
+        home.has(RESTORING)?,
+        "this machine is in a group {} already: to go back in time here, run `standby-runner leave` first, which keeps \
+         the present data",
+        home.name
+    );
+    Ok(Some(earlier))
+}
+
+/// Without the old secret, any listener at a runner's port may be that runner.
+fn check_old_group_is_gone(home: &Home, description: &Description) -> anyhow::Result<()> {
+    let host = &home.host;
+    let _progress = spinner("looking for the old machines");
+    let mut machines = description.machines.iter().filter_map(|machine| machine.parse::<SocketAddr>().ok());
+
+    if let Some(machine) =
+        machines.find(|machine| !place::has_address(host, machine.ip()) && host.network.connects(*machine))
+    {
+        bail!(
+            "{machine} still responds, and may run the service or have later data: see `standby-runner status` there; to \
+             go on from the backup all the same, first run `systemctl disable --now {}` there; to only look at the files, \
+             use `standby-runner restore`",
+            home.runner_unit()
+        );
+    }
+    Ok(())
+}
+
+fn settings_for_this_machine(
+    home: &Home,
+    old: &Settings,
+    backup: &Backup<'_>,
+    earlier: Option<&Settings>,
+) -> anyhow::Result<Settings> {
+    let host = &home.host;
+    let old_ip = old.addresses().ip();
+    let ip = match backup.address {
+        Some(ip) => ip,
+        None if place::has_address(host, old_ip) => old_ip,
+        None => host.network.address_towards(None).or_else(|_| host.network.address_towards(Some(old_ip)))?,
+    };
+    place::check_address(host, ip)?;
+
+    let addresses = match backup.first_port.or(earlier.map(|earlier| earlier.addresses().runner.port())) {
+        Some(port) => Addresses::beginning_at(SocketAddr::new(ip, port))?,
+        None => place::choose_ports(home, ip)?,
+    };
+    let mut reachable = old.floating_addresses()?;
+    reachable.retain(|address| host.network.check_subnet(*address).is_ok());
+
+    let mut settings = old
+        .for_machine(ip)?
+        .with("advertise", addresses.runner)?
+        .with("lock", home.local_lock())?
+        .with("secret-file", home.file(SECRET).display())?
+        .with("state-dir", home.default_state_dir().display())?
+        .with_floating_addresses(&reachable)?;
+    if old.listeners().any(|address| address == old.addresses().api()) {
+        settings = settings.with("api.address", addresses.api())?;
+    }
+    if old.api_token_file().is_some() {
+        settings = settings.with("api.token-file", home.file(API_TOKEN).display())?;
+    }
+    backup.reachability.add_to(settings.with_choices(&backup.choices)?)
+}
+
+fn check(home: &Home, candidate: &Candidate<'_>, is_repeated: bool) -> anyhow::Result<Comparison> {
+    let host = &home.host;
+    let settings = candidate.settings;
+
+    place::check_directories(home, settings)?;
+    place::check_tls_files(host, settings)?;
+    host.service.check_kernel(settings)?;
+    let comparison = host.fitting.compare(candidate)?;
+
+    // What the earlier attempt has copied is about to be replaced.
+    if !is_repeated {
+        place::check_unused(host, settings)?;
+        StateDir::of(host, settings).check_room(candidate.wanted.data_bytes)?;
+        reachability::check_are_free(host, settings)?;
+        if let Some(port) = host.fitting.taken_port(settings)? {
+            bail!("another program listens on port {port}, which is the service's: stop it");
+        }
+    }
+    Ok(comparison)
+}
+
+fn show_plan(
+    home: &Home,
+    old: &Settings,
+    settings: &Settings,
+    backup: &Backup<'_>,
+    comparison: &Comparison,
+) -> anyhow::Result<()> {
+    let host = &home.host;
+    let old_ip = old.addresses().ip().to_string();
+    host.say(format!(
+        "This machine, {}, runs {} as it was at {}.\n\
+         Whatever the service has stored since then is not in it.\n\
+         No runner responds on {old_ip}. Make sure that it is off, and stays off: if it is merely cut off, or boots \
+         again, the service runs twice.\n\
+         If the service runs here, it is stopped first. This machine's own data is kept, and so is the backup.\n",
+        settings.addresses().ip(),
+        home.name,
+        backup.time_in_words,
+    ));
+
+    comparison.show(host, &old_ip);
+    let kept = settings.floating_addresses()?;
+    host.say_list(
+        "These floating addresses are left out, so point the clients at this machine:",
+        old.floating_addresses()?.iter().filter(|address| !kept.contains(address)),
+    );
+    reachability::show(host, settings)
+}
+
+fn create_group(home: &Home, settings: &Settings, backup: &Backup<'_>) -> anyhow::Result<()> {
+    let _progress = spinner("restoring the files");
+    if !home.has(RESTORING)? {
+        home.delete(&NOTES)?;
+    }
+    home.write_json(RESTORING, &Attempt { restored: None })?;
+
+    // An earlier attempt may have restored another time.
+    switch::remove_unused_copy(home, settings)?;
+    home.disk().remove_durably(&home.local_store())?;
+
+    home.set_role(Role::Member)?;
+    home.write_new_secret()?;
+    if settings.api_token_file() == Some(&home.file(API_TOKEN)) {
+        home.write_random(API_TOKEN)?;
+    }
+    home.write_settings(settings)?;
+    home.disk().create_directory(&home.local_store(), 0o700)?;
+    home.disk().sync(&home.local_store())?;
+
+    let mut init = vec!["init", "--live", "--min-copies", "1"];
+    init.extend(backup.arguments_of_init.iter().map(String::as_str));
+    home.call(&init)?;
+
+    home.write_json(RESTORING, &Attempt { restored: Some(backup.time_in_words.clone()) })
+}

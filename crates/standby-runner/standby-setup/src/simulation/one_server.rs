@@ -1,0 +1,131 @@
+//! A group of one machine, its backup, and its floating address.
+
+use std::path::Path;
+
+use super::files::Node;
+use super::lab::{Lab, MISHAPS, setup_options};
+use super::world::{BACKUP, DIRECTORIES, GROUP, SETTINGS_FILE, World};
+use crate::host::Host;
+use crate::settings::Choices;
+use crate::{
+    Backup, InstalledGroup, JoinOptions, SetupOptions, join, join_as_backup, leave_as_backup, setup,
+    setup_from,
+};
+
+const STATE_DIR: &str = "/var/lib/standby-runner/wiki";
+const BACKUP_DIR: &str = "/var/backups/wiki";
+
+fn alone() -> SetupOptions {
+    SetupOptions { is_alone: true, ..setup_options(&Choices::new()) }
+}
+
+/// A command that a mishap has met after its last step refuses to be repeated, and says that all is done.
+fn unless_done(result: anyhow::Result<()>) -> anyhow::Result<()> {
+    result.or_else(|error| if error.to_string().contains(" already") { Ok(()) } else { Err(error) })
+}
+
+fn one_server() -> Lab {
+    let lab = Lab::of(World::new(2));
+    lab.run(0, |host| setup(host, &alone()));
+    lab
+}
+
+/// Gives machine 1 what a backup would have of machine 0, and returns the description.
+fn back_up(lab: &Lab) -> String {
+    let group = InstalledGroup::find(&lab.host(0), GROUP, &format!("file:{STATE_DIR}.store")).unwrap();
+    let description = group.describe(vec!["10.0.0.1:7160".to_owned()]).unwrap();
+
+    for directory in DIRECTORIES {
+        let files = lab.machine(0).files.tree(&format!("{STATE_DIR}/data{directory}"));
+        for (rest, node) in files {
+            if let Node::File(text) = node {
+                lab.machine(1).files.write_durably(&format!("{BACKUP_DIR}{directory}{rest}"), &text);
+            }
+        }
+    }
+    description
+}
+
+fn set_up_from(host: &Host, description: &str) -> anyhow::Result<()> {
+    let backup = Backup {
+        description,
+        time_in_words: "noon".to_owned(),
+        arguments_of_init: vec!["--from".to_owned(), BACKUP_DIR.to_owned()],
+        address: None,
+        first_port: None,
+        choices: Choices::new(),
+        reachability: Default::default(),
+    };
+    setup_from(host, &backup)
+}
+
+#[test]
+fn one_server_moves_under_the_runner() {
+    let command = |lab: &Lab| lab.run(0, |host| unless_done(setup(host, &alone())));
+    Lab::of(World::new(1)).at_every_step(&MISHAPS, command, |lab| {
+        lab.expect_service_on(&[0]);
+        assert!(lab.machine(0).runner.is_some());
+    });
+}
+
+#[test]
+fn one_server_leaves_and_can_begin_a_group_of_three() {
+    one_server().at_every_step(
+        &MISHAPS,
+        |lab| lab.leave(0),
+        |lab| {
+            lab.expect_service_on(&[0]);
+            lab.expect_has_left(0);
+            lab.setup(0, &Choices::new());
+        },
+    );
+}
+
+#[test]
+fn a_backup_joins_and_leaves_and_no_member_can() {
+    let lab = one_server();
+    let token = lab.last_token();
+    lab.refuses(1, "add `--backup DIR`", |host| join(host, &token, &JoinOptions::default()));
+    lab.refuses(0, "inside the files of wiki", |host| {
+        join_as_backup(host, &token, Path::new("/srv/wiki/backup"))
+    });
+
+    let join = |lab: &Lab| lab.run(1, |host| join_as_backup(host, &token, Path::new(BACKUP_DIR)));
+    lab.at_every_step(&MISHAPS, join, |lab| {
+        lab.expect_service_on(&[0]);
+        assert!(lab.machine(1).units.contains(BACKUP), "it does not follow after a boot");
+
+        lab.run(1, |host| leave_as_backup(host, GROUP));
+        lab.expect_has_left(1);
+    });
+}
+
+#[test]
+fn the_service_moves_to_the_machine_of_its_backup() {
+    let lab = one_server();
+    let description = back_up(&lab);
+    lab.refuses(1, "10.0.0.1:7160 still responds", |host| set_up_from(host, &description));
+    lab.switch_off(&[0]);
+
+    let command = |lab: &Lab| lab.run(1, |host| unless_done(set_up_from(host, &description)));
+    lab.at_every_step(&MISHAPS, command, |lab| lab.expect_service_on(&[1]));
+}
+
+#[test]
+fn a_floating_address_must_be_free_and_on_the_subnet() {
+    let lab = Lab::of(World::new(2));
+    let with_address = |address: &str| {
+        let mut options = alone();
+        options.reachability.floating_addresses = vec![address.parse().unwrap()];
+        options
+    };
+
+    lab.refuses(0, "has 10.0.0.2: give --floating-address a free one", |host| {
+        setup(host, &with_address("10.0.0.2"))
+    });
+    lab.refuses(0, "no address in the subnet", |host| setup(host, &with_address("192.0.2.53")));
+    lab.run(0, |host| setup(host, &with_address("10.0.0.53")));
+    assert!(
+        lab.machine(0).files.text(SETTINGS_FILE).unwrap().contains(r#"floating-address = ["10.0.0.53"]"#)
+    );
+}
