@@ -86,7 +86,9 @@ async fn redis_follows(lab: &Lab, service: &str) {
     let mut count = 0;
     through_all_moves(lab, async || {
         for address in ADDRESSES {
-            assert_eq!(lab.client.until(&redis_line(address, "get count")).await.trim(), count.to_string());
+            // If its connection is reset, redis-cli says so after the value, and asks again.
+            let said = lab.client.until(&redis_line(address, "get count")).await;
+            assert_eq!(said.lines().next(), Some(&*count.to_string()));
             count += 1;
             lab.client.until(&redis_line(address, &format!("set count {count}"))).await;
         }
@@ -114,7 +116,7 @@ async fn the_address_follows_a_project() {
 async fn dnsmasq_keeps_its_leases() {
     let lab = Lab::new(3).await;
     lab.machines[0].sh(&format!("{INSTALL_DNSMASQ}\nsystemctl start dnsmasq"));
-    form_group(&lab, "--unit dnsmasq");
+    form_group(&lab, "--unit dnsmasq --dir /var/lib/misc");
 
     let mut leases: Vec<(String, String)> = Vec::new();
     through_all_moves(&lab, async || {
