@@ -13,7 +13,7 @@ use crate::protocol::{self, Feed, Order};
 use crate::replica::unexpected;
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-const TIDY_EVERY: Duration = Duration::from_secs(60);
+const TIDY_EVERY: Duration = Duration::from_secs(10);
 /// A copy that does not fit fills the disk for a moment, so it is not tried often.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(900);
 
@@ -62,12 +62,13 @@ fn check(shared: &Following, copy: &Copy) {
     match audit(shared, copy) {
         Ok(None) => {}
         Ok(Some(path)) => {
-            tracing::error!(
-                "{path} in {} differs from the primary's, although the service has not changed it: check both disks; \
-                 the backup makes a new copy, and keeps this one",
+            if let Err(error) = copy.condemn(&path) {
+                tracing::error!(%error, "cannot note that the new copy is damaged");
+            }
+            shared.follower.give_chain_up(format_args!(
+                "{path} in {} differs from the primary's, although the service has not changed it",
                 copy.files().display()
-            );
-            shared.follower.distrust();
+            ));
         }
         Err(error) => {
             tracing::warn!(%error, "cannot compare the new copy with the primary: the next one is compared")

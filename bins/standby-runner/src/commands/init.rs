@@ -34,6 +34,11 @@ pub(crate) async fn run(config: &Config, values: &Values) -> anyhow::Result<()> 
          store has lost that group",
         dir.display()
     );
+    if let Some(archive) =
+        from.as_deref().and_then(|from| from.canonicalize().ok()).as_deref().and_then(Archive::around)
+    {
+        bail!("--from names a part of a backup: name the backup itself, {}", archive.display());
+    }
     let backup = from
         .as_deref()
         .filter(|from| Archive::is_at(from))

@@ -154,7 +154,7 @@ impl History {
     /// A new copy would heal a wrong history, and hide it from the later moments.
     fn expect_no_complaint_of_damage(&self) {
         let log = self.follower.process.log().join("\n");
-        assert!(!log.contains("check the disk") && !log.contains("check both disks"), "{log}");
+        assert!(!log.contains("check the disk"), "{log}");
     }
 }
 

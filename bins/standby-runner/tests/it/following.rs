@@ -1,12 +1,13 @@
 //! `backup --follow` and `restore`: what an operator sees of them.
 
 use std::fs;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::Command;
 
 use testkit::{eventually, snapshot};
 
-use crate::follower::{Follower, next_second};
+use crate::follower::Follower;
 use crate::harness::{Group, SOON};
 
 async fn followed(flags: &[&str]) -> (Group, Follower) {
@@ -39,6 +40,7 @@ async fn a_deleted_note_comes_back_and_the_group_starts_anew_from_it() {
     (0..3).for_each(|machine| group.lose(machine));
     group.id = "restored";
     let backup = follower.path("").display().to_string();
+    group.says(&format!("init --state-dir state0 --from {backup}/latest"), 1, "name the backup itself").await;
     group.done(&format!("init --state-dir state0 --min-copies 1 --from {backup} --at @{before}")).await;
     group.start(0);
     group.status(r#""role":"primary""#).await;
@@ -113,30 +115,69 @@ async fn damage_is_named_and_never_skipped_and_the_backup_goes_on_with_a_new_cop
     follower.restore(good).await.unwrap();
 }
 
-#[tokio::test]
-async fn a_copy_that_has_rotted_is_not_restored_and_does_not_spoil_later_ones() {
+/// Changes a byte in the newest copy as a bad disk would. Returns a second that is made from that copy.
+async fn rot(follower: &Follower) -> u64 {
+    follower.until_current().await;
+    eventually("the checksums", SOON, async || follower.path("latest/checksums").exists().then_some(()))
+        .await;
+    let second = follower.until_current().await;
+
+    let rotten = fs::File::options().write(true).open(follower.path("latest/files/archive")).unwrap();
+    let modified = rotten.metadata().unwrap().modified().unwrap();
+    rotten.write_all_at(b"X", 0).unwrap();
+    rotten.set_modified(modified).unwrap();
+    second
+}
+
+async fn with_archive() -> (Group, Follower) {
     testkit::needs::root();
     let group = Group::new();
     group.dir.write("seed/archive", "as it was");
     let group = group.up().await;
-    let mut follower = Follower::of(&group, &["--copy-every", "5s"]);
-    follower.until_current().await;
-    eventually("the checksums", SOON, async || follower.path("latest/checksums").exists().then_some(()))
-        .await;
-    let first = follower.until_current().await;
+    let follower = Follower::of(&group, &["--copy-every", "5s"]);
+    (group, follower)
+}
 
-    let rotten = fs::File::options().write(true).open(follower.path("latest/files/archive")).unwrap();
-    let modified = rotten.metadata().unwrap().modified().unwrap();
-    std::os::unix::fs::FileExt::write_all_at(&rotten, b"X", 0).unwrap();
-    rotten.set_modified(modified).unwrap();
-
+#[tokio::test]
+async fn a_copy_that_has_rotted_is_not_restored_and_does_not_spoil_later_ones() {
+    let (group, mut follower) = with_archive().await;
+    let first = rot(&follower).await;
     assert!(follower.restore(first).await.unwrap_err().contains("archive is not as it was"));
+
+    follower.process.logs("the backup goes on with a new copy").await;
+    for second in first..=follower.until_current().await {
+        if let Ok(restored) = follower.restore(second).await {
+            restored.assert_equals(&snapshot(&group.data(0)));
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_primary_finds_damage_that_the_checksums_vouch_for() {
+    let (group, mut follower) = with_archive().await;
+    follower.until_current().await;
+    rot(&follower).await;
+
+    // They are made again, from the damaged file.
+    follower.process.kill9();
+    follower.entries("copies").iter().for_each(|copy| drop(fs::remove_file(copy.join("checksums"))));
+    follower.process.restart();
+
     follower.process.logs("differs from the primary's").await;
-    eventually("a sound copy", SOON, async || {
-        let restored = follower.restore(next_second().await - 1).await.ok()?;
-        (restored == snapshot(&group.data(0))).then_some(())
-    })
-    .await;
+    assert!(follower.entries("copies").iter().any(|copy| copy.join("damaged").exists()));
+    let after = follower.until_current().await;
+    follower.restore(after).await.unwrap().assert_equals(&snapshot(&group.data(0)));
+}
+
+#[tokio::test]
+async fn a_backup_whose_changes_are_deleted_does_not_pass_for_current() {
+    let (group, mut follower) = followed(&[]).await;
+    follower.entries("changes").iter().for_each(|file| fs::remove_file(file).unwrap());
+    group.ask(0, "put a 1").await;
+
+    follower.process.logs("is missing").await;
+    let after = follower.until_current().await;
+    follower.restore(after).await.unwrap().assert_equals(&snapshot(&group.data(0)));
 }
 
 #[tokio::test]
@@ -191,6 +232,6 @@ async fn a_backup_of_the_first_format_is_restored() {
         assert_eq!(code, 0, "{said}");
         assert_eq!(fs::read_to_string(group.dir.join(note).join("note")).unwrap(), note);
     };
-    restore("--at @1798787744", "first").await;
+    restore("--at @1798790663", "first").await;
     restore("", "second").await;
 }

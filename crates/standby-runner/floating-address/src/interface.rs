@@ -32,6 +32,13 @@ impl Assignment {
         bits(self.mask).trailing_zeros() == 0
     }
 
+    /// Whether it is the first or the last address of an IPv4 subnet, which no machine may have.
+    fn reserves(&self, ip: IpAddr) -> bool {
+        let (IpAddr::V4(ip), IpAddr::V4(mask)) = (ip, self.mask) else { return false };
+        let host_bits = !mask.to_bits();
+        host_bits > 1 && [0, host_bits].contains(&(ip.to_bits() & host_bits))
+    }
+
     fn has_in_subnet(&self, ip: IpAddr) -> bool {
         self.ip.is_ipv4() == ip.is_ipv4() && (bits(self.ip) ^ bits(ip)) & bits(self.mask) == 0
     }
@@ -60,6 +67,10 @@ fn choose_device(ip: IpAddr, assignments: &[Assignment]) -> Result<&str, String>
             "{ip} is an address of its own, on {}: remove it there, or choose a free one",
             own.device
         ));
+    }
+
+    if subnets.iter().any(|own| own.reserves(ip)) {
+        return Err(format!("{ip} stands for the whole subnet: choose another"));
     }
 
     let narrowest = subnets.into_iter().max_by_key(|own| bits(own.mask));
@@ -109,6 +120,7 @@ mod tests {
     #[test]
     fn an_own_address_and_a_foreign_subnet_are_refused() {
         assert!(device_for("10.1.0.1").unwrap_err().contains("of its own"));
+        assert!(device_for("10.1.0.255").unwrap_err().contains("the whole subnet"));
         assert!(device_for("192.0.2.2").unwrap_err().contains("no address in the subnet"));
     }
 }

@@ -12,19 +12,31 @@ use crate::ranges::BLOCK;
 use crate::scan::{Links, block_value, hash};
 use crate::tree::{Inode, Tree, next_data};
 
-/// Calls `visit` with each regular file and a checksum of its content, in the order of their paths.
+/// Calls `visit` with each file, directory and symbolic link, in the order of their paths. Its checksum covers the
+/// content, the mode and the owner, which every archiver keeps.
 pub fn visit_contents(
     tree: &Tree,
     mut visit: impl FnMut(RelativePath, u128) -> io::Result<()>,
 ) -> io::Result<()> {
     let mut walk = tree.walk(RelativePath::root());
     while let Some((path, inode)) = walk.next()? {
-        if inode.kind().is_file() {
-            let checksum = checksum_of_content(&inode).map_err(|error| path.blame(error))?;
+        if let Some(checksum) = checksum_of(&inode).map_err(|error| path.blame(error))? {
             visit(path, checksum)?;
         }
     }
     Ok(())
+}
+
+fn checksum_of(inode: &Inode) -> io::Result<Option<u128>> {
+    let content = match inode.kind() {
+        kind if kind.is_file() => checksum_of_content(inode)?,
+        kind if kind.is_symlink() => hash(&inode.target()?),
+        kind if kind.is_dir() => 0,
+        _ => return Ok(None),
+    };
+
+    let found = inode.metadata()?;
+    Ok(Some(hash(&(content, found.mode(), found.uid(), found.gid()))))
 }
 
 /// A hole counts like zeros, since other tools may turn one into the other.

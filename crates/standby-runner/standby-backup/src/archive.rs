@@ -105,6 +105,16 @@ impl Archive {
             || directory.join(LATEST).join(POINT).is_file() && archive.changes().is_dir()
     }
 
+    /// The backup of which this directory is a part, other than the service's files: `latest`, `copies` or one in that.
+    pub fn around(directory: &Path) -> Option<&Path> {
+        directory
+            .ancestors()
+            .skip(1)
+            .take(2)
+            .find(|above| above.join(CHANGES).is_dir() && Self::is_at(above))
+            .filter(|_| !directory.ends_with(FILES))
+    }
+
     /// # Errors
     /// If there is no backup in this directory.
     pub fn open(directory: &Path) -> anyhow::Result<Self> {

@@ -181,8 +181,9 @@ impl Follower {
         self.tip.lock().mark(&self.archive, mark).map(drop)
     }
 
-    /// The newest copy is not what it should be. So the next catch-up compares everything, and makes another.
-    pub fn distrust(&self) {
+    /// The newest state is not what it should be. So the next catch-up compares everything, and makes another copy.
+    pub fn give_chain_up(&self, why: impl std::fmt::Display) {
+        tracing::error!("{why}; check the disk; the backup goes on with a new copy");
         self.tip.lock().is_open = false;
     }
 
@@ -235,8 +236,7 @@ impl Follower {
             Err(ReplayError::Disk(error)) => format!("the changes do not fit the newest copy ({error})"),
             Err(ReplayError::Damage(what, _)) => what,
         };
-        tracing::error!("{why}: check the disk; the backup goes on with a new copy");
-        self.distrust();
+        self.give_chain_up(why);
         Ok(false)
     }
 
@@ -473,7 +473,7 @@ fn find_tip(archive: &Archive) -> anyhow::Result<Tip> {
 
     let ending = archive.walk(&copy, None, |_, _| {});
     if let Some(damage) = &ending.damage {
-        tracing::error!("{damage}: check the disk; the backup goes on with a new copy");
+        tracing::error!("{damage}; check the disk; the backup goes on with a new copy");
     }
 
     // A copy that an archiver has given back lacks the sockets, and cannot become a link.

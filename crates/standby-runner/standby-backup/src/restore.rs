@@ -70,6 +70,9 @@ impl Archive {
 
         mirror::copy_tree(&source, &tree).map_err(cannot_write)?;
         state.copy.check_contents(&tree)?;
+        if !state.copy.has_checksums() {
+            tracing::warn!(target: "setup", "{} has no checksums, so damage in it would not be noticed", files.display());
+        }
 
         let mut applier = Applier::new(tree.clone());
         add_sockets(&state.copy.point.sockets, &mut applier).map_err(cannot_write)?;
@@ -94,6 +97,10 @@ impl Archive {
         let shown = target.display();
         let is_free = !target.exists() || target.read_dir().is_ok_and(|mut entries| entries.next().is_none());
         ensure!(is_free, "{shown} is not an empty directory, and nothing is overwritten: name a new one");
+        ensure!(
+            !is_in_use(target),
+            "{shown} cannot be replaced, since it is in use: name a new directory inside it"
+        );
 
         let partial = target.with_added_extension(format!("partial-{}", std::process::id()));
         let created = target
@@ -102,12 +109,17 @@ impl Archive {
             .and_then(|()| std::fs::create_dir(&partial));
         created.with_context(|| format!("cannot create {}", partial.display()))?;
 
-        let restored = self.restore(state, &partial, clock).and_then(|()| {
-            disk::rename(&partial, target)
-                .with_context(|| format!("cannot replace {shown}: name a new directory inside it"))
-        });
+        let restored = self
+            .restore(state, &partial, clock)
+            .and_then(|()| disk::rename(&partial, target).with_context(|| format!("cannot replace {shown}")));
         restored.inspect_err(|_| drop(disk::remove_tree(&partial)))
     }
+}
+
+/// Whether it is a mount point, or the directory of the shell that has called this.
+fn is_in_use(directory: &Path) -> bool {
+    let is_mount_point = mirror::mounts().is_ok_and(|mounts| mounts.iter().any(|(_, at)| at == directory));
+    is_mount_point || std::env::current_dir().is_ok_and(|current| current == directory)
 }
 
 /// A later change may name a socket, which an archiver has left out of the copy.

@@ -2,10 +2,12 @@
 
 use std::fs::{self, File, TryLockError};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use crate::archive::{COPIES, Copy, LATEST, LOCK, Point};
+use mirror::Tree;
+
+use crate::archive::{COPIES, Copy, LATEST, LOCK, POINT, Point};
 use crate::follower::{Course, Follower};
 use crate::mark::milliseconds;
 use crate::retention::{Retention, Times};
@@ -30,6 +32,13 @@ impl Follower {
         let due =
             newest.filter(|newest| retention.is_copy_due(newest.copy.mark().second(), newest.mark.second()));
         let Some(state) = due else { return Ok(None) };
+
+        // The new copy would inherit any damage, and get checksums that vouch for it.
+        if let Err(damage) = state.copy.check_contents(&Tree::open(&state.copy.files())?) {
+            self.give_chain_up(damage);
+            return Ok(None);
+        }
+
         self.advance(&mut next_copy, &state)?;
         let Some(next) = next_copy.take() else { return Ok(None) };
 
@@ -52,6 +61,10 @@ impl Follower {
     /// # Errors
     /// Those of the disk.
     pub fn tidy(&self, retention: &Retention) -> anyhow::Result<()> {
+        if let Some(path) = self.missing_part() {
+            self.give_chain_up(format_args!("{} is missing", path.display()));
+        }
+
         let copies = self.archive.copies()?.usable;
         let Some((newest_copy, newest_mark)) = copies.last().zip(self.newest()) else { return Ok(()) };
 
@@ -70,6 +83,16 @@ impl Follower {
 
         disk::remove_tree(&self.archive.directory.join(EXPIRED))?;
         Ok(newest_copy.add_checksums()?)
+    }
+
+    /// Something that the newest state needs. The writer would not notice its loss, and the backup would seem current.
+    fn missing_part(&self) -> Option<PathBuf> {
+        let tip = self.tip.lock();
+        let newest = tip.newest.as_ref().filter(|_| tip.is_open)?;
+
+        let numbers = newest.copy.point.next_change.file..=newest.end.file;
+        let changes = numbers.map(|number| log::path_of(&self.archive.changes(), number));
+        changes.chain([newest.copy.files(), newest.copy.path.join(POINT)]).find(|path| !path.exists())
     }
 
     fn point_latest_at(&self, copy: &Copy) -> io::Result<()> {
