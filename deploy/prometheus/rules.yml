@@ -241,7 +241,7 @@ groups:
         # A group of `setup --alone` is not meant to have one, and so passes that check.
         expr: >-
           standby_runner_standbys_in_sync + 1 == standby_runner_min_copies and standby_runner_primary == 1
-          unless ignoring (check) standby_runner_check_failed{check="spare_copy"} == 0
+          unless on (job, instance) standby_runner_check_failed{check="spare_copy"} == 0
         for: 15m
         labels: {severity: ticket}
         annotations:

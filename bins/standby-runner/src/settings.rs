@@ -54,9 +54,6 @@ pub static PROGRAM: Program = Program {
         extra: &[
             "# The command shares this unit, and many programs expect the usual limit of open files.",
             "LimitNOFILE=1024:524288",
-            "# To announce a floating address.",
-            "CapabilityBoundingSet=CAP_NET_RAW",
-            "RestrictAddressFamilies=AF_PACKET",
             "# The runner itself deals with a command that ran out of memory.",
             "OOMPolicy=continue",
             "# SIGTERM goes only to the runner, which stops the command gracefully; the final SIGKILL goes to all.",

@@ -85,6 +85,8 @@ CapabilityBoundingSet=CAP_NET_ADMIN
 CapabilityBoundingSet=CAP_MKNOD CAP_SETFCAP
 # sshd, Postfix and Dovecot confine their own processes, and sshd records each login.
 CapabilityBoundingSet=CAP_SYS_CHROOT CAP_AUDIT_WRITE
+# It announces a floating address to the subnet.
+CapabilityBoundingSet=CAP_NET_RAW
 # Add no option that makes a mount namespace, such as ProtectSystem, PrivateTmp or ReadWritePaths: it would hide the
 # mount from the host. Nor add RestrictSUIDSGID, which blocks openat2.
 NoNewPrivileges=yes
@@ -93,7 +95,7 @@ DeviceAllow=/dev/fuse rw
 # Any device file may be created, but not opened.
 DeviceAllow=char-* m
 DeviceAllow=block-* m
-RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX AF_NETLINK
+RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX AF_NETLINK AF_PACKET
 # It connects to a container from inside the container's network.
 RestrictNamespaces=net
 RestrictRealtime=yes

@@ -62,8 +62,9 @@ async fn pages_and_programs_have_the_same_metrics() {
     assert!(problems.is_empty(), "{}", problems.join("\n"));
 }
 
-/// Metrics that the demo lacks: they appear only after a first event, or only with a shared log.
-const SELDOM: [&str; 2] = ["spawn_proxy_logins_total", "spawn_proxy_queue_held"];
+/// Metrics that the demo lacks: they appear only after a first event, with a shared log, or with a backup.
+const SELDOM: [&str; 3] =
+    ["standby_runner_backup_age_seconds", "spawn_proxy_logins_total", "spawn_proxy_queue_held"];
 
 /// The part of a section that names metrics: the first column of its tables, or all of it if it has no table.
 /// Other code spans are label values.

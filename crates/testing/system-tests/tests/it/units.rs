@@ -8,8 +8,8 @@ use testkit::{TempDir, binary};
 
 /// The highest allowed exposure score of `systemd-analyze security`, out of 100.
 const EXPOSED: &str = "20";
-/// The same for standby-runner, which is root and shares the host's mounts.
-const EXPOSED_BY_MOUNTS: &str = "60";
+/// The same for standby-runner, which is root, shares the host's mounts, and announces floating addresses.
+const EXPOSED_BY_MOUNTS: &str = "62";
 
 /// A daemon's unit. Of a template, it is the instance that has the daemon's name.
 fn unit(name: &str) -> String {

@@ -61,7 +61,7 @@ fn the_reference_has_the_settings_of_the_programs_and_no_others() {
 }
 
 /// Other programs' flags that the pages mention, an old name of `--check-config`, and two placeholders.
-const OTHERS: [&str; 13] = [
+const OTHERS: [&str; 14] = [
     "--auto-compaction-retention",
     "--checksum",
     "--clean",
@@ -70,6 +70,7 @@ const OTHERS: [&str; 13] = [
     "--force-recreate",
     "--if-exists",
     "--no-deps",
+    "--numeric-ids",
     "--path",
     "--release",
     "--test",
