@@ -5,9 +5,8 @@
 
 use std::fmt;
 
-use crate::backend::indexed_list;
 use crate::error::Error;
-use crate::service::{Service, Snapshot};
+use crate::service::Service;
 
 /// The attribute that holds the tags.
 pub(crate) const ATTRIBUTE: &str = "tags";
@@ -84,15 +83,6 @@ impl Service {
     /// Whether it has all of these tags.
     pub fn has_tags(&self, required: &[Tag]) -> bool {
         required.iter().all(|Tag(required)| self.tags().any(|tag| tag == required))
-    }
-}
-
-impl Snapshot {
-    /// The instances that have all of these tags, with an index that changes only when they do.
-    #[must_use]
-    pub fn with_tags(&self, required: &[Tag]) -> Self {
-        let selected = self.instances.iter().filter(|instance| instance.service.has_tags(required));
-        indexed_list::snapshot(selected.cloned().collect())
     }
 }
 

@@ -5,6 +5,7 @@ use std::hash::{Hash, Hasher};
 
 use super::Names;
 use crate::service::{Instance, Name, Snapshot};
+use crate::tags::Tag;
 
 /// The largest index. Indexes pass through JSON, whose numbers are exact only up to this value.
 const LARGEST: u64 = (1 << 53) - 1;
@@ -19,6 +20,15 @@ pub(crate) fn snapshot(mut instances: Vec<Instance>) -> Snapshot {
         }
     });
     Snapshot { instances, index }
+}
+
+impl Snapshot {
+    /// The instances that have all of these tags, with an index that changes only when they do.
+    #[must_use]
+    pub fn with_tags(&self, required: &[Tag]) -> Self {
+        let selected = self.instances.iter().filter(|instance| instance.service.has_tags(required));
+        snapshot(selected.cloned().collect())
+    }
 }
 
 /// Sorts and deduplicates names.
