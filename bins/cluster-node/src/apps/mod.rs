@@ -33,9 +33,6 @@ pub(crate) const LARGEST: usize = (64 << 20) + 4096;
 const PORTION: usize = 512;
 /// Maximum number of frames in a message, in either direction.
 const FRAMES: usize = frames::MAX_COMBINED + 3;
-/// libzmq's high-water mark per application and direction, in addition to our queues. It does not limit
-/// bytes, but a much lower value would slow small messages.
-const HELD_BY_ZMQ: i32 = 100;
 /// Heartbeat timeout. It is long because dead processes are noticed at once, and a paused one, on either
 /// side, resumes later: after a reconnect, the application would resend messages that this node already has.
 const SILENCE: Duration = Duration::from_secs(86_400);
@@ -92,7 +89,6 @@ pub async fn open(link: &Link, config: &AppConfig) -> anyhow::Result<Router> {
     socket.max_frames = FRAMES;
     socket.inbound = Limits { messages: 10_000, bytes: LARGEST + 64 * FRAMES };
     socket.outbound = Limits { messages: 10_000, bytes: LARGEST + 64 * FRAMES };
-    socket.high_water_mark = HELD_BY_ZMQ;
     socket.heartbeat_timeout = SILENCE;
     let router = link.router(options).await.context("cannot listen for applications (--app)")?;
     match &config.endpoint {

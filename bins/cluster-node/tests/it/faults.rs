@@ -137,7 +137,7 @@ async fn stopped_application_takes_bounded_memory() {
     .await;
     let memory = nodes[1].process.rss() >> 20;
     println!("{memory} MiB after {MESSAGES} MiB of messages");
-    assert!(memory < 350, "{memory} MiB");
+    assert!(memory < 300, "{memory} MiB");
 }
 
 /// The sequence numbers of the messages received until the stream ends or the message `end` arrives.

@@ -5,6 +5,7 @@ use std::ffi::{CString, c_char, c_int, c_void};
 use std::io;
 use std::os::fd::{BorrowedFd, OwnedFd, RawFd};
 
+use bytes::Bytes;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use zeroize::Zeroizing;
@@ -79,6 +80,38 @@ pub(crate) fn send(socket: &mut zmq::Socket, frame: &[u8], more: bool) -> Result
     };
     // SAFETY: reads the calling thread's errno.
     if result < 0 { Err(zmq::Error::from_raw(unsafe { zmq_sys::zmq_errno() })) } else { Ok(()) }
+}
+
+/// Sends the last frame of a message without blocking and without a copy. `companion` is dropped, on any thread, when
+/// libzmq is done with the frame.
+pub(crate) fn send_last_with<T: Send + 'static>(
+    socket: &mut zmq::Socket,
+    frame: Bytes,
+    companion: T,
+) -> Result<(), zmq::Error> {
+    unsafe extern "C" fn release<T>(_data: *mut c_void, owner: *mut c_void) {
+        // SAFETY: it is the box from below, and libzmq calls this once.
+        drop(unsafe { Box::from_raw(owner.cast::<(Bytes, T)>()) });
+    }
+
+    let (data, length) = (frame.as_ptr().cast_mut().cast::<c_void>(), frame.len());
+    let owner = Box::into_raw(Box::new((frame, companion))).cast::<c_void>();
+    let mut message = zmq_sys::zmq_msg_t::default();
+
+    // SAFETY: the bytes live until `release` is called, and libzmq only reads them. The socket is open and borrowed by
+    // this thread alone. A message that was not sent is still ours, and closing it calls `release`.
+    unsafe {
+        if zmq_sys::zmq_msg_init_data(&raw mut message, data, length, Some(release::<T>), owner) < 0 {
+            release::<T>(data, owner);
+            return Err(zmq::Error::ENOMEM);
+        }
+        if zmq_sys::zmq_msg_send(&raw mut message, socket.as_mut_ptr(), zmq::DONTWAIT) < 0 {
+            let error = zmq::Error::from_raw(zmq_sys::zmq_errno());
+            zmq_sys::zmq_msg_close(&raw mut message);
+            return Err(error);
+        }
+    }
+    Ok(())
 }
 
 /// Makes libzmq reject every handshake that no ZAP handler has approved.

@@ -57,7 +57,8 @@ pub struct SocketOptions {
     pub max_message: usize,
     /// Maximum number of frames per message, excluding the routing ID.
     pub max_frames: usize,
-    /// Messages that libzmq itself buffers per peer and direction, in addition to the queues.
+    /// Messages that libzmq itself buffers per peer and direction, in addition to the queues. For a peer of a
+    /// ROUTER, it also gets no more than 16 MiB of large messages.
     pub high_water_mark: i32,
     /// Heartbeat interval on an idle connection. The resolution is 0.1 s at best.
     pub heartbeat: Duration,

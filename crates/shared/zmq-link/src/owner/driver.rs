@@ -15,6 +15,7 @@ use crate::log_throttle::LogThrottle;
 use crate::message::{Incoming, Multipart, Peer, PeerId, received};
 use crate::options::{Limits, SocketOptions};
 use crate::outbox::{Freed, Outgoing};
+use crate::owner::held::{Charge, Held};
 use crate::owner::monitor::{ConnectionState, Monitor};
 use crate::owner::pending::{Closing, Rebinding};
 use crate::owner::readiness::Readiness;
@@ -53,6 +54,7 @@ pub(super) struct Driver {
     pub(super) server: Arc<Peer>,
     /// Messages that libzmq could not accept yet, per peer.
     pub(super) waiting: HashMap<PeerId, VecDeque<Outgoing>>,
+    pub(super) held: Held,
     pub(super) closing: Option<Closing>,
     pub(super) rebinding: Option<Rebinding>,
     /// Receive buffer, holding the latest frame.
@@ -96,7 +98,13 @@ enum Attempt {
     Unreachable,
 }
 
-fn attempt(socket: &mut Socket, to: Option<&PeerId>, message: &Multipart) -> Attempt {
+/// `charge` is called only once libzmq has capacity, because the refund of a charge can wake the owner.
+fn attempt(
+    socket: &mut Socket,
+    to: Option<&PeerId>,
+    message: &Multipart,
+    mut charge: impl FnMut() -> Option<Charge>,
+) -> Attempt {
     if let Some(to) = to {
         match ffi::send(socket, to.as_bytes(), true) {
             Ok(()) => {}
@@ -106,8 +114,12 @@ fn attempt(socket: &mut Socket, to: Option<&PeerId>, message: &Multipart) -> Att
     }
     let last = message.len() - 1;
     for (index, frame) in message.iter().enumerate() {
-        // libzmq copies the frame, so we still have the message if it has no capacity.
-        if ffi::send(socket, frame, index < last).is_ok() {
+        // libzmq copies or shares the frame, so we still have the message if it has no capacity.
+        let sent = match (index == last).then(&mut charge).flatten() {
+            Some(charge) => ffi::send_last_with(socket, frame.clone(), charge),
+            None => ffi::send(socket, frame, index < last),
+        };
+        if sent.is_ok() {
             continue;
         }
         if index == 0 {
@@ -263,6 +275,7 @@ impl Driver {
         self.waiting = waiting;
         many(&self.shared.counters().sent, std::mem::take(&mut self.scratch.sent));
         many(&self.shared.counters().sent_bytes, std::mem::take(&mut self.scratch.sent_bytes));
+        self.held.forget_settled();
         self.shared.outbox.free(&mut self.scratch.freed);
         self.report_undelivered();
     }
@@ -273,7 +286,11 @@ impl Driver {
         let mut used = Limits::default();
         while let Some(message) = item.messages.front() {
             let attempt = match &mut self.socket {
-                Some(socket) if self.is_up => attempt(socket, routes.then_some(&item.to), message),
+                Some(socket) if routes && !self.held.is_full(&item.to) => {
+                    let charge = || self.held.charge(&item.to, message.cost(), &self.shared.signal);
+                    attempt(socket, Some(&item.to), message, charge)
+                }
+                Some(socket) if !routes && self.is_up => attempt(socket, None, message, || None),
                 _ => Attempt::Later,
             };
             let outcome = match attempt {

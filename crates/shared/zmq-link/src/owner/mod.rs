@@ -2,6 +2,7 @@
 
 mod close;
 mod driver;
+mod held;
 mod monitor;
 mod open;
 mod pending;
@@ -22,6 +23,7 @@ use zmq::{Context, Message, Socket};
 pub use self::pending::CloseReport;
 
 use self::driver::{Driver, Scratch, Side};
+use self::held::Held;
 use self::monitor::Monitor;
 use self::readiness::Readiness;
 use self::reconnect::Reconnector;
@@ -338,6 +340,7 @@ impl Owner {
             side,
             server: Arc::new(Peer { id: PeerId::default(), name: None, key: None, address }),
             waiting: HashMap::new(),
+            held: Held::default(),
             closing: None,
             rebinding: None,
             frame: Message::new(),
