@@ -12,6 +12,7 @@ use gone::message::{Encryption, HolderLimits};
 use managed_service::Service;
 use runner::api::ApiConfig;
 use runner::health::HealthConfig;
+use runner::will::LockUrl;
 use runner::{command, lease, service};
 use zmq_link::{KeyPair, key_file};
 
@@ -47,6 +48,8 @@ pub struct Config {
 pub struct RunConfig {
     /// Lease timing: expiry, renewal interval and grace period.
     pub timing: Timing,
+    /// The store, for the process that releases the lease if the runner is killed.
+    pub lock_url: LockUrl,
     /// Time between SIGTERM and SIGKILL for a planned stop.
     pub stop_grace: Duration,
     /// Acquire the lease immediately if the store has no record of it.
@@ -253,6 +256,7 @@ fn run(
     let limits = limits(values, problems, max_message);
     Some(RunConfig {
         timing,
+        lock_url: lease::lock_url(values),
         stop_grace: values.opt_duration(key!("stop-grace")).unwrap_or(timing.grace),
         fresh: values.switch(key!("fresh")),
         service: service?,

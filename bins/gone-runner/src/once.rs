@@ -208,6 +208,8 @@ fn command(id: &Id, once: &OnceConfig) -> ChildCommand {
         open_files: None,
         stdin: Io::Inherit,
         acknowledges: false,
+        // Other hosts would take a released lease for a run that has ended.
+        will: None,
     }
 }
 

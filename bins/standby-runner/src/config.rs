@@ -12,7 +12,8 @@ use gone::lock::{Id, Lock};
 use managed_service::Service;
 use runner::api::ApiConfig;
 use runner::health::HealthConfig;
-use standby::Amendments;
+use runner::will::LockUrl;
+use standby::{Amendments, Keeps};
 use supervise::User;
 use transparent_relay::ClientAddress;
 
@@ -56,7 +57,9 @@ pub(crate) struct RunConfig {
     pub(crate) max_connections: usize,
     pub(crate) floating_addresses: Vec<FloatingAddress>,
     pub(crate) on_takeover: Option<String>,
+    pub(crate) lock_url: LockUrl,
     pub(crate) timing: Timing,
+    pub(crate) failover_keeps: Keeps,
     pub(crate) stop_grace: Duration,
     pub(crate) service: Service,
     pub(crate) api: Option<ApiConfig>,
@@ -74,7 +77,8 @@ pub(crate) struct Tuning {
     /// How long requests under way may keep new clients waiting before the service is stopped.
     pub(crate) request_wait: Duration,
     pub(crate) fsync_waits_for_standbys: bool,
-    pub(crate) responses_wait_for_syncs: bool,
+    /// What the service has synced must be on the standbys' disks before a client is told of it.
+    pub(crate) waits_for_standbys_disks: bool,
     pub(crate) verify_every: Duration,
     pub(crate) verify_rate: u64,
 }
@@ -189,6 +193,18 @@ impl Reader<'_> {
         self.accept(key!("fsync-waits-for"), Err(why))
     }
 
+    fn failover_keeps(&mut self) -> Option<Keeps> {
+        if self.values.opt_choice(key!("failover-keeps"))? == "all" {
+            return Some(Keeps::All);
+        }
+
+        if self.values.opt_choice(key!("fsync-waits-for"))? == "disk" {
+            let why = "with `fsync-waits-for disk` as well, nothing would wait for the standbys: remove one of them";
+            self.problems.report_combination(self.values, key!("failover-keeps"), why);
+        }
+        Some(Keeps::Synced)
+    }
+
     fn directories(&mut self) -> Option<Vec<Directory>> {
         self.accept(key!("directories"), Directory::parse_all(&self.values.texts(key!("directories"))))
     }
@@ -293,6 +309,7 @@ impl Reader<'_> {
         let declared = self.declared();
         let floating_addresses = floating_addresses(values, self.problems);
         let fsync_waits_for_standbys = self.fsync_waits_for_standbys();
+        let failover_keeps = self.failover_keeps();
         // Consul's sessions last at least ten seconds.
         let seconds = if lock.is_some_and(|lock| lock.address().starts_with("consul")) { 10 } else { 5 };
         let expiry = values.opt_duration(key!("expiry")).unwrap_or(Duration::from_secs(seconds));
@@ -311,7 +328,9 @@ impl Reader<'_> {
             max_connections: values.opt_integer(key!("max-connections"))?,
             floating_addresses,
             on_takeover: values.opt_text(key!("on-takeover")).filter(|line| !line.trim().is_empty()),
+            lock_url: runner::lease::lock_url(values),
             timing,
+            failover_keeps: failover_keeps?,
             stop_grace: values.opt_duration(key!("stop-grace"))?,
             service: service?,
             api: api?,
@@ -323,7 +342,7 @@ impl Reader<'_> {
                 drain_timeout: values.opt_duration(key!("drain-timeout"))?,
                 request_wait: request_wait(values, expiry)?,
                 fsync_waits_for_standbys: fsync_waits_for_standbys?,
-                responses_wait_for_syncs: values.opt_choice(key!("standbys-sync"))? == "before-response",
+                waits_for_standbys_disks: values.opt_choice(key!("standbys-sync"))? == "before-response",
                 verify_every: values.opt_duration(key!("verify-every"))?,
                 verify_rate: values.opt_size(key!("verify-rate"))?,
             },

@@ -106,6 +106,11 @@ impl Layout {
         Self { mount: Path::new(PRIVATE_MOUNTS).join(name), directories }
     }
 
+    /// The path under which the operator knows a file of the copy.
+    pub(crate) fn place_of(&self, in_copy: &Path) -> PathBuf {
+        if self.has_directories() { Path::new("/").join(in_copy) } else { self.mount.join(in_copy) }
+    }
+
     pub(crate) fn has_directories(&self) -> bool {
         !self.directories.is_empty()
     }

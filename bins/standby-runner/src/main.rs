@@ -8,6 +8,7 @@ use standby_runner::{backup, installer};
 fn main() -> ExitCode {
     // The guard, the driver and the other helpers are this program, started again. In their processes, these calls never return.
     supervise::enter();
+    runner::will::enter();
     managed_service::enter();
     standby_runner::mount_watchdog::enter();
     standby_runner::stage::enter();

@@ -271,6 +271,15 @@ const RUN: Subcommand = Subcommand {
             "Whether a response waits until the standbys' disks have what the service has synced",
         )
         .default("before-response"),
+        setting(
+            "failover-keeps",
+            Kind::Choice(&["all", "synced"]),
+            GROUP,
+            "Whether a failover keeps all writes that a client was told of, or only those that the service has synced",
+        )
+        .default("all")
+        // A write under way during a reload could miss the wait of both modes.
+        .at_start(),
         setting("verify-every", Kind::WAIT, GROUP, "Pause between two comparisons of the copies")
             .default("1h"),
         setting(

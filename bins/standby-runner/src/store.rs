@@ -1,9 +1,12 @@
 //! The group's record in the store, as JSON.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
+use gone::clock;
+use gone::lease::RequestTimeout;
 use gone::lock::{Id, Lock, Register};
 use serde_json::Value;
 use standby::Record;
@@ -19,12 +22,32 @@ pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct Store {
     register: Box<dyn Register>,
+    /// The timeout that `register` has.
+    register_timeout: Duration,
+    /// Only for the daemon. A command rather fails than waits.
+    adapting: Option<Adapting>,
     /// That of the last read or write.
     version: u64,
     missing: String,
 }
 
+/// What it takes to give a slow store more time.
+struct Adapting {
+    lock: Arc<dyn Lock>,
+    id: Id,
+    timeout: RequestTimeout,
+}
+
 impl Store {
+    /// For the daemon. A call gets a fifth of the expiry, and up to all of it while the store is slow.
+    pub(crate) fn patient(config: &Config, expiry: Duration) -> anyhow::Result<Self> {
+        let timeout = RequestTimeout::new(expiry / 5, expiry);
+        let store = Self::new(config, timeout.current())?;
+
+        let adapting = Adapting { lock: config.lock.clone(), id: config.id.clone(), timeout };
+        Ok(Self { adapting: Some(adapting), ..store })
+    }
+
     pub(crate) fn new(config: &Config, timeout: Duration) -> anyhow::Result<Self> {
         Self::at(config.lock.as_ref(), &config.id, timeout)
     }
@@ -37,11 +60,15 @@ impl Store {
             "{address} has no group '{id}': check --id and --lock, or create it with `standby-runner init` on the \
              machine with the data; if the store has lost it, use `standby-runner promote`"
         );
-        Ok(Self { register, version: 0, missing })
+        Ok(Self { register, register_timeout: timeout, adapting: None, version: 0, missing })
     }
 
     pub(crate) async fn read(&mut self) -> anyhow::Result<Option<Record>> {
-        let stored = self.register.read().await.map_err(|error| Unreachable(error.to_string()))?;
+        let sent = clock::now();
+        let stored = self.register.read().await;
+        self.adapt_timeout(sent, stored.is_ok());
+
+        let stored = stored.map_err(|error| Unreachable(error.to_string()))?;
         self.version = stored.as_ref().map_or(0, |stored| stored.version);
         stored.map(|stored| parse(&stored.text)).transpose()
     }
@@ -92,10 +119,28 @@ impl Store {
 
     async fn write_json(&mut self, mut json: Value) -> anyhow::Result<bool> {
         json["format"] = FORMAT.into();
+        let sent = clock::now();
         let written = self.register.write(self.version, &json.to_string()).await;
+        self.adapt_timeout(sent, written.is_ok());
+
         let version = written.map_err(|error| anyhow!("cannot write to the store: {error}"))?;
         self.version = version.unwrap_or(self.version);
         Ok(version.is_some())
+    }
+
+    fn adapt_timeout(&mut self, sent: Duration, has_succeeded: bool) {
+        let Some(Adapting { lock, id, timeout }) = &mut self.adapting else { return };
+        match has_succeeded {
+            true => timeout.succeeded(sent, clock::now()),
+            false => timeout.failed(sent, clock::now()),
+        }
+
+        if timeout.current() != self.register_timeout
+            && let Some(register) = lock.register(id, timeout.current())
+        {
+            self.register = register;
+            self.register_timeout = timeout.current();
+        }
     }
 
     /// Changes the record for a command. Returns false if it has changed since it was read. The primary

@@ -1,5 +1,7 @@
 """Three machines, each with a standby-runner and a member of etcd: how they start, and what they say of themselves."""
 
+import contextlib
+import http.client
 import json
 import os
 import subprocess
@@ -7,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from .machine import Machine
-from .network import ask
+from .network import AWAY, ask
 from .waiting import PATIENCE, Stuck, wait
 
 ETCD, ETCD_PEERS, RUNNERS, PUBLIC, SERVICE = 2379, 2380, 7160, 8000, 8080
@@ -31,6 +33,25 @@ def etcd_trouble(machines: list[Machine]) -> str | None:
         if status != 200:
             return f"etcd on {machine.name} is not healthy: {body}"
     return None
+
+
+def make_etcd_leader(machines: list[Machine], leader: Machine) -> None:
+    def call(machine: Machine, path: str, body: dict[str, str]) -> dict[str, Any]:
+        with contextlib.closing(http.client.HTTPConnection(machine.address, ETCD, timeout=5 * PATIENCE)) as connection:
+            connection.request("POST", f"/v3/maintenance/{path}", json.dumps(body))
+            return json.load(connection.getresponse())
+
+    def not_leading() -> str | None:
+        with contextlib.suppress(*AWAY, KeyError):
+            status = call(leader, "status", {})
+            if status["leader"] == status["header"]["member_id"]:
+                return None
+            # All but the leader refuse it.
+            for machine in machines:
+                call(machine, "transfer-leadership", {"targetID": status["header"]["member_id"]})
+        return f"{leader.name} does not lead etcd"
+
+    wait(not_leading, every=0.2)
 
 
 class Group:

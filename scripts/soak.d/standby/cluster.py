@@ -25,9 +25,10 @@ SQUATTER = f"import socket, sys; port = socket.create_server(('127.0.0.1', {SERV
 
 
 class Cluster:
-    def __init__(self, run: Run, expiry: float, first_program: Path, gated: bool) -> None:
+    def __init__(self, run: Run, expiry: float, first_program: Path, gated: bool, failover_keeps: str) -> None:
         self.run, self.expiry, self.router, self.random = run, expiry, Router(), random.Random(run.seed)
         self.gated = gated
+        self.failover_keeps = failover_keeps
         self.machines: list[Machine] = []
         for number in (1, 2, 3):
             # etcd reserves 128 MiB of it.
@@ -50,7 +51,9 @@ class Cluster:
         script = Path(__file__).resolve().with_name("service.py")
         service_address = "127.0.0.1" if self.gated else "0.0.0.0"
         service = [sys.executable, "-S", str(script), str(self.group.mount), service_address, str(SERVICE)]
-        self.group.start(service, "--expiry", f"{self.expiry * 1000:.0f}ms", seed=seed)
+        # Older runners do not know that setting.
+        flags = [] if self.failover_keeps == "all" else ["--failover-keeps", self.failover_keeps]
+        self.group.start(service, "--expiry", f"{self.expiry * 1000:.0f}ms", *flags, seed=seed)
 
     def doors(self, machines: list[Machine]) -> list[list[Machine]]:
         """The sets of machines that must each serve clients. Without the gate, only the primary can."""

@@ -2,6 +2,7 @@
 
 import random
 import signal
+import time
 from dataclasses import dataclass
 
 from cluster import Cluster
@@ -15,8 +16,8 @@ from gauges import measure_and_cut_power
 from interruptions import end_somehow, interrupt_catch_up
 from load import Request
 from sicknesses import clone, fill_all_disks, roll_back, rot, slow_down
-from testbed.group import RUNNERS
-from testbed.machine import Machine
+from testbed.group import RUNNERS, make_etcd_leader
+from testbed.machine import Machine, send
 from testbed.waiting import Stuck
 from weaknesses import WEAKNESSES, challenge_status
 
@@ -43,7 +44,8 @@ POWER_CUT_IN_FILL = "all lose power during a long fill"
 SICKNESSES = [f"{role} with a {way}" for role in ("primary", "standby") for way in ("hung disk", "rotten file")]
 SICKNESSES += [SLOW_LINK, ROLLED_BACK, ONE_STAYS_OFF, CLONE, CLONE_STARTS_FIRST, ALL_FULL, *CHALLENGES, *CATCH_UPS]
 SICKNESSES += [*CRASHES_IN_FILL, POWER_CUT_IN_FILL]
-KINDS = [f"{role} {way}" for role in ("primary", "standby") for way in WAYS] + DISASTERS + SICKNESSES
+RUNNER_KILLED = "primary killed, only its runner"
+KINDS = [f"{role} {way}" for role in ("primary", "standby") for way in WAYS] + [RUNNER_KILLED] + DISASTERS + SICKNESSES
 UPGRADE = "a machine is upgraded"
 # After these, what the service had not synced may be gone.
 POWER_CUTS = (POWER_CUT, ONE_STAYS_OFF, POWER_CUT_IN_FILL)
@@ -53,6 +55,10 @@ def lose(cluster: Cluster, victim: Machine, way: str, rng: random.Random) -> Non
     match way:
         case "killed":
             victim.kill()
+        case "killed, only its runner":
+            send(victim.pids("runner"), signal.SIGKILL)
+            # Its guard is killed soon after, sometimes in the middle of the release.
+            time.sleep(rng.choice([rng.uniform(0, 0.03), 0.5, 0.5]))
         case "cut off":
             cluster.router.cut([victim], cluster.machines)
         case "cut one way":
@@ -121,8 +127,11 @@ class Fault:
             standby.revive()
             return f"{third.name} stays off", [primary, standby]
         elif self.kind == SLOW_LINK:
+            leads_store = self.earlier % 2 == 0
+            if leads_store:
+                make_etcd_leader(cluster.machines, standby)
             slow_down(cluster, standby, requests)
-            return standby.name, [primary, third]
+            return standby.name + (", which leads etcd" if leads_store else ""), [primary, third]
         elif self.kind == ROLLED_BACK:
             victim = self.rng.choice(cluster.machines)
             roll_back(cluster, victim, self.rng)

@@ -102,7 +102,12 @@ class Soak:
             own = [request for request in requests if request.ledger == name]
             if power_back and name in UNSYNCED:
                 before, own = [], [request for request in own if request.began > power_back]
-            self.run.report(history.violations(name, before, own, self.ledgers[name]))
+
+            violations = list(history.violations(name, before, own, self.ledgers[name]))
+            if name in UNSYNCED and self.cluster.failover_keeps == "synced":
+                self.run.counts["unsynced writes lost, as that setting allows"] += sum(kind == history.LOST for kind, _ in violations)
+            else:
+                self.run.report(violations)
         self.run.counts.update(f"{'writes' if r.value else 'reads'} {'served' if r.served else 'failed'}" for r in requests)
 
     def check_copies(self) -> None:
@@ -125,6 +130,7 @@ def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="scripts/soak --standby", description=__doc__)
     parser.add_argument("--expiry", type=seconds, default="2s", help="of the runners' lease (2s)")
     parser.add_argument("--without-gate", action="store_true", help="the control: clients reach the service directly, so it must fail")
+    parser.add_argument("--failover-keeps", choices=["all", "synced"], default="all", help="the runners' setting, and so which writes are checked")
     parser.add_argument("--upgrade-from", type=Path, metavar="PROGRAM", help="begin with this older standby-runner, and upgrade it first")
     parser.add_argument("--keep-going", action="store_true", help="do not stop at the first broken promise")
     return parse(parser, "standby-runner", KINDS)
@@ -141,7 +147,7 @@ def main() -> int:
         faults = rolling_upgrade(options.seed) + faults
     print(f"seed {options.seed}, {len(faults)} faults, expiry {options.expiry:g} s, logs in {run.logs}")
     first_program = options.upgrade_from.resolve() if options.upgrade_from else run.program
-    cluster = Cluster(run, options.expiry, first_program, gated=not options.without_gate)
+    cluster = Cluster(run, options.expiry, first_program, gated=not options.without_gate, failover_keeps=options.failover_keeps)
     soak = Soak(run, cluster)
     try:
         cluster.start()

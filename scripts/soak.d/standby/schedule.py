@@ -8,6 +8,7 @@ from faults import (
     DISASTERS,
     KINDS,
     POWER_CUTS,
+    RUNNER_KILLED,
     SICKNESSES,
     SLOW_LINK,
     UPGRADE,
@@ -23,11 +24,13 @@ SHARE_AT_FIRST_GREEN = 0.5
 
 
 def losses(rng: random.Random) -> Iterator[str]:
-    """Endless kinds, primary and standby in turns. Each round of ten has all ways, and each of twenty has all kinds."""
+    """Endless kinds, primary and standby in turns. Each round has all ways, and two have all kinds."""
     while True:
         ways = rng.sample(WAYS, len(WAYS))
         for role, way in zip(itertools.cycle(["primary", "standby"]), ways + ways[1:] + ways[:1]):
             yield f"{role} {way}"
+            if way == "killed":
+                yield RUNNER_KILLED
 
 
 def rolling_upgrade(seed: int) -> list[Fault]:

@@ -1,9 +1,11 @@
 //! Starts the command as a child under a guard.
 
 use std::os::fd::OwnedFd;
+use std::sync::Arc;
 use std::time::Duration;
 
 use managed_service::Launch;
+use runner::will::Will;
 use supervise::{Child, Error, Io, Spec};
 
 use super::messages::MessagePipes;
@@ -33,6 +35,8 @@ pub struct ChildCommand {
     pub stdin: Io,
     /// Whether it acknowledges messages itself, on descriptor 3.
     pub acknowledges: bool,
+    /// Has its guard release the lease if the runner is killed.
+    pub will: Option<Arc<Will>>,
 }
 
 impl ChildCommand {
@@ -63,6 +67,9 @@ impl ChildCommand {
         }
         if self.acknowledges {
             spec = spec.output(ACK_DESCRIPTOR);
+        }
+        if let Some(will) = &self.will {
+            spec = will.entrust(spec);
         }
         lock.map_or(spec.clone(), |lock| spec.unlock_last(lock))
     }

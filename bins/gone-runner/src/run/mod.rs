@@ -25,10 +25,11 @@ use daemon::{Failure, Start};
 use gone::message::stdin::Form;
 use gone::message::{Inbox, InboxOptions};
 use gone::{Keeper, Options};
-use managed_service::{Managed, Plan, Service};
+use managed_service::{Managed, Plan, Proof, Service};
 use runner::api::{Api, BoundApi, Routes};
 use runner::lease::check_expiry_conflict;
 use runner::service::Condition;
+use runner::will::Will;
 use supervise::Io;
 use tokio::sync::watch;
 
@@ -75,8 +76,10 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
             open_files,
             stdin: if form.is_some() { Io::Pipe } else { Io::Null },
             acknowledges: run.child_acknowledges && form.is_some(),
+            will: None,
         };
-        RunSetup { config, run, command, form, condition, inbox, forwarded }.serve(lifecycle).await
+        let proof = managed.proof();
+        RunSetup { config, run, command, proof, form, condition, inbox, forwarded }.serve(lifecycle).await
     });
     // Blocking work that hangs on a disk or a resolver must not delay the exit.
     runtime.shutdown_background();
@@ -122,6 +125,7 @@ struct RunSetup<'a> {
     config: &'a Config,
     run: &'a RunConfig,
     command: ChildCommand,
+    proof: Option<Proof>,
     /// The format of messages, if the child takes any.
     form: Option<Form>,
     condition: watch::Receiver<Condition>,
@@ -132,7 +136,7 @@ struct RunSetup<'a> {
 impl RunSetup<'_> {
     /// Contends until it is stopped. Returns the child's exit code with `--on-exit exit`.
     async fn serve(self, mut lifecycle: Lifecycle) -> anyhow::Result<Option<u8>> {
-        let Self { config, run, command, form, condition, inbox, forwarded } = self;
+        let Self { config, run, mut command, proof, form, condition, inbox, forwarded } = self;
         let bound = inbox
             .endpoint()
             .trim_start_matches("tcp://")
@@ -147,6 +151,7 @@ impl RunSetup<'_> {
         let (reloadable, watched) = watch::channel(run.reloadable.clone());
 
         let handle = contender.start()?;
+        command.will = Will::make(&run.lock_url, &handle, proof);
         let states = handle.watch();
         let runner_status = RunnerStatus::new(&command.id, &address, states.clone());
         lifecycle.metrics.register(|registry| {
@@ -242,8 +247,7 @@ async fn another_signal(mut signals: Signals) {
     }
 }
 
-/// Does not release the lease: the guard kills the child only after this process is gone, and the lease must not be
-/// free before that.
+/// Leaves the lease to the guard, which kills the child only after this process is gone.
 fn end_at_once() -> ! {
     tracing::warn!("second signal: exiting immediately, the child will be killed");
     daemon::log::flush();

@@ -6,6 +6,7 @@ mod calls;
 mod children;
 mod client_files;
 mod compat;
+mod early_release;
 mod faults;
 mod harness;
 mod health;

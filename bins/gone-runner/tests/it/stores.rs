@@ -38,6 +38,7 @@ async fn every_subcommand_works(lock: &str) {
     assert!(done(&once, "").await.starts_with("Report succeeded on "));
     crate::once::a_result_stands_for_late_hosts(lock).await;
     crate::operating::jobs_are_listed_and_moved(lock).await;
+    crate::early_release::a_killed_runner_is_replaced_at_once(lock).await;
 }
 
 #[tokio::test]

@@ -9,6 +9,7 @@ use gone::lease::State;
 use gone::{Handle, Keeper, Options, Order};
 use mirror::{Fault, Source};
 use parking_lot::Mutex;
+use runner::will::Will;
 use standby::{Integrity, Machine, Position, Resignation, SILENCE};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::timeout;
@@ -83,9 +84,10 @@ async fn hold(node: &Arc<Node>, Won { keeper, epoch, deadline }: Won) {
     }
     node.update(|machine| machine.won(epoch, deadline));
     let fence = Fence { deadline: watch::Sender::new(deadline), lock: keeper.descriptor() };
+    let will = Will::make(&node.run.lock_url, &keeper, node.installation.managed.proof());
     let mut states = keeper.watch();
     tokio::select! {
-        () = lead(node, &fence) => {}
+        () = lead(node, &fence, will) => {}
         never = deadline::keep(node, keeper, epoch, &fence) => match never {},
     }
     node.solved(Topic::Lease);
@@ -94,7 +96,7 @@ async fn hold(node: &Arc<Node>, Won { keeper, epoch, deadline }: Won) {
     let _ = timeout(SILENCE, states.wait_for(|state| matches!(state, State::Ended(_)))).await;
 }
 
-async fn lead(node: &Arc<Node>, fence: &Fence) {
+async fn lead(node: &Arc<Node>, fence: &Fence, will: Option<Arc<Will>>) {
     match node.unless(|plan| plan.resign.is_some(), node.on_disk(LocalCopy::sync)).await {
         Some(Ok(())) => node.update(Machine::copy_synced),
         Some(Err(error)) => return cannot_lead(node, &error),
@@ -105,7 +107,7 @@ async fn lead(node: &Arc<Node>, fence: &Fence) {
         return;
     };
     let (verify, requests) = mpsc::channel(1);
-    let term = match begin(node, epoch, verify).await {
+    let term = match begin(node, epoch, verify, will).await {
         Ok(term) => Arc::new(term),
         Err(error) => return cannot_lead(node, &error),
     };
@@ -148,7 +150,12 @@ async fn write_last_floor(node: &Node) {
     }
 }
 
-async fn begin(node: &Arc<Node>, epoch: u64, verify: mpsc::Sender<VerifyRequest>) -> io::Result<Term> {
+async fn begin(
+    node: &Arc<Node>,
+    epoch: u64,
+    verify: mpsc::Sender<VerifyRequest>,
+    will: Option<Arc<Will>>,
+) -> io::Result<Term> {
     if node.copy.local().integrity != Integrity::Intact {
         tracing::warn!(
             "no copy is intact, as after a power cut on all machines: resuming from this disk; changes that the \
@@ -190,6 +197,7 @@ async fn begin(node: &Arc<Node>, epoch: u64, verify: mpsc::Sender<VerifyRequest>
         adopting: tokio::sync::Mutex::default(),
         syncs_released: Notify::new(),
         jobs: Default::default(),
+        will,
         takeover_trouble: Mutex::default(),
     })
 }

@@ -47,7 +47,7 @@ pub(crate) async fn run(start: &Start<Config>) -> anyhow::Result<()> {
     let config = &start.config;
     let own = config.run.clone().context("the settings of run are missing")?;
     let mut lifecycle = Lifecycle::new(start)?;
-    let (keys, store) = (config.keys()?, Store::new(config, own.timing.expiry / 5)?);
+    let (keys, store) = (config.keys()?, Store::patient(config, own.timing.expiry)?);
     let Some(prepared) = lifecycle.start(prepare_with_amendments(config, own)).await else {
         return Ok(());
     };

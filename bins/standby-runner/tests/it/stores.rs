@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use testkit::{FaultLink, KubernetesServer, PostgresServer, Store};
+use rustix::process::Signal;
+use testkit::{FaultLink, KubernetesServer, PostgresServer, Share, Store, eventually};
 
-use crate::harness::Group;
+use crate::harness::{Group, SOON};
 
 async fn fails_over(lock: String) {
     let mut group = Group::new();
@@ -41,6 +42,55 @@ async fn kubernetes() {
     testkit::needs::root();
     let server = KubernetesServer::start().await;
     fails_over(server.url_at(server.addr())).await;
+}
+
+/// Only a release can move the service of this group before the test gives up.
+async fn with_a_long_lease(store: &Share) -> Group {
+    let mut group = Group::new();
+    group.lock = store.url();
+    group.flags = vec!["--expiry", "20m"];
+    group.up().await
+}
+
+#[tokio::test]
+async fn a_killed_runners_lease_in_etcd_is_released() {
+    testkit::needs::root();
+    let store = Store::Etcd.share().await;
+    let mut group = with_a_long_lease(&store).await;
+    assert_eq!(group.ask(1, "put a 1").await, "ok");
+
+    group.runner(0).signal(Signal::KILL);
+    assert_eq!(group.ask(2, "get a").await, "1");
+}
+
+#[tokio::test]
+async fn a_lease_in_etcd_is_not_released_while_a_job_may_be_running() {
+    testkit::needs::root();
+    let store = Store::Etcd.share().await;
+    let mut group = with_a_long_lease(&store).await;
+    group.dir.write("job", "touch began; exec sleep 600");
+    let job = group.spawn(&format!("exec --advertise {} -- sh job", group.machines[0].address));
+    eventually("the job", SOON, async || group.dir.join("began").exists().then_some(())).await;
+
+    job.sigstop();
+    group.runner(0).signal(Signal::KILL);
+    assert!(tokio::time::timeout(Duration::from_secs(3), group.ask(2, "get a")).await.is_err());
+    job.sigcont();
+}
+
+#[tokio::test]
+async fn a_group_starts_on_an_etcd_that_is_slower_than_the_first_timeouts() {
+    testkit::needs::root();
+    let store = Store::Etcd.share().await;
+    let link = FaultLink::to(store.addr());
+    let mut group = Group::new();
+    group.lock = store.url_at(link.addr());
+    group.done("init --state-dir state0 --from seed").await;
+
+    link.delay(Duration::from_millis(200));
+    (0..3).for_each(|machine| _ = group.start(machine));
+    group.runner(0).logs("the service has started").await;
+    assert_eq!(group.ask(0, "put a 1").await, "ok");
 }
 
 /// Takes the store away until the lease has long run out, and brings it back.

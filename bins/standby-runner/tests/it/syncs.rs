@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use testkit::{Process, Program, eventually};
 use tokio::time::sleep;
 
-use crate::harness::{Group, SOON};
+use crate::harness::{Group, SOON, ending};
 
 /// Writes the file `result`, syncs it, and exits with 0 if that has worked. It survives SIGUSR1.
 const WORKER: &str = "import os, signal, sys
@@ -202,4 +202,60 @@ async fn with_syncs_in_the_background_only_later_changes_and_a_takeover_wait() {
     }
     (1..3).for_each(|standby| hold_syncs(&group, standby, false));
     assert_eq!(group.ask(1, "get result").await, "done");
+}
+
+#[tokio::test]
+async fn if_only_synced_writes_are_kept_fsync_waits_for_the_standbys_disks_and_responses_do_not() {
+    testkit::needs::root();
+    let mut group = group_with_slow_disks(&["--failover-keeps", "synced"]).await;
+    (1..3).for_each(|standby| hold_syncs(&group, standby, true));
+
+    let mut worker = python(&group, WORKER);
+    assert_waits(&group, &mut worker).await;
+    assert_eq!(group.ask(1, "put unsynced 1").await, "ok");
+    assert!(!group.data(1).join("unsynced").exists());
+
+    (1..3).for_each(|standby| hold_syncs(&group, standby, false));
+    assert!(worker.ended(SOON).await.success());
+    group.lose(0);
+    assert_eq!(group.ask(2, "get result").await, "done");
+}
+
+#[tokio::test]
+async fn if_only_synced_writes_are_kept_a_switchover_loses_none_and_a_lone_primary_takes_none() {
+    testkit::needs::root();
+    let mut group = Group::new();
+    group.flags = vec!["--failover-keeps", "synced"];
+    let mut group = group.up().await;
+    assert_eq!(group.ask(0, "put a 1").await, "ok");
+
+    group.done("switchover").await;
+    let primary = group.whole().await;
+    assert_eq!(group.ask(primary, "get a").await, "1");
+
+    (0..3).filter(|machine| *machine != primary).for_each(|standby| group.lose(standby));
+    group.runner(primary).logs("waiting for a second machine").await;
+    assert!(tokio::time::timeout(Duration::from_secs(1), group.ask(primary, "put b 1")).await.is_err());
+}
+
+#[tokio::test]
+async fn settings_with_which_nothing_would_wait_for_the_standbys_are_refused() {
+    let mut group = Group::new();
+    group.flags = vec!["--failover-keeps", "synced", "--fsync-waits-for", "disk"];
+    let (code, said) = ending(group.start(0)).await;
+    assert!(code != 0 && said.contains("nothing would wait for the standbys"), "{said}");
+}
+
+#[tokio::test]
+async fn status_points_out_an_access_log_and_still_succeeds() {
+    testkit::needs::root();
+    let group = Group::new().up().await;
+    let script = "import sys
+log = open(sys.argv[1] + '/access.log', 'ab', buffering=0)
+for _ in range(6000): log.write(b'GET / 200\\n')";
+    assert!(python(&group, script).ended(SOON).await.success());
+
+    group.whole().await;
+    let said = group.done("status").await;
+    assert!(said.contains(&format!("lines a minute to {}/access.log", group.mount(0).display())), "{said}");
 }

@@ -17,6 +17,7 @@
 
 mod client;
 mod error;
+mod leader;
 mod lease;
 mod login;
 mod members;

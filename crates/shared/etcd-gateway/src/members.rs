@@ -43,7 +43,7 @@ pub(crate) struct Listed {
     #[serde(rename = "peerURLs", default)]
     pub(crate) peer_urls: Vec<String>,
     #[serde(rename = "clientURLs", default)]
-    client_urls: Vec<String>,
+    pub(crate) client_urls: Vec<String>,
     #[serde(rename = "isLearner", default)]
     pub(crate) is_learner: bool,
 }
@@ -103,6 +103,6 @@ impl Etcd {
     }
 }
 
-fn host_of(url: &str) -> Option<String> {
+pub(crate) fn host_of(url: &str) -> Option<String> {
     Some(url.parse::<http::Uri>().ok()?.host()?.to_owned())
 }

@@ -14,6 +14,7 @@
 //! | `recognise` | finds `docker` and `systemctl` in a command |
 //! | `slice`, `requirements` | the slice and its permit; what they need of the machine |
 //! | `aftermath` | stops a service without a slice after its runner was killed |
+//! | `proof` | proves that a service is dead after its runner and guard were killed |
 //! | `description`, `open_files`, [`sockets`], [`places`] | what a service uses, and which of it is data |
 //! | `driver`, `report` | the guard's child, and what it tells the runner |
 //! | `manager`, `systemd`, `compose`, `docker`, `engine`, `tool` | the managers, through their command lines |
@@ -33,6 +34,7 @@ mod open_files;
 mod options;
 pub mod places;
 mod plan;
+mod proof;
 mod recognise;
 mod report;
 mod requirements;
@@ -48,6 +50,7 @@ pub use managed::{Findings, Inspector, Launch, Managed};
 pub use open_files::OpenFiles;
 pub use options::Options;
 pub use plan::{Plan, Service, job_launch};
+pub use proof::Proof;
 pub use report::{ContainerPort, PublishedPort, Report, Started};
 pub use sync::sync_file_system;
 pub use tool::Tool;
@@ -56,7 +59,7 @@ pub use tool::Tool;
 pub const STANDBY: &str = "standby";
 
 /// The argument with which a runner's unit calls the program after the runner has ended.
-const CLOSE_FENCES: &str = "close-fences";
+pub const CLOSE_FENCES: &str = "close-fences";
 
 /// Call it in `main`, after [`supervise::enter`]. It never returns in a process that was started as a driver, or to
 /// close the fences of runners that have died.

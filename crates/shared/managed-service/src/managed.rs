@@ -7,6 +7,7 @@ use std::time::SystemTime;
 use supervise::Fence;
 
 use crate::compose::{Deployment, Reading};
+use crate::proof::Proof;
 use crate::slice::{Claim, Slice};
 use crate::systemd::Units;
 
@@ -45,6 +46,14 @@ impl Managed {
     /// The cgroup of the service's processes, if they are not the guard's descendants.
     pub fn cgroup(&self) -> Option<PathBuf> {
         self.claim.as_ref().map(|claim| claim.slice.cgroup())
+    }
+
+    /// How this machine could prove that the service is dead. `None` if only its manager could tell, or if a part
+    /// of it may be out of the runner's reach.
+    pub fn proof(&self) -> Option<Proof> {
+        let slice = self.claim.as_ref().map(|claim| claim.slice.clone());
+        let is_within_reach = slice.is_some() || self.launch.fence.stop_command.is_empty();
+        (is_within_reach && self.warnings.is_empty()).then(|| Proof::new(slice))
     }
 
     /// The names of the units or containers that run although no runner has started them.

@@ -134,17 +134,7 @@ impl Slice {
 
     /// Also ends whatever a runner that died with its guard has left running.
     fn try_claim(&self) -> anyhow::Result<Option<Claim>> {
-        let directory = self.directory();
-        // An engine that remaps users has to find the permit.
-        let lock = DirBuilder::new()
-            .recursive(true)
-            .mode(0o711)
-            .create(&directory)
-            .and_then(|()| File::open(&directory));
-        let lock = lock.with_context(|| format!("cannot create {}", directory.display()))?;
-        if lock.try_lock().is_err() {
-            return Ok(None);
-        }
+        let Some(lock) = self.try_lock()? else { return Ok(None) };
 
         // An engine that was told to mount the permit in the old way has made a directory in its place.
         let _ = fs::remove_dir(self.permit());
@@ -153,6 +143,28 @@ impl Slice {
             self.fence(&self.recorded_stop_command().unwrap_or(Tool(Vec::new()))).close();
         }
         Ok(Some(Claim { slice: self.clone(), _lock: lock }))
+    }
+
+    /// Closes the fence of a runner that has died, and returns whether every step has succeeded. An empty slice is not
+    /// enough, because the guard may have been killed before it had told the manager.
+    pub(crate) fn close_for_certain(&self) -> bool {
+        let (Ok(Some(_lock)), Ok(stop_command)) = (self.try_lock(), self.recorded_stop_command()) else {
+            return false;
+        };
+        self.fence(&stop_command).close()
+    }
+
+    /// `None` if another process has the lock.
+    fn try_lock(&self) -> anyhow::Result<Option<File>> {
+        let directory = self.directory();
+        // An engine that remaps users has to find the permit.
+        let lock = DirBuilder::new()
+            .recursive(true)
+            .mode(0o711)
+            .create(&directory)
+            .and_then(|()| File::open(&directory));
+        let lock = lock.with_context(|| format!("cannot create {}", directory.display()))?;
+        Ok(lock.try_lock().is_ok().then_some(lock))
     }
 
     fn recorded_stop_command(&self) -> io::Result<Tool> {

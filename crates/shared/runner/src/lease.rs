@@ -10,6 +10,7 @@ use gone::lock::{self, Lock};
 use tokio::sync::watch;
 
 pub use crate::settings::{EXTEND_EVERY, GRACE};
+use crate::will::LockUrl;
 
 /// The lock store; `None` if `lock` is not set, or a problem was reported.
 pub fn lock(values: &Values, problems: &mut Problems) -> Option<Arc<dyn Lock>> {
@@ -20,6 +21,11 @@ pub fn lock(values: &Values, problems: &mut Problems) -> Option<Arc<dyn Lock>> {
             None
         }
     }
+}
+
+/// The URL from which another process can reach that store.
+pub fn lock_url(values: &Values) -> LockUrl {
+    LockUrl(values.opt_text(key!("lock")).unwrap_or_default())
 }
 
 /// The timing for this expiry. Reports what is unsafe, or not supported by the store.

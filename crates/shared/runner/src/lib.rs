@@ -10,3 +10,4 @@ pub mod health;
 pub mod lease;
 pub mod service;
 mod settings;
+pub mod will;

@@ -39,6 +39,8 @@ pub(crate) struct LaunchPlan {
     /// The runner's process id, if it must be killed when the child outlives the deadline.
     pub(crate) runner_to_kill: Option<u32>,
     pub(crate) fence: Fence,
+    /// The argument with which this program carries out the will, which is the first of the kept descriptors.
+    pub(crate) executor_role: Option<OsString>,
 }
 
 /// The ids that the child runs with.
@@ -79,6 +81,7 @@ impl LaunchPlan {
         number(&mut to, u64::from(self.clear_ambient));
         number(&mut to, self.runner_to_kill.map_or(0, u64::from));
         encode_fence(&mut to, &self.fence);
+        optional_text(&mut to, self.executor_role.as_ref());
         to
     }
 
@@ -105,6 +108,7 @@ impl LaunchPlan {
         let clear_ambient = take_number(&mut from)? != 0;
         let runner_to_kill = Some(take_id(&mut from)?).filter(|pid| *pid != 0);
         let fence = take_fence(&mut from)?;
+        let executor_role = take_optional_text(&mut from)?;
         let plan = Self {
             program,
             args,
@@ -121,6 +125,7 @@ impl LaunchPlan {
             clear_ambient,
             runner_to_kill,
             fence,
+            executor_role,
         };
         from.is_empty().then_some(plan)
     }
@@ -212,6 +217,7 @@ mod tests {
                 stop_command: vec!["stop".into(), "it".into()],
                 spares_after_exit: true,
             },
+            executor_role: Some("release".into()),
         }
     }
 

@@ -54,6 +54,8 @@ pub struct Spec {
     kept: Vec<Arc<OwnedFd>>,
     /// Also kept, and unlocked at the end.
     unlocked: Vec<Arc<OwnedFd>>,
+    /// The role of its executor, and the will.
+    will: Option<(&'static str, Arc<OwnedFd>)>,
     leave_descendants: bool,
     pub(crate) grace: Duration,
     stop_grace: Option<Duration>,
@@ -77,6 +79,7 @@ impl Spec {
             pipes: Vec::new(),
             kept: Vec::new(),
             unlocked: Vec::new(),
+            will: None,
             leave_descendants: false,
             grace: Duration::ZERO,
             stop_grace: None,
@@ -164,6 +167,14 @@ impl Spec {
         self
     }
 
+    /// What happens if this process dies while the child runs. Once the guard knows that the child, its descendants
+    /// and its fenced service are dead, it turns into this program, with `role` as the only argument and `will` as
+    /// the standard input. Not for a child that may leave something running.
+    pub fn will(mut self, role: &'static str, will: Arc<OwnedFd>) -> Self {
+        self.will = Some((role, will));
+        self
+    }
+
     /// Leaves descendants running when the child exits on its own, such as a daemon launched by a start
     /// script. Default: they are killed.
     pub fn leave_descendants(mut self) -> Self {
@@ -240,7 +251,7 @@ impl Spec {
             || numbers.iter().any(|number| !(3..=MAX_CHILD_DESCRIPTOR).contains(number))
         {
             Some("pipe descriptors must be distinct numbers from 3 to 63")
-        } else if self.kept.len() + self.unlocked.len() > MAX_KEPT_DESCRIPTORS {
+        } else if self.kept().count() > MAX_KEPT_DESCRIPTORS {
             Some("a guard can keep at most 32 descriptors open")
         } else {
             None
@@ -295,6 +306,7 @@ impl Spec {
             clear_ambient: self.clear_ambient,
             runner_to_kill: self.kill_runner.then(std::process::id),
             fence: self.fence.clone(),
+            executor_role: self.will.as_ref().map(|(role, _)| role.into()),
         };
         let bytes = plan.encode();
         if bytes.len() > MAX_PLAN_BYTES {
@@ -313,7 +325,8 @@ impl Spec {
     }
 
     pub(crate) fn kept(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
-        self.kept.iter().chain(&self.unlocked).map(|fd| fd.as_fd())
+        let will = self.will.iter().map(|(_, will)| will);
+        will.chain(&self.kept).chain(&self.unlocked).map(|fd| fd.as_fd())
     }
 }
 

@@ -22,7 +22,7 @@ mod term;
 pub use amendments::{Amendments, OWN_HOST, public_number};
 pub use copy::{Halt, Integrity, Local, Marks};
 pub use history::{Span, last_common_position};
-pub use machine::{Gate, Machine, Plan, RAN_WELL, Report, Resignation};
+pub use machine::{Gate, Keeps, Machine, Plan, RAN_WELL, Report, Resignation};
 pub use pace::{Allowance, Brake, Pace, Urgency};
 pub use record::{Id, Record, Setback};
 pub use repair::{Dispute, Repair, Vote, vote};

@@ -79,7 +79,7 @@ pub(crate) struct Term {
     /// The last change that a client may have seen.
     released: u64,
     /// This copy's position when it had gathered the tails. Later changes are of this epoch.
-    start: Option<Position>,
+    pub(crate) start: Option<Position>,
     /// The position of the last change that this gate has let a client see. It becomes the record's floor.
     pub(crate) shown: Option<Position>,
     /// The members of every set that the store has, or may yet get from a write with an unknown result.

@@ -180,8 +180,9 @@ struct Admitted {
 
 impl Admitted {
     async fn relay(mut self, node: &Node, client: (impl Input, impl Output)) -> io::Result<()> {
-        let relay =
-            relay::relay(client, self.socket.split(), &self.connection, || node.replicated(&self.term));
+        let relay = relay::relay(client, self.socket.split(), &self.connection, || {
+            node.until_response_may_leave(&self.term)
+        });
         self.service.over.run_until_cancelled(relay).await.unwrap_or(Ok(()))
     }
 }

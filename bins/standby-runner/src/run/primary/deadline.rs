@@ -93,9 +93,13 @@ async fn collect_promises(node: &Node, epoch: u64, states: watch::Receiver<State
     let mut connections = BTreeMap::new();
 
     while node.plan().resign != Some(Resignation::LeaseLost) {
-        let is_overdue = match *states.borrow() {
-            State::Held { stop_at, .. } => clock::now() + patience * 3 >= stop_at,
-            _ => true,
+        let (is_overdue, limit) = match *states.borrow() {
+            // No further than the renewal that is on its way. Otherwise a slow store would never catch up with the
+            // promises, and the in-sync set could never change.
+            State::Held { stop_at, deadline, .. } => {
+                (clock::now() + patience * 3 >= stop_at, Some(deadline + timing.extend_every))
+            }
+            _ => (true, None),
         };
 
         if !is_overdue {
@@ -104,20 +108,27 @@ async fn collect_promises(node: &Node, epoch: u64, states: watch::Receiver<State
             continue;
         }
 
-        let (outlook, pause) = match ask_members(node, epoch, &mut connections).await {
-            Ok(()) => {
-                ("the service runs on as long as all machines that are in sync respond".to_owned(), patience)
-            }
-            Err(why) => (format!("the service stops soon, because {why}"), LOOK_EVERY),
+        let report = |outlook: &str| {
+            node.problem(Topic::Lease, format!("the lease cannot be renewed: {outlook}; check the store"));
         };
-        node.problem(Topic::Lease, format!("the lease cannot be renewed: {outlook}; check the store"));
-        sleep(pause).await;
+        let promised = ask_members(node, epoch, limit, &mut connections).await;
+        match &promised {
+            Ok(()) if limit.is_some() => {}
+            Ok(()) => report("the service runs on as long as all machines that are in sync respond"),
+            Err(why) => report(&format!("the service stops soon, because {why}")),
+        }
+        sleep(if promised.is_ok() { patience } else { LOOK_EVERY }).await;
     }
     node.solved(Topic::Lease);
 }
 
-/// Moves the deadline if all promise, or else says why not.
-async fn ask_members(node: &Node, epoch: u64, connections: &mut BTreeMap<Id, Peer>) -> Result<(), String> {
+/// Moves the deadline if all promise, but not beyond `limit`, or else says why not.
+async fn ask_members(
+    node: &Node,
+    epoch: u64,
+    limit: Option<Duration>,
+    connections: &mut BTreeMap<Id, Peer>,
+) -> Result<(), String> {
     let members = node.ask(Machine::promises_needed);
     let record = node.record().filter(|_| !members.is_empty()).ok_or("the term has not begun")?;
     let asked_at = clock::now();
@@ -133,6 +144,7 @@ async fn ask_members(node: &Node, epoch: u64, connections: &mut BTreeMap<Id, Pee
     }
 
     let until = asked_at + shortest.saturating_sub(node.run.timing.margin);
+    let until = limit.map_or(until, |limit| until.min(limit));
     node.update(|machine| machine.promised(clock::now(), epoch, &members, until));
     Ok(())
 }

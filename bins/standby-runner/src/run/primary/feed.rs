@@ -10,6 +10,7 @@ use standby::{Duty, Hello, LinkId, SILENCE, Urgency};
 use tokio::time::{sleep, timeout};
 
 use super::refill::{self, Recipient, Refilled};
+use super::store_leader;
 use crate::peer::{Stream, within};
 use crate::protocol::{Comparison, Order, Progress, Reply, unix_time};
 use crate::replica::unexpected;
@@ -53,7 +54,10 @@ pub(crate) async fn standby(node: &Arc<Node>, mut hello: Hello, mut stream: Stre
         let why = match ended {
             Some(Err(error)) => error.to_string(),
             _ if was_refilling => "it is silent, or its refill gives way to a shorter one".to_owned(),
-            _ => "it is silent or too slow".to_owned(),
+            _ => {
+                tokio::spawn(store_leader::move_away_from(node.clone(), hello.address.clone()));
+                "it is silent or too slow".to_owned()
+            }
         };
         tracing::warn!(standby = hello.address, "lost a standby: {why}");
     }

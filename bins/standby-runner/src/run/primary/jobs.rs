@@ -4,6 +4,7 @@
 use std::io;
 use std::time::Duration;
 
+use runner::will::Will;
 use standby::{Resignation, SILENCE};
 use tokio::time::timeout;
 
@@ -50,6 +51,7 @@ pub(crate) async fn attend(
     }
 
     let _running = term.jobs.running.open();
+    let _no_early_release = term.will.as_ref().map(Will::suspend);
     sender.accept().await?;
     let done = term.jobs.over.run_until_cancelled(async {
         receiver.frame().await?;

@@ -11,5 +11,6 @@ mod listening;
 mod refill;
 pub(super) mod service;
 mod start;
+mod store_leader;
 mod syncs;
 pub(super) mod takeover_command;

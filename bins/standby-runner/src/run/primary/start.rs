@@ -86,6 +86,9 @@ fn spec(node: &Node, term: &Term, fence: &Fence) -> anyhow::Result<Spec> {
     if let Some(limit) = node.open_files {
         spec = spec.open_files(limit);
     }
+    if let Some(will) = &term.will {
+        spec = will.entrust(spec);
+    }
     if let Some(lock) = &fence.lock {
         spec = spec.unlock_last(lock.try_clone()?);
     }

@@ -4,12 +4,13 @@
 //! deletes a job from a remote queue, and it syncs first.
 
 use std::convert::Infallible;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use gone::clock;
 use mirror::PendingSync;
-use standby::Gate;
+use standby::{Gate, Keeps};
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
@@ -24,25 +25,38 @@ const KILL_TIME: Duration = Duration::from_millis(300);
 pub(super) fn holder(node: Arc<Node>, term: Arc<Term>) -> impl Fn(PendingSync) + Send + Sync {
     let runtime = Handle::current();
     move |sync| {
-        // The gate waits for every change, and so for this one.
-        if node.tuning().responses_wait_for_syncs && term.source.append_barrier().is_err() {
-            return sync.fail();
-        }
+        let Ok(awaited) = last_awaited_change(&node, &term, &sync) else { return sync.fail() };
 
         // The changes were sent while the local disk was syncing, so the standbys often have them already.
-        let is_mirrored = || node.gate(&term, sync.last_change()) == Gate::Open && term.is_mounted();
-        if !node.tuning().fsync_waits_for_standbys || is_mirrored() {
+        let is_mirrored = || node.gate(&term, awaited) == Gate::Open && term.is_mounted();
+        // A reload can change the first setting, and not the second.
+        let must_wait = node.tuning().fsync_waits_for_standbys || node.run.failover_keeps == Keeps::Synced;
+        if !must_wait || is_mirrored() {
             sync.confirm();
         } else {
-            runtime.spawn(hold(node.clone(), term.clone(), sync));
+            runtime.spawn(hold(node.clone(), term.clone(), sync, awaited));
         }
     }
 }
 
+/// A standby acknowledges a barrier only when its disk has finished this sync. If the response does not wait for
+/// that, the call itself has to.
+fn last_awaited_change(node: &Node, term: &Term, sync: &PendingSync) -> io::Result<u64> {
+    if !node.tuning().waits_for_standbys_disks {
+        return Ok(sync.last_change());
+    }
+
+    term.source.append_barrier()?;
+    Ok(match node.run.failover_keeps {
+        Keeps::All => sync.last_change(),
+        Keeps::Synced => term.journal.hurry(),
+    })
+}
+
 /// The call fails only when the service cannot see that any more, because many services go on after a failed sync.
-async fn hold(node: Arc<Node>, term: Arc<Term>, sync: PendingSync) {
+async fn hold(node: Arc<Node>, term: Arc<Term>, sync: PendingSync, awaited: u64) {
     let is_safe = tokio::select! {
-        Ok(()) = node.until_gate_opens(&term, sync.last_change()) => true,
+        Ok(()) = node.until_gate_opens(&term, awaited) => true,
         () = until_killed(&sync) => false,
         () = term.syncs_released.notified() => false,
         _ = node.until(|plan| plan.lead != Some(term.epoch)) => false,

@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use runner::will::Will;
 use supervise::Boottime;
 use tokio::time::{sleep, timeout};
 
@@ -55,6 +56,7 @@ async fn attempt(node: &Node, term: &Term, fence: &Fence, line: &str) -> Result<
         spec = spec.env(key, value);
     }
 
+    let _no_early_release = term.will.as_ref().map(Will::suspend);
     let mut deadlines = fence.deadline.subscribe();
     let deadline = *deadlines.borrow_and_update();
     let child =

@@ -1,8 +1,12 @@
 //! What a runner shows of itself, to `status` and in its API.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 
 use managed_service::Service;
+use mirror::RelativePath;
 use runner::service::Condition;
 use rustix::process::geteuid;
 
@@ -26,8 +30,21 @@ impl Node {
                 |obstacle| format!("the service could not start again here, because {obstacle}");
             warnings.extend(findings.obstacle.map(of_obstacle));
             warnings.extend(self.warning_about_clients());
+            warnings.extend(self.warnings_about_logs());
         }
         warnings
+    }
+
+    fn warnings_about_logs(&self) -> Vec<String> {
+        let logs = self.term().and_then(|term| Some(term.mount.get()?.busy_logs())).unwrap_or_default();
+        let warning = |file: &RelativePath| {
+            format!(
+                "the service appends thousands of lines a minute to {}, and each costs it a call to the runner: if \
+                 that is a log which a failover need not keep, move it out of the mirrored directories, or buffer it",
+                self.layout().place_of(Path::new(OsStr::from_bytes(file.as_bytes()))).display()
+            )
+        };
+        logs.iter().map(warning).collect()
     }
 
     /// All that this machine has seen and that makes a check fail.
@@ -80,6 +97,7 @@ impl Node {
                 sorted(self.run.floating_addresses.iter().map(ToString::to_string).collect()),
             ),
             ("`on-takeover`", one_or_none(self.run.on_takeover.is_some())),
+            ("`failover-keeps`", format!("{:?}", self.run.failover_keeps).to_lowercase()),
         ];
         definition.into_iter().map(|(subject, value)| (subject.to_owned(), value)).collect()
     }

@@ -250,9 +250,24 @@ impl Node {
         }
     }
 
-    /// The gate: waits until the standbys have every change that was made so far.
+    /// The gate: waits until a response of the service may leave.
+    pub(crate) async fn until_response_may_leave(&self, term: &Term) -> io::Result<()> {
+        let head = term.journal.head().number;
+        let awaited = self.ask(|machine| machine.awaited_by_response(self.run.failover_keeps, head));
+
+        if self.gate(term, awaited) == Gate::Open && term.is_mounted() {
+            return Ok(());
+        }
+        term.journal.hurry();
+        self.wait_as_client(term, awaited).await
+    }
+
+    /// Waits until the standbys have every change that was made so far.
     pub(crate) async fn replicated(&self, term: &Term) -> io::Result<()> {
-        let number = term.journal.hurry();
+        self.wait_as_client(term, term.journal.hurry()).await
+    }
+
+    async fn wait_as_client(&self, term: &Term, number: u64) -> io::Result<()> {
         let opened = within(self.tuning().client_wait, self.until_gate_opens(term, number)).await;
 
         if opened.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::TimedOut) {

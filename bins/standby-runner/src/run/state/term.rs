@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use mirror::{Journal, Mount, MountWatch, Source};
 use parking_lot::Mutex;
+use runner::will::Will;
 use standby::{Hello, Id, LinkId};
 use supervise::Child;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
@@ -45,6 +46,8 @@ pub(crate) struct Term {
     /// Fails the syncs that wait for the standbys.
     pub(crate) syncs_released: Notify,
     pub(crate) jobs: Jobs,
+    /// Has the lease released if this runner is killed.
+    pub(crate) will: Option<Arc<Will>>,
     /// Present until `on-takeover` has succeeded.
     pub(crate) takeover_trouble: Mutex<Option<String>>,
     pub(crate) verify: mpsc::Sender<VerifyRequest>,

@@ -32,7 +32,7 @@ use tokio::sync::{mpsc, watch};
 use crate::clock;
 use crate::error::LockError;
 use crate::lease::rules::{Contender, Reply, Request, View};
-use crate::lease::{Input, Lease, State, Terms, Timing, Unsafe};
+use crate::lease::{HeldLease, Input, Lease, State, Terms, Timing, Unsafe};
 use crate::lock::{Id, Lock};
 
 #[cfg(test)]
@@ -185,13 +185,12 @@ impl Keeper {
         let (inputs, received) = mpsc::unbounded_channel();
         let (child_sender, desired_child) = watch::channel(DesiredChild::default());
         let (outage, outages) = watch::channel(None);
-        let timeout = options.timing.request_timeout();
-        let task = renewer::LeaseRenewer::new(lock.clone(), id.clone(), from, lease, timeout, state, outage);
+        let task = renewer::LeaseRenewer::new(lock.clone(), id.clone(), from.clone(), lease, state, outage);
         tokio::spawn(task.run(timer, received, child_sender));
         Ok(Handle {
             lock,
             id,
-            owner,
+            from,
             states,
             outages,
             inputs,
@@ -206,7 +205,7 @@ impl Keeper {
 pub struct Handle {
     lock: Arc<dyn Lock>,
     id: Id,
-    owner: String,
+    from: Contender,
     states: watch::Receiver<State>,
     outages: watch::Receiver<Option<String>>,
     /// Unbounded: each lease has two or three inputs, and none may be lost.
@@ -224,7 +223,17 @@ impl Handle {
 
     /// This contender's name in the record. It is random, so only those who can read the store know it.
     pub fn owner(&self) -> &str {
-        &self.owner
+        &self.from.owner
+    }
+
+    /// The id for which it contends.
+    pub fn id(&self) -> &Id {
+        &self.id
+    }
+
+    /// How the store knows it, for [`release_for`].
+    pub fn contender(&self) -> &Contender {
+        &self.from
     }
 
     /// Why the store cannot be reached; `None` while it is reachable. During an outage, the lease is held
@@ -317,6 +326,31 @@ pub async fn look(lock: &dyn Lock, id: &Id, compat: bool, timeout: Duration) -> 
         Reply::Shown(view) => Ok(view),
         other => Err(LockError::Answer { lock: lock.address(), what: format!("{other:?}") }),
     }
+}
+
+/// Releases the lease of a runner on this host that has died, and returns whether it still held it. Call it only with
+/// proof that the runner's child and all its descendants are dead, because a successor starts at once.
+///
+/// # Errors
+/// [`LockError`] when the store does not answer before the lease's deadline.
+pub async fn release_for(
+    lock: &dyn Lock,
+    id: &Id,
+    runner: &Contender,
+    lease: HeldLease,
+) -> Result<bool, LockError> {
+    let time_left = lease.deadline.saturating_sub(clock::now());
+    if time_left.is_zero() {
+        return Ok(false);
+    }
+
+    let release = async {
+        let mut session = lock.open(id, runner, time_left, Arc::new(|_| {})).await?;
+        let Some(request) = lease.release(clock::now()) else { return Ok(false) };
+        Ok(session.ask(&request).await? == Reply::Released)
+    };
+    let released = tokio::time::timeout(time_left, release).await;
+    released.map_err(|_| LockError::Silent { lock: lock.address(), within: time_left })?
 }
 
 /// Leaves a released lease if the store has no record of the id, so that the first contender acquires it at once.

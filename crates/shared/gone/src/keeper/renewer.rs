@@ -40,6 +40,7 @@ pub(super) struct LeaseRenewer {
     id: Id,
     from: Contender,
     lease: Lease,
+    /// That of the operation in progress.
     timeout: Duration,
     state: watch::Sender<State>,
     session: Option<Box<dyn Session>>,
@@ -62,7 +63,6 @@ impl LeaseRenewer {
         id: Id,
         from: Contender,
         lease: Lease,
-        timeout: Duration,
         state: watch::Sender<State>,
         outage: watch::Sender<Option<String>>,
     ) -> Self {
@@ -71,8 +71,8 @@ impl LeaseRenewer {
             lock,
             id,
             from,
+            timeout: lease.request_timeout(),
             lease,
-            timeout,
             state,
             session: None,
             operation: StoreOperation::Idle,
@@ -182,7 +182,8 @@ impl LeaseRenewer {
             let _ = notify.try_send((session_number, what));
         });
         let (lock, id, from) = (self.lock.clone(), self.id.clone(), self.from.clone());
-        let timeout = self.timeout;
+        let timeout = self.lease.request_timeout();
+        self.timeout = timeout;
         self.operation =
             StoreOperation::Open(Box::pin(async move { lock.open(&id, &from, timeout, listener).await }));
     }
@@ -204,6 +205,7 @@ impl LeaseRenewer {
 
     fn ask(&mut self, number: RequestId, request: Request) {
         let Some(mut session) = self.session.take() else { return };
+        self.timeout = self.lease.request_timeout();
         self.operation = StoreOperation::Ask(Box::pin(async move {
             let reply = session.ask(&request).await;
             (session, number, reply)

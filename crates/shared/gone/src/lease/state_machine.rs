@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::Backoff;
 use super::events::{Command, End, Input, RequestId, State};
+use super::request_timeout::RequestTimeout;
 use super::rules::{Reply, Seen, Standing, View};
 use super::timing::Timing;
 
@@ -96,6 +97,7 @@ pub struct Lease {
     pub(super) phase: LeasePhase,
     pub(super) connection: StoreConnection,
     pub(super) redial: Backoff,
+    pub(super) timeout: RequestTimeout,
     pub(super) last_id: RequestId,
     /// The highest token seen, so that a store that lost its data cannot issue a lower one.
     pub(super) floor: u64,
@@ -124,6 +126,8 @@ impl Lease {
     /// Starts contending at `now`.
     pub fn new(terms: Terms, now: Duration) -> Self {
         let redial = Backoff::new(FIRST_REDIAL, terms.timing.longest_redial());
+        let timeout =
+            RequestTimeout::new(terms.timing.request_timeout(), terms.timing.longest_request_timeout());
         let stop_grace = terms.timing.grace;
         Self {
             stop_grace,
@@ -131,6 +135,7 @@ impl Lease {
             phase: LeasePhase::Waiting,
             connection: StoreConnection::Down { dial_at: now },
             redial,
+            timeout,
             last_id: 0,
             floor: 0,
             last_held: 0,
@@ -221,11 +226,17 @@ impl Lease {
         self.floor
     }
 
+    /// How long the store gets for a connection and its requests now.
+    pub fn request_timeout(&self) -> Duration {
+        self.timeout.current()
+    }
+
     fn answered(&mut self, now: Duration, id: RequestId, reply: Reply) {
         let StoreConnection::Up { pending } = &mut self.connection else { return };
         // Ignore answers to requests that were abandoned.
         let Some(pending) = pending.take_if(|pending| pending.id == id) else { return };
         self.redial.reset();
+        self.timeout.succeeded(pending.sent, now);
         match reply {
             Reply::Acquired { token, end_us } => {
                 let renew_at = pending.sent + self.terms.timing.extend_every;

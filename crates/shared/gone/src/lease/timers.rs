@@ -9,7 +9,7 @@ use super::state_machine::{AfterRelease, Lease, LeasePhase, PendingRequest, Stor
 impl Lease {
     /// When [`Lease::handle`] must be called again; `None` when contending has ended.
     pub fn wake_at(&self) -> Option<Duration> {
-        let timeout = self.terms.timing.request_timeout();
+        let timeout = self.request_timeout();
         let connection = match &self.connection {
             StoreConnection::Down { dial_at } => *dial_at,
             StoreConnection::Dialing { since } => *since + timeout,
@@ -79,7 +79,7 @@ impl Lease {
         if let LeasePhase::Ended(_) = self.phase {
             return;
         }
-        let timeout = self.terms.timing.request_timeout();
+        let timeout = self.request_timeout();
         let silent = match &self.connection {
             StoreConnection::Dialing { since } => now >= *since + timeout,
             StoreConnection::Up { pending: Some(pending) } => now >= pending.sent + timeout,
@@ -102,9 +102,13 @@ impl Lease {
     /// The session is lost, and with it any pending answer. Schedules a reconnect, after which the request is
     /// sent again.
     pub(super) fn connection_lost(&mut self, now: Duration, chance: f64) {
-        if let StoreConnection::Down { .. } = self.connection {
-            return;
+        match &self.connection {
+            StoreConnection::Down { .. } => return,
+            StoreConnection::Dialing { since } => self.timeout.failed(*since, now),
+            StoreConnection::Up { pending: Some(pending) } => self.timeout.failed(pending.sent, now),
+            StoreConnection::Up { pending: None } => {}
         }
+
         self.connection = StoreConnection::Down { dial_at: now + self.redial.next(chance) };
         self.confirmed = false;
         match &self.phase {

@@ -11,6 +11,8 @@ const LONGEST: Duration = Duration::from_secs(24 * 3600);
 const MARGIN_BASE: Duration = Duration::from_millis(50);
 /// The margin also includes 1/100 of the expiry, to cover clock drift.
 const MARGIN_SHARE: u32 = 100;
+/// Without a limit, a lease of an hour would wait for a quarter of one on a connection that is dead.
+const LONGEST_REQUEST: Duration = Duration::from_secs(30);
 /// Time from the release or end of a lease to a new holder.
 const HANDOVER: Duration = Duration::from_millis(100);
 
@@ -108,12 +110,16 @@ impl Timing {
         self.kill_after().saturating_sub(self.grace)
     }
 
-    /// Timeout for one request to the store or one connection attempt: a quarter of the time between a renewal
-    /// that is due and SIGTERM, which leaves time to connect and ask again twice.
+    /// Timeout for one request or one connection attempt, unless the store has been slow: a quarter of the time
+    /// between a renewal that is due and SIGTERM, which leaves time to connect and ask again twice.
     pub fn request_timeout(&self) -> Duration {
         let spare = self.stop_after().saturating_sub(self.extend_every + self.longest_redial());
-        // Without a limit, a lease of an hour would wait for a quarter of one on a connection that is dead.
-        whole_milliseconds(spare / 4).min(Duration::from_secs(30)).max(self.least_request_timeout())
+        whole_milliseconds(spare / 4).min(LONGEST_REQUEST).max(self.least_request_timeout())
+    }
+
+    /// Timeout for a request to a slow store. A lease that is granted later would have to end at once.
+    pub fn longest_request_timeout(&self) -> Duration {
+        whole_milliseconds(self.stop_after()).min(LONGEST_REQUEST)
     }
 
     /// What a timing has to leave for a request at least.

@@ -155,6 +155,18 @@ impl Lock for EtcdLock {
         }))
     }
 
+    fn move_leader<'a>(
+        &'a self,
+        from: &'a str,
+        to: &'a str,
+        timeout: Duration,
+    ) -> Option<LockFuture<'a, bool>> {
+        Some(Box::pin(async move {
+            let store = self.store_in(String::new(), "", timeout)?;
+            store.etcd.move_leader(from, to).await.map_err(|error| store.failed(&error))
+        }))
+    }
+
     fn descriptor(&self, _: &Id) -> Option<std::os::fd::OwnedFd> {
         None
     }

@@ -116,6 +116,17 @@ pub trait Lock: fmt::Debug + Send + Sync + 'static {
     fn members<'a>(&'a self, _id: &'a Id, _timeout: Duration) -> Option<LockFuture<'a, Vec<Member>>> {
         None
     }
+
+    /// If the store's leader is on the host `from`, has it hand over, preferably to the member on the host `to`.
+    /// Returns whether it has. `timeout` bounds each of a few requests. `None` if the driver cannot do that.
+    fn move_leader<'a>(
+        &'a self,
+        _from: &'a str,
+        _to: &'a str,
+        _timeout: Duration,
+    ) -> Option<LockFuture<'a, bool>> {
+        None
+    }
 }
 
 /// A voting member of a store.

@@ -41,6 +41,7 @@ fn one_holder_at_a_time_through_every_fault() {
     let requested = std::env::var("MUSTER_SIM_FAULTS").map_or(FAULTS, |count| count.parse().unwrap());
     let seeds = testkit::seeds(requested.div_ceil(FAULTS_A_SEED));
     let (mut faults, mut starts, mut fenced, mut events, mut gap) = (0, 0, 0, 0, 0);
+    let mut early_releases = 0;
     for seed in seeds.clone() {
         let plan = Plan::of(seed, FAULTS_A_SEED);
         let report = run(plan.clone());
@@ -48,14 +49,31 @@ fn one_holder_at_a_time_through_every_fault() {
         faults += report.faults;
         starts += report.starts;
         fenced += report.fenced;
+        early_releases += report.early_releases;
         events += report.events;
         gap = gap.max(report.gap * 1000 / plan.timing.expiry.as_nanos() as u64);
     }
     eprintln!(
-        "seeds {seeds:?}: {faults} faults, {starts} leases, {fenced} children that woke too late with their host, {events} events; the longest time without a \
+        "seeds {seeds:?}: {faults} faults, {starts} leases, {early_releases} released for a killed runner, {fenced} children that woke too late with their host, {events} events; the longest time without a \
          holder after the last fault was {gap}/1000 of the expiry"
     );
     assert!(starts > faults / 10, "too few leases for a test of them: {starts}");
+}
+
+/// Each response takes longer than a request gets at first.
+#[test]
+fn a_slow_store_still_has_a_steady_holder() {
+    for seed in testkit::seeds(50) {
+        let plan = Plan::of(seed, 1 + seed % 10);
+        let plan = Plan { store_delay: plan.timing.request_timeout() * 3 / 2, ..plan };
+        check(&plan, &run(plan.clone()));
+    }
+}
+
+#[test]
+fn the_leases_of_killed_runners_are_released() {
+    let early_releases: u64 = (0..20).map(|seed| run(Plan::of(seed, FAULTS_A_SEED)).early_releases).sum();
+    assert!(early_releases > 0);
 }
 
 /// In these seeds the store loses a lease and its clock jumps ahead, so the holder's next renewal is refused.
@@ -124,4 +142,9 @@ fn a_lease_without_a_margin_overlaps_when_clocks_differ() {
 #[test]
 fn a_guard_that_sleeps_with_its_runner_overlaps() {
     shows("no guard", |plan| Plan { guard_asleep: true, ..plan }, overlap);
+}
+
+#[test]
+fn a_release_before_the_child_is_dead_overlaps() {
+    shows("no proof", |plan| Plan { release_unproven: true, ..plan }, overlap);
 }

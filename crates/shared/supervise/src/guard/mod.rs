@@ -1,5 +1,6 @@
 //! The guard process: no async runtime, and one `poll`. Only work that may block, such as the [`watchdog`], has a thread.
 
+mod input;
 mod kill_tree;
 mod launch;
 mod privileges;
@@ -20,10 +21,10 @@ use rustix::time::{
 
 use crate::boottime::Boottime;
 use crate::fence::{Closing, Fence};
-use crate::launch_plan::{LaunchPlan, MAX_PLAN_BYTES};
 use crate::protocol::{GuardCommand, GuardReport, StartStep, Status};
 use crate::shutdown::{ShutdownCause, ShutdownEscalation, ShutdownStep};
 use crate::{GUARD_NAME, channel, sys};
+use input::{GuardInput, become_executor, free_locks, receive_input};
 use watchdog::Watchdog;
 
 /// Initial and maximum pause after a round of killing that left processes alive.
@@ -41,15 +42,6 @@ pub(crate) fn run() -> ! {
     // The runner notices that the guard ended; nothing else needs the error.
     let code = if run_guard().is_ok() { 0 } else { 1 };
     sys::exit_now(code)
-}
-
-/// What the runner passes to the guard.
-struct GuardInput {
-    control: OwnedFd,
-    plan: LaunchPlan,
-    descriptors: Vec<OwnedFd>,
-    /// Only held open. They close when the guard ends, after the child and all descendants.
-    kept: Vec<OwnedFd>,
 }
 
 fn run_guard() -> io::Result<()> {
@@ -95,38 +87,23 @@ fn run_guard() -> io::Result<()> {
         has_no_descendants: false,
         closing: Closing::new(plan.fence.clone()),
     };
-    if guard.run() == Some(ShutdownCause::Deadline) {
+
+    let ending = guard.run();
+    if ending.cause == Some(ShutdownCause::Deadline) {
         free_locks(&plan, &kept);
+    }
+    if ending.is_runner_gone && ending.is_all_dead {
+        become_executor(&plan, kept)?;
     }
     Ok(())
 }
 
-/// Reads what the runner wrote to the socket before it started this process.
-fn receive_input() -> io::Result<GuardInput> {
-    let control = rustix::io::fcntl_dupfd_cloexec(io::stdin(), 3)?;
-    let (message, mut descriptors) = channel::receive(control.as_fd(), true)?;
-    // The kernel drops descriptors beyond this process's limit, and a lock must not be lost silently.
-    if message != [u8::try_from(descriptors.len()).unwrap_or_default()] || descriptors.is_empty() {
-        return Err(io::ErrorKind::UnexpectedEof.into());
-    }
-    let mut bytes = Vec::new();
-    let file = std::fs::File::from(descriptors.remove(0));
-    io::Read::read_to_end(&mut io::Read::take(file, MAX_PLAN_BYTES as u64), &mut bytes)?;
-    let plan = LaunchPlan::decode(&bytes).ok_or(io::ErrorKind::InvalidData)?;
-    if plan.targets.len() > descriptors.len() {
-        return Err(io::ErrorKind::InvalidData.into());
-    }
-    let kept = descriptors.split_off(plan.targets.len());
-    Ok(GuardInput { control, plan, descriptors, kept })
-}
-
-/// Frees the locks, because a runner that missed the deadline may be suspended and keep its copies open.
-fn free_locks(plan: &LaunchPlan, kept: &[OwnedFd]) {
-    let count = usize::try_from(plan.locks_to_free).unwrap_or(usize::MAX).min(kept.len());
-    for lock in &kept[kept.len() - count..] {
-        // Fails only if it is not locked.
-        let _ = rustix::fs::flock(lock, rustix::fs::FlockOperation::NonBlockingUnlock);
-    }
+/// How a guard's work has ended.
+struct Ending {
+    cause: Option<ShutdownCause>,
+    is_runner_gone: bool,
+    /// No descendant is left, and the fence is closed with a stop command that has succeeded.
+    is_all_dead: bool,
 }
 
 struct Guard {
@@ -165,8 +142,8 @@ struct KillProgress {
 }
 
 impl Guard {
-    /// Runs until nothing is left alive. Returns why it ended, unless the child never started.
-    fn run(mut self) -> Option<ShutdownCause> {
+    /// Runs until nothing is left alive.
+    fn run(mut self) -> Ending {
         self.set_timer();
         loop {
             self.wait();
@@ -189,8 +166,7 @@ impl Guard {
                 {
                     killing.orphans =
                         u32::try_from(kill_tree::living_descendants().len()).unwrap_or(u32::MAX);
-                    self.report_end();
-                    return Some(cause);
+                    return self.end(false);
                 }
                 // After this report the runner no longer times the guard out. The result of exec must be
                 // reported first.
@@ -202,10 +178,10 @@ impl Guard {
                     self.send_report(GuardReport::Killing(cause));
                 }
             }
-            if self.killing.is_some() && self.kill_round() {
-                let cause = self.killing.as_ref().map(|killing| killing.cause);
-                self.report_end();
-                return cause;
+            if self.killing.is_some()
+                && let Some(has_stopped) = self.kill_round()
+            {
+                return self.end(has_stopped);
             }
             self.set_timer();
         }
@@ -340,8 +316,9 @@ impl Guard {
         waitid(WaitId::Pgid(Some(self.child)), look).is_ok()
     }
 
-    /// One round of killing. True when there is no descendant left, alive or dead, and the fence is closed.
-    fn kill_round(&mut self) -> bool {
+    /// One round of killing. Once there is no descendant left, alive or dead, and the fence is closed, it returns
+    /// whether the stop command has succeeded.
+    fn kill_round(&mut self) -> Option<bool> {
         let is_cgroup_empty = self.closing.fence.kill();
         let left = self.kill_descendants();
 
@@ -357,12 +334,12 @@ impl Guard {
             if !has_stopped {
                 self.send_report(GuardReport::StopCommandFailed);
             }
-            return true;
+            return Some(has_stopped);
         }
 
         let is_stuck = !self.has_no_descendants || !is_cgroup_empty;
         self.slow_down(is_stuck, &left);
-        false
+        None
     }
 
     /// Returns those that were still alive.
@@ -447,13 +424,16 @@ impl Guard {
         }
     }
 
-    fn report_end(mut self) {
+    fn end(mut self, is_all_dead: bool) -> Ending {
         // Its start may have failed since the last check.
         self.check_start();
         if let (false, Some(killing)) = (self.failed, &self.killing) {
             let status = self.status.unwrap_or(Status::Unknown);
             self.send_report(GuardReport::Ended { status, cause: killing.cause, orphans: killing.orphans });
         }
+
+        let cause = self.killing.map(|killing| killing.cause);
+        Ending { cause, is_runner_gone: self.control.is_none(), is_all_dead }
     }
 
     /// Never blocks: a runner that does not read loses reports. False when the report can be sent later.

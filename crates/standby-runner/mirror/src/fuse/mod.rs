@@ -4,6 +4,7 @@ mod cache;
 mod caller;
 mod calls;
 mod listing;
+mod logs;
 mod nodes;
 mod passthrough;
 mod pending;

@@ -3,7 +3,7 @@
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
-use std::time::UNIX_EPOCH;
+use std::time::{Instant, UNIX_EPOCH};
 
 use fuser::{FileAttr, FileType, INodeNo};
 use parking_lot::{Mutex, MutexGuard};
@@ -13,6 +13,7 @@ use rustix::io::Errno;
 use super::cache::Cache;
 use super::caller::Caller;
 use super::listing::Listings;
+use super::logs;
 use super::nodes::{Name, Nodes, Place, number};
 use super::top::TopName;
 use super::unsynced::Unsynced;
@@ -144,6 +145,7 @@ impl Passthrough {
         let mut nodes = self.lock_for_change();
         let path = nodes.child(name)?;
         let inode = self.source.inode(&path)?;
+        self.watch.logs.lock().removed(&path);
         self.source.change(path, Operation::Remove).map_err(Failure::cause)?;
         self.cache.outdate(name.0);
         nodes.remove_name(&inode, name);
@@ -183,6 +185,11 @@ impl Passthrough {
         if matches!(edit, Edit::Write { .. } | Edit::Resize(_) | Edit::Allocate { .. }) {
             let inode = self.source.inode(&path)?;
             self.unsynced.lock().written(node, inode);
+        }
+        if let Edit::Write { offset, data } = edit
+            && logs::is_line(data)
+        {
+            self.watch.logs.lock().line_written(&path, offset, data.len(), Instant::now());
         }
         self.source.change(path, Operation::Edit(edit))
     }
@@ -253,6 +260,7 @@ impl Passthrough {
             // No disk needs the file, but its removal counts.
             return Ok(self.source.journal.hurry());
         };
+        self.watch.logs.lock().synced(&path);
         let sync = self.source.begin_sync(path, data_only)?;
         let whole_disk = self.unsynced.lock().sync_begins(node);
         drop(nodes);

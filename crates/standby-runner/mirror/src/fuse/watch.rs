@@ -1,17 +1,20 @@
-//! Notices when the service's writes can miss the mount.
+//! Notices when the service's writes can miss the mount, or should.
 
 use std::ffi::OsString;
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
+use std::time::Instant;
 
 use parking_lot::Mutex;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 use rustix::io::Errno;
 
+use super::logs::Logs;
 use super::table::mounts;
+use crate::path::RelativePath;
 
 const MOST_WATCHED_DIRECTORIES: usize = 1000;
 
@@ -26,6 +29,7 @@ pub struct MountWatch {
     /// Becomes readable at the first write.
     bare: io::Result<OwnedFd>,
     alive: Mutex<bool>,
+    pub(super) logs: Mutex<Logs>,
 }
 
 impl MountWatch {
@@ -37,6 +41,7 @@ impl MountWatch {
             table: File::open("/proc/self/mounts")?,
             bare: watch_new(path),
             alive: Mutex::new(true),
+            logs: Mutex::default(),
         })
     }
 
@@ -54,19 +59,32 @@ impl MountWatch {
         self.paths.lock().iter().any(|known| known == path)
     }
 
-    /// Cheap enough to ask before each answer: the table is read only if it has changed.
+    /// Cheap enough to ask before each answer: it takes one call, and the table is read only if it has changed.
     pub fn is_alive(&self) -> bool {
         let mut alive = self.alive.lock();
-        if has_event(self.table.as_fd(), PollFlags::PRI) {
+        // Without a watch on the bare directory, the table stands in for it, and is asked for no event.
+        let (bare, write) = match &self.bare {
+            Ok(bare) => (bare.as_fd(), PollFlags::IN),
+            Err(_) => (self.table.as_fd(), PollFlags::empty()),
+        };
+        let mut watched = [PollFd::new(&self.table, PollFlags::PRI), PollFd::new(&bare, write)];
+        let _ = poll(&mut watched, Some(&Timespec::default()));
+
+        if !watched[0].revents().is_empty() {
             let expected = self.paths.lock().len();
             *alive &= self.listed_paths().len() >= expected;
         }
-        *alive && !self.is_bypassed()
+        *alive && !watched[1].revents().intersects(PollFlags::IN)
     }
 
     /// Whether something has written to the bare directory.
     pub fn is_bypassed(&self) -> bool {
         self.bare.as_ref().is_ok_and(|bare| has_event(bare.as_fd(), PollFlags::IN))
+    }
+
+    /// The files that look like an access log, and have slowed the service in the last hour.
+    pub fn busy_logs(&self) -> Vec<RelativePath> {
+        self.logs.lock().busy(Instant::now())
     }
 
     /// Why it cannot see such writes, if so.

@@ -18,6 +18,15 @@ pub enum Gate {
     Closed,
 }
 
+/// Which of the writes that a client was told of survive the loss of the primary.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Keeps {
+    /// All of them, because every response waits for the standbys.
+    All,
+    /// Those that the service has synced, because only `fsync` waits.
+    Synced,
+}
+
 /// Why a machine gives up the lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Resignation {
@@ -125,6 +134,17 @@ impl Machine {
             Gate::Closed,
             |term| if term.release(now, number, record) { Gate::Open } else { Gate::Wait },
         )
+    }
+
+    /// The last change for which a response has to wait at the [gate](Self::gate), if the copy is at `head`.
+    ///
+    /// With [`Keeps::Synced`] that is the last one of earlier primaries, since the service takes all that it finds at
+    /// its start for synced. But without a quorum nothing is mirrored, and the loss would have no bound.
+    pub fn awaited_by_response(&self, keeps: Keeps, head: u64) -> u64 {
+        match self.term().and_then(|term| term.start) {
+            Some(start) if keeps == Keeps::Synced && self.has_quorum() => start.number,
+            _ => head,
+        }
     }
 
     /// A standby has connected.

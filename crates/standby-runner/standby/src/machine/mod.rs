@@ -22,7 +22,7 @@ use crate::record::{Id, Record};
 use crate::ring::Position;
 use crate::term::{Duty, LinkId, Term};
 
-pub use lead::{Gate, Resignation};
+pub use lead::{Gate, Keeps, Resignation};
 pub use service::RAN_WELL;
 
 /// How long another machine's report counts.

@@ -56,7 +56,7 @@ impl World {
         match fault {
             Wiped => (host.marks, host.files) = (Marks::new(Id(host.marks.copy.0 + 3)), Vec::new()),
             PowerCut => host.files.truncate(self.rng.random_range(host.synced..=host.files.len())),
-            Killed => return host.runner = None,
+            Killed => return self.kill_runner(machine),
             _ => return,
         }
         (host.runner, host.boot, host.synced) = (None, host.boot + 1, host.files.len());

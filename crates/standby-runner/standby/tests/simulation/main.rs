@@ -7,6 +7,7 @@ mod disks;
 mod faults;
 mod links;
 mod long_fills;
+mod orphans;
 mod pace;
 mod power_cuts;
 mod promises;
@@ -15,6 +16,7 @@ mod runner;
 mod service;
 mod sick_disks;
 mod snapshots;
+mod synced_only;
 mod world;
 
 use faults::Fault;

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use standby::{Entry, Gate, Integrity, Local, Machine, Plan, Position, Record, Ring};
+use standby::{Entry, Gate, Integrity, Keeps, Local, Machine, Plan, Position, Record, Ring};
 
 use crate::faults::Fault;
 use crate::promises::Asking;
@@ -19,7 +19,7 @@ pub(crate) struct Runner {
     pub(crate) plan: Plan,
     pub(crate) ring: Option<Ring>,
     pub(crate) serves: bool,
-    token: Option<u64>,
+    pub(crate) token: Option<u64>,
     /// When it last got the lease or renewed it.
     pub(crate) renewed_at: Duration,
     /// The promises that it is collecting.
@@ -31,8 +31,8 @@ pub(crate) struct Runner {
     must_read: bool,
     /// The version of the record that it last read or wrote.
     version: u64,
-    /// Answers at the gate: the epoch, the number of the last change, and what they show.
-    answers: VecDeque<(u64, u64, Files)>,
+    /// Answers at the gate: the epoch, the number of the last change, and what they promise to keep.
+    answers: VecDeque<(u64, u64, Option<Files>)>,
 }
 
 impl Runner {
@@ -261,13 +261,20 @@ impl World {
     }
 
     fn handle_request(&mut self, at: usize, epoch: u64) {
-        if self.chance(80) && self.takes_a_write(at) {
+        let writes = self.chance(80) && self.takes_a_write(at);
+        if writes {
             self.writes += 1;
             self.hosts[at].apply(Entry { epoch, change: self.writes.to_le_bytes().to_vec().into() });
             self.hosts[at].sync_if_asked();
         }
-        let (files, runner) = (self.hosts[at].files.clone(), self.runner(at));
-        runner.answers.push_back((epoch, runner.ring.as_ref().expect("a position").head().number, files));
+
+        // A write that is synced passes the gate in its `fsync`.
+        let keeps = if writes && self.writes.is_multiple_of(2) { Keeps::All } else { self.keeps };
+        let kept = (keeps == Keeps::All).then(|| self.hosts[at].files.clone());
+
+        let runner = self.runner(at);
+        let head = runner.ring.as_ref().expect("a position").head().number;
+        runner.answers.push_back((epoch, runner.machine.awaited_by_response(keeps, head), kept));
     }
 
     fn answer(&mut self, at: usize) {
@@ -277,14 +284,14 @@ impl World {
             let is_only_primary = epoch == self.latest_service || !self.lease_works;
             self.require(gate != Gate::Open || is_only_primary, "no response after a successor has started");
 
-            match gate {
-                Gate::Wait => return self.runner(at).answers.push_front((epoch, number, files)),
-                Gate::Closed => {}
-                Gate::Open if files.starts_with(&self.seen) => {
+            match (gate, files) {
+                (Gate::Wait, files) => return self.runner(at).answers.push_front((epoch, number, files)),
+                (Gate::Closed, _) | (Gate::Open, None) => {}
+                (Gate::Open, Some(files)) if files.starts_with(&self.seen) => {
                     self.require(self.record.in_sync.len() >= 2, "two members behind an answer");
                     self.seen = files;
                 }
-                Gate::Open => {
+                (Gate::Open, Some(files)) => {
                     self.require(!self.lease_works && self.seen.starts_with(&files), "no stale answer")
                 }
             }

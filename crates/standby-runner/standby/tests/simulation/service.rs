@@ -21,6 +21,9 @@ impl World {
         let epoch = runner.plan.lead.expect("it leads");
         self.require(!is_paused, "no start during a pause");
 
+        let is_beside_orphan = self.lease_works && epoch > self.latest_service && self.has_living_orphan();
+        self.require(!is_beside_orphan, "no start beside the service of a killed runner");
+
         self.starts += 1;
         self.latest_service = self.latest_service.max(epoch);
     }

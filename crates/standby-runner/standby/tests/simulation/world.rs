@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
-use standby::{Id, Integrity, Marks, Position, Record};
+use standby::{Id, Integrity, Keeps, Marks, Position, Record};
 
 use crate::disks::Disk;
 use crate::faults::Fault;
 use crate::links::Link;
+use crate::orphans::Orphan;
 use crate::runner::Runner;
 
 pub(crate) const EXPIRY: Duration = Duration::from_secs(5);
@@ -27,6 +28,7 @@ pub(crate) struct Host {
     /// The last position that it has noted beside its files.
     pub(crate) reached: Option<Position>,
     pub(crate) runner: Option<Runner>,
+    pub(crate) orphan: Option<Orphan>,
     pub(crate) faults: BTreeSet<Fault>,
 }
 
@@ -47,6 +49,11 @@ pub(crate) struct World {
     /// The last token, and until when it is held.
     pub(crate) lease: (u64, Duration),
     pub(crate) lease_works: bool,
+    /// The service of a killed runner may be slow to die, and its release slow to arrive.
+    pub(crate) has_slow_guards: bool,
+    /// A broken rule: that release does not wait for the service's end.
+    pub(crate) releases_without_proof: bool,
+    pub(crate) keeps: Keeps,
     pub(crate) store_is_up: bool,
     /// The highest epoch in which a service has started, and how many have started.
     pub(crate) latest_service: u64,
@@ -70,6 +77,7 @@ impl World {
             synced: 0,
             reached: None,
             runner: None,
+            orphan: None,
             faults: [].into(),
         };
         let mut world = Self {
@@ -85,6 +93,9 @@ impl World {
             rolled_back: BTreeSet::new(),
             lease: (0, Duration::ZERO),
             lease_works: true,
+            has_slow_guards: true,
+            releases_without_proof: false,
+            keeps: Keeps::All,
             store_is_up: true,
             latest_service: 0,
             starts: 0,
@@ -101,6 +112,7 @@ impl World {
 
     fn tick(&mut self) {
         self.now += TICK;
+        self.release_for_killed_runners();
         let first = self.any_machine();
         (0..3).for_each(|n| self.run_machine((first + n) % 3));
         self.run_links();

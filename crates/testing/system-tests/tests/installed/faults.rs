@@ -83,7 +83,11 @@ impl Lab {
             }
             Fault::CutOff => self.set_connected(machine, true),
             Fault::PowerCut => self.boot(machine).await,
-            Fault::RunnerKilled | Fault::GuardKilled | Fault::Reboot => {}
+            Fault::RunnerKilled => {
+                machine.until(&format!("journalctl -u {unit} | grep 'released the lease'")).await;
+                machine.sh("! ls /dev/shm | grep muster-will");
+            }
+            Fault::GuardKilled | Fault::Reboot => {}
         }
         machine.until(&format!("systemctl start {unit}")).await;
         self.beats.assert_one_at_a_time();

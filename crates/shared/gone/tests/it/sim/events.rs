@@ -2,12 +2,16 @@
 
 use std::time::Duration;
 
+use gone::lease::rules::Reply;
 use gone::lease::{Command, Input, Lease, State};
 
 use super::MS;
 use super::host::{Child, Connection, Guard};
 use super::report::Violation;
 use super::world::{Event, World};
+
+/// The number of the connection that carries out a will. No runner has it.
+const OF_EXECUTOR: u64 = 0;
 
 impl World {
     pub(super) fn handle_event(&mut self, event: Event) {
@@ -42,6 +46,8 @@ impl World {
                 }
                 let (reply, changed) = self.store.ask(self.now, &from, &request, host < self.plan.released);
                 self.note(|| format!("store: {} asks {request:?}: {reply:?}", from.owner));
+                let is_for_dead_runner = connection == OF_EXECUTOR;
+                self.report.early_releases += u64::from(is_for_dead_runner && reply == Reply::Released);
                 if changed {
                     self.notify_others(host);
                 }
@@ -245,6 +251,22 @@ impl World {
         (at.child, at.guard) = (None, None);
         self.note(|| format!("child {child} on host {host} is dead"));
         self.input_to_runner(host, Input::ChildDead);
+        self.execute_will(host);
+    }
+
+    /// Releases the lease of a killed runner. The request may be delayed or lost like any other.
+    pub(super) fn execute_will(&mut self, host: usize) {
+        let at = &mut self.hosts[host];
+        let Some(request) = at.will.take().and_then(|will| will.release(at.clock.local(self.now))) else {
+            return;
+        };
+
+        let (from, instance, incarnation) = (at.contender.clone(), at.instance, self.store.incarnation());
+        let time = self.delay(host, true);
+        self.at(
+            time,
+            Event::AtStore { host, instance, connection: OF_EXECUTOR, incarnation, from, id: 0, request },
+        );
     }
 
     /// Notifies all connected runners except one that the record changed.
@@ -260,7 +282,7 @@ impl World {
     }
 
     fn deliver_to_host(&mut self, host: usize, event: Event) {
-        let time = self.delay(host, false);
+        let time = self.delay(host, false) + self.plan.store_delay.as_nanos() as u64;
         if let (Event::Answer { instance, connection, id, reply, .. }, true) =
             (&event, self.faulty && self.rng.percent(2))
         {

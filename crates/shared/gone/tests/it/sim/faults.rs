@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gone::lease::Input;
+use gone::lease::{HeldLease, Input};
 
 use super::MS;
 use super::world::{Event, World};
@@ -68,21 +68,40 @@ impl World {
         self.plan.timing.grace.as_nanos() as u64 * 102 / 100 + 30 * MS
     }
 
-    /// SIGKILL of the runner: its guard ends the child at once.
+    /// SIGKILL of the runner: its guard ends the child, and then releases the lease.
     fn crash(&mut self, host: usize, until: u64) {
-        let dies = self.now + self.rng.within(0..10) * MS;
+        let dies = self.end_of_orphan(host);
         let at = &mut self.hosts[host];
-        if at.frozen || at.lease.is_none() {
-            return;
-        }
-        (at.lease, at.connection, at.stopped) = (None, None, false);
+        let Some(lease) = at.lease.take_if(|_| !at.frozen) else { return };
+        (at.connection, at.stopped) = (None, false);
         at.inbox.clear();
+
         if let Some(child) = at.child.clone() {
+            // The first release has no wills.
+            let has_will = host >= self.plan.released;
+            at.will = has_will.then(|| HeldLease::of(&lease.state(at.clock.local(self.now))));
             self.at(dies, Event::Died { host, child: child.number });
         }
+        if self.plan.release_unproven {
+            self.execute_will(host);
+        }
+
         let until = until.max(dies + 50 * MS);
         self.fault_until(until);
         self.at(until, Event::Start { host });
+    }
+
+    /// Usually at once. But the guard may be frozen, or a process may outlive SIGKILL, for as long as the promise
+    /// allows: until the deadline.
+    fn end_of_orphan(&mut self, host: usize) -> u64 {
+        let at = &self.hosts[host];
+        let deadline = at.guard.map_or(0, |guard| at.clock.true_at(guard.kill_at));
+
+        if deadline > self.now && self.rng.percent(40) {
+            self.rng.within(self.now..deadline)
+        } else {
+            self.now + self.rng.within(0..10) * MS
+        }
     }
 
     /// SIGSTOP to the runner; the guard continues.

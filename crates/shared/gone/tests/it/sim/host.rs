@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use gone::lease::rules::Contender;
-use gone::lease::{Input, Lease};
+use gone::lease::{HeldLease, Input, Lease};
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Clock {
@@ -59,6 +59,8 @@ pub(super) struct Host {
     pub(super) connection: Option<Connection>,
     pub(super) child: Option<Child>,
     pub(super) guard: Option<Guard>,
+    /// The lease of a runner that was killed, until its guard has seen the child die.
+    pub(super) will: Option<HeldLease>,
     /// The runner is stopped (SIGSTOP); the guard still runs.
     pub(super) stopped: bool,
     /// Nothing on the host runs.

@@ -32,6 +32,10 @@ pub(super) struct Plan {
     pub(crate) trust_store: bool,
     /// Guards do nothing while their runner is stopped.
     pub(crate) guard_asleep: bool,
+    /// The lease of a killed runner is released without waiting for the end of its child.
+    pub(crate) release_unproven: bool,
+    /// Each response of the store takes this much longer, also after the last fault.
+    pub(crate) store_delay: Duration,
     /// The store's clock is stepped at random.
     pub(crate) clock_steps: bool,
     /// Number of runners of the first release.
@@ -52,6 +56,8 @@ impl Plan {
             count_from_reply: false,
             trust_store: false,
             guard_asleep: false,
+            release_unproven: false,
+            store_delay: Duration::ZERO,
             clock_steps: true,
             released: 0,
             trace: false,

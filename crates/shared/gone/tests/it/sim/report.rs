@@ -25,6 +25,8 @@ pub(crate) struct Report {
     pub(crate) starts: u64,
     /// Children that resumed with their host after their lease ended. Only the fencing token can prevent harm then.
     pub(crate) fenced: u64,
+    /// Leases that were released for a runner which had been killed.
+    pub(crate) early_releases: u64,
     pub(crate) events: u64,
     /// From the end of the last fault to the next holder, in nanoseconds.
     pub(crate) gap: u64,

@@ -135,6 +135,7 @@ impl World {
                 connection: None,
                 child: None,
                 guard: None,
+                will: None,
                 stopped: false,
                 frozen: false,
                 inbox: Default::default(),
@@ -201,10 +202,10 @@ impl World {
         let rate = (self.expiry() as i64 * 3 * self.plan.skew_ppm / 1_000_000) as u64;
         // The expiry, 100 ms, and a request and a connection attempt that were in flight when the fault
         // ended.
-        let bound = self.expiry()
-            + rate
-            + 100 * MS
-            + (timing.request_timeout() + timing.longest_redial()).as_nanos() as u64;
+        let in_flight = timing.longest_request_timeout() + timing.longest_redial();
+        // A slow store is found out by requests that time out, and the takeover needs a few more.
+        let slowness = self.plan.store_delay * 8;
+        let bound = self.expiry() + rate + 100 * MS + (in_flight + slowness).as_nanos() as u64;
         let mut begins = None;
         loop {
             let held = (0..self.hosts.len()).any(|host| self.holds(host));
@@ -260,6 +261,7 @@ impl World {
         let instance = self.number();
         let at = &mut self.hosts[host];
         at.instance = instance;
+        at.will = None;
         at.contender.owner = format!("runner-{instance}");
         let terms = Terms {
             timing: self.plan.timing,
