@@ -22,14 +22,22 @@ listen relay
     timeout connect 5s
     timeout client {LONG}s
     timeout server {LONG}s
-    server service 127.0.0.1:{SERVICE}
+    server service {{host}}:{SERVICE}
 """
+
+
+def start_relay(machine: Machine, host: str) -> None:
+    settings = machine.logs / f"{machine.name}-haproxy.cfg"
+    settings.write_text(RELAY.format(host=host))
+    machine.run("relay", "haproxy", "-db", "-f", str(settings))
 
 
 class Contestant(abc.ABC):
     machines: list[Machine]
     # The machine that runs the service, to which clients connect.
     door: Machine
+    # Another machine that passes clients on to the service.
+    far_door: Machine
     # The folders on the disks that hold the service's files.
     copies: list[Path]
 
@@ -58,10 +66,7 @@ class Relayed(Contestant):
         self.door = door = machines[0]
         self._folder = folder
         self._stores = stores
-
-        settings = door.logs / f"{door.name}-haproxy.cfg"
-        settings.write_text(RELAY)
-        door.run("relay", "haproxy", "-db", "-f", str(settings))
+        start_relay(door, "127.0.0.1")
 
     def start(self, row: str, service: Service) -> None:
         self.copies = [store / row for store in self._stores]
@@ -78,6 +83,15 @@ class Relayed(Contestant):
 def bare(arena: Arena, name: str = "bare") -> Relayed:
     (machine,) = arena.machines(name, 1)
     return Relayed(arena, [machine], machine.disk / name, [machine.disk / name])
+
+
+def haproxy(arena: Arena) -> Relayed:
+    """One copy, with a second HAProxy on another machine that connects straight to the service."""
+    door, far_door = arena.machines("haproxy", 2)
+    contestant = Relayed(arena, [door, far_door], door.disk / "haproxy", [door.disk / "haproxy"])
+    contestant.far_door = far_door
+    start_relay(far_door, door.address)
+    return contestant
 
 
 def glusterfs(arena: Arena) -> Relayed:
@@ -122,7 +136,8 @@ class Standby(Contestant):
         self.arena = arena
         self.machines = arena.machines(name, 3)
         self._name = name
-        self._flags = flags
+        # The services listen on all addresses, because the peers reach them from other machines.
+        self._flags = (f"--ignore-unprotected={SERVICE}", *flags)
         # A build must not replace the program between two rows.
         self._program = Path(shutil.copy(program, arena.memory / f"{name}-runner"))
         start_etcd(self.machines, [arena.memory / f"{machine.name}.etcd" for machine in self.machines])
@@ -140,7 +155,7 @@ class Standby(Contestant):
     def settle(self, seconds: float = 60) -> None:
         """Waits for three copies in sync, and for the service."""
         wait(self.group.trouble, lambda: [crash for machine in self.machines for crash in machine.crashed()], seconds, every=0.2)
-        self.door = self.group.by_role()[0]
+        self.door, self.far_door, _ = self.group.by_role()
         self._service.wait_at(self.door)
 
     def stop(self) -> None:

@@ -17,9 +17,9 @@ from testbed.waiting import Stuck
 
 from . import operations, speeds
 from .arena import Arena, ModelledArena
-from .contestants import Contestant, OwnReplication, Standby, bare, glusterfs
+from .contestants import Contestant, OwnReplication, Standby, bare, glusterfs, haproxy
 
-CONTESTANTS = ["bare", "standby", "background", "gluster", "postgres"]
+CONTESTANTS = ["bare", "standby", "background", "synced", "synced-background", "gluster", "postgres", "haproxy"]
 MODELLED = """### A service on three copies
 
 Each machine is a set of namespaces, and all share this host's processors. Each has a modelled disk: an ext4 in memory, whose sync \
@@ -28,6 +28,15 @@ the same with `--standbys-sync background`. `gluster` is GlusterFS with three re
 `postgres` is PostgreSQL's own replication to two synchronous standbys. Clients connect to the machine of the service: to the gate, \
 or else to HAProxy as a TCP relay. pgbench has the scale 10. Except for PostgreSQL and InfluxDB, the service is a small server in \
 Python. Rates are from {rounds} rounds of {seconds} s, and the ratios are those of `standby`."""
+MODES = """### A database with distant standbys
+
+The machines are as above. `synced` is `--failover-keeps synced`, and `synced-background` adds `--standbys-sync background`. The \
+ratios are against PostgreSQL's own replication."""
+READS = """### Reads
+
+The machines are as above. `haproxy` is one copy behind HAProxy in TCP mode, which runs on the service's machine or, for the rows \
+through a standby, on another one. There it connects straight to the service, whereas a standby passes its clients to the primary's \
+gate, encrypted. pgbench has 8 clients. One nginx process serves a file of 600 bytes to 32 clients."""
 SHARED = """### On one real disk
 
 Here each copy has its own ext4 on a loop device, which syncs 4 KiB in {sync:.2f} ms, but all share one disk. So three copies wait \
@@ -67,15 +76,20 @@ def arguments() -> argparse.Namespace:
     return options
 
 
-def contest(arena: Arena, options: argparse.Namespace, rows: list[str], left_out: tuple[str, ...] = ()) -> speeds.Results:
+def contest(arena: Arena, options: argparse.Namespace, rows: list[str], *names: str) -> speeds.Results:
     makers: dict[str, Callable[[], Contestant]] = {
         "bare": lambda: bare(arena),
         "standby": lambda: Standby(arena, options.bin / "standby-runner"),
         "background": lambda: Standby(arena, options.bin / "standby-runner", "background", "--standbys-sync=background"),
+        "synced": lambda: Standby(arena, options.bin / "standby-runner", "synced", "--failover-keeps=synced"),
+        "synced-background": lambda: Standby(
+            arena, options.bin / "standby-runner", "both", "--failover-keeps=synced", "--standbys-sync=background"
+        ),
+        "haproxy": lambda: haproxy(arena),
         "gluster": lambda: glusterfs(arena),
         "postgres": lambda: OwnReplication(arena),
     }
-    contestants = {name: makers[name]() for name in options.contestants if name not in left_out}
+    contestants = {name: makers[name]() for name in options.contestants if name in names}
     results = {row: speeds.compare(arena, contestants, row, options.rounds, options.seconds) for row in rows}
 
     for contestant in contestants.values():
@@ -109,14 +123,23 @@ def measure(logs: Path, options: argparse.Namespace) -> list[Arena]:
         return [row for row in speeds.ROWS_BY_DISK[disk] if row in options.rows and disk in options.disks]
 
     if rows := rows_on("modelled"):
-        results = contest(new_arena(ModelledArena, "modelled"), options, rows)
+        results = contest(new_arena(ModelledArena, "modelled"), options, rows, "bare", "standby", "background", "gluster", "postgres")
         setting = MODELLED.format(rounds=options.rounds, seconds=options.seconds)
         print(setting, speeds.rates_table(results), speeds.processor_table(results), sep="\n\n", end="\n\n")
+
+    has_modes = {"synced", "synced-background"} & set(options.contestants) and "modelled" in options.disks
+    if has_modes and (rows := [row for row in speeds.DATABASE_ROWS if row in options.rows]):
+        results = contest(new_arena(ModelledArena, "modes"), options, rows, "standby", "synced", "synced-background", "postgres")
+        print(MODES, speeds.modes_table(results), sep="\n\n", end="\n\n")
+
+    if "modelled" in options.disks and (rows := [row for row in speeds.READING_ROWS if row in options.rows]):
+        results = contest(new_arena(ModelledArena, "reads"), options, rows, "standby", "haproxy")
+        print(READS, speeds.rates_table(results), sep="\n\n", end="\n\n")
 
     if rows := rows_on("shared"):
         arena = new_arena(Arena, "shared")
         setting = SHARED.format(sync=fsync_p50(arena.disks[0], 100))
-        print(setting, speeds.rates_table(contest(arena, options, rows, ("background", "postgres"))), sep="\n\n", end="\n\n")
+        print(setting, speeds.rates_table(contest(arena, options, rows, "bare", "standby", "gluster")), sep="\n\n", end="\n\n")
 
     if "standby" in options.contestants and (rows := [row for row in options.rows if row in operations.ROWS]):
         print(ALONE, measure_alone(new_arena(Arena, "alone"), options, rows), sep="\n\n")

@@ -1,8 +1,9 @@
-"""The rows of standby-runner alone: a switchover, and catching up beside little and much data."""
+"""The rows of standby-runner alone: a switchover, a killed runner, and catching up beside little and much data."""
 
 import functools
 import itertools
 import os
+import signal
 import statistics
 import time
 from collections.abc import Callable, Iterator
@@ -10,8 +11,9 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from testbed.group import PUBLIC
-from testbed.machine import Machine
+from testbed.machine import Machine, send
 from testbed.network import ask
+from testbed.waiting import wait
 
 from .contestants import Standby, bare
 from .server import BLOCK, MB
@@ -20,6 +22,7 @@ from .services import LONG, TINY, call
 # Titles with their figures.
 Figures = Iterator[tuple[str, str]]
 SWITCHOVERS = 5
+EXPIRY_SECONDS = 5
 SECONDS_UNTIL_IDLE = 22
 # The times of the files that all copies get directly.
 PLANTED = (1, 1)
@@ -66,6 +69,30 @@ def switchover(standby: Standby, row: str) -> Figures:
     yield f"{SWITCHOVERS} switchovers: median/longest pause", f"{statistics.median(pauses) * 1000:,.0f}/{max(pauses) * 1000:,.0f} ms"
     yield f"{SWITCHOVERS} switchovers: failed requests", str(sum(failed))
     yield "the service's own stop and start", f"{statistics.median(restarts(standby)) * 1000:,.0f} ms"
+
+
+def one_killed_runner(standby: Standby) -> float:
+    """The time from the signal until a client of a standby has written."""
+    primary, door, _ = standby.group.by_role()
+    call(door, "/commit/wal")
+
+    killed = time.monotonic()
+    send(primary.pids("runner"), signal.SIGKILL)
+    wait(lambda: None if ask(door, PUBLIC, "/commit/wal", timeout=60)[0] == 200 else "no write succeeds", every=0.005)
+    pause = time.monotonic() - killed
+
+    primary.kill("runner")
+    primary.revive("runner")
+    standby.settle()
+    # A runner that was killed contends again only after an expiry.
+    time.sleep(EXPIRY_SECONDS)
+    return pause
+
+
+def killed_runner(standby: Standby, row: str) -> Figures:
+    standby.start(row, TINY)
+    pauses = [one_killed_runner(standby) for _ in range(SWITCHOVERS)]
+    yield f"{SWITCHOVERS} killed runners: median/longest pause", f"{statistics.median(pauses) * 1000:,.0f}/{max(pauses) * 1000:,.0f} ms"
 
 
 def peak_mib(machine: Machine) -> float:
@@ -155,6 +182,7 @@ def beside_files(count: int) -> Callable[[Standby, str], Figures]:
 
 ROWS: dict[str, Callable[[Standby, str], Figures]] = {
     "switchover": switchover,
+    "killed-runner": killed_runner,
     "refill-1gb": beside_a_file(1),
     "refill-10gb": beside_a_file(10),
     "refill-files": beside_files(100_000),

@@ -71,8 +71,9 @@ def lack_of_standbys(primary: Machine) -> str | None:
     return None if count == "2" else f"PostgreSQL has {count} synchronous standbys"
 
 
-def transactions_per_second(door: Machine, clients: int, seconds: int) -> float:
-    said = execute(program("pgbench"), "--no-vacuum", f"--client={clients}", f"--time={seconds}", *address(door.address, PUBLIC), "postgres")
+def transactions_per_second(door: Machine, clients: int, seconds: int, *flags: str) -> float:
+    load = [f"--client={clients}", f"--time={seconds}", *flags]
+    said = execute(program("pgbench"), "--no-vacuum", *load, *address(door.address, PUBLIC), "postgres")
     if not (rate := re.search(r"^tps = ([\d.]+)", said, re.MULTILINE)):
         raise Stuck(f"pgbench names no rate: {said}")
     return float(rate[1])

@@ -1,6 +1,7 @@
 """The services that the contestants run, and how to call those that speak HTTP."""
 
 import contextlib
+import functools
 import http.client
 import sys
 import time
@@ -42,6 +43,27 @@ def influxdb(_: Arena, folder: Path) -> list[str]:
     return ["env", *(f"INFLUXDB_{setting}" for setting in settings), "influxd", "-config", "/dev/null"]
 
 
+NGINX = """
+daemon off;
+master_process off;
+user root;
+pid nginx.pid;
+events {{}}
+http {{
+    client_body_temp_path temp; proxy_temp_path temp; fastcgi_temp_path temp; uwsgi_temp_path temp; scgi_temp_path temp;
+    access_log {log};
+    keepalive_requests 100000000;
+    server {{ listen {port} backlog=1024; root .; }}
+}}
+"""
+
+
+def nginx(log: str, _: Arena, folder: Path) -> list[str]:
+    """It serves one file of 600 bytes."""
+    prepare = 'cd "$0"; head -c 600 /dev/zero >ping; echo "$1" >nginx.conf; exec nginx -p "$0" -c nginx.conf -e stderr'
+    return ["sh", "-ec", prepare, str(folder), NGINX.format(log=log, port=SERVICE)]
+
+
 def no_pong(machine: Machine) -> str | None:
     status, body = ask(machine, PUBLIC, "/ping")
     return None if status in (200, 204) else f"no service answers at {machine.name}: {body}"
@@ -49,6 +71,8 @@ def no_pong(machine: Machine) -> str | None:
 
 TINY = Service(tiny, no_pong)
 INFLUXDB = Service(influxdb, no_pong)
+STATIC = Service(functools.partial(nginx, "off"), no_pong)
+STATIC_WITH_LOG = Service(functools.partial(nginx, "access.log"), no_pong)
 
 
 def call(machine: Machine, path: str, method: str = "GET") -> float:

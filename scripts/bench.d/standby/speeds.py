@@ -4,6 +4,7 @@ import contextlib
 import statistics
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -20,17 +21,17 @@ from .contestants import Contestant
 from .distance import apart
 from .postgres import POSTGRES, transactions_per_second
 from .server import forget
-from .services import INFLUXDB, TINY, Service, call
+from .services import INFLUXDB, STATIC, STATIC_WITH_LOG, TINY, Service, call
 
-OURS = ["standby", "background"]
+OURS = ["standby", "background", "synced", "synced-background"]
 LARGE_MB, SMALL_FILES = 256, 200
 # Gives the rate of one turn, which takes so many seconds unless its work has a fixed size.
 Measure = Callable[[Contestant, int], float]
 
 
-def requests(path: str, clients: int, script: str = "") -> Measure:
+def requests(path: str, clients: int, script: str = "", is_far: bool = False) -> Measure:
     def measure(contestant: Contestant, seconds: int) -> float:
-        door = contestant.door
+        door = contestant.far_door if is_far else contestant.door
         seen = wrk.run(door.logs, PUBLIC, clients, seconds, path, script, threads=1, host=door.address)
         if seen["errors"]:
             raise Stuck(f"{seen['errors']} requests for {path} failed at {door.name}")
@@ -80,10 +81,38 @@ def pgbench(clients: int, who: str, round_trip_ms: float = 0) -> Row:
     return Row(f"pgbench, {who}, transactions/s", measure, service=POSTGRES, round_trip_ms=round_trip_ms)
 
 
+def reads_beside_a_writer(contestant: Contestant, seconds: int) -> float:
+    with ThreadPoolExecutor(1) as pool:
+        writer = pool.submit(transactions_per_second, contestant.door, 1, seconds)
+        rate = transactions_per_second(contestant.door, 8, seconds, "--select-only")
+    writer.result()
+    return rate
+
+
+def reading_rows(is_far: bool) -> dict[str, Row]:
+    def select(contestant: Contestant, seconds: int) -> float:
+        return transactions_per_second(contestant.far_door if is_far else contestant.door, 8, seconds, "--select-only")
+
+    suffix, way = ("-far", "through a standby") if is_far else ("", "through the primary")
+    files = requests("/ping", 32, is_far=is_far)
+    connections = requests("/ping", 32, 'wrk.headers["Connection"] = "close"', is_far)
+    return {
+        f"select{suffix}": Row(f"`pgbench -S` {way}, queries/s", select, service=POSTGRES),
+        f"static{suffix}": Row(f"static files {way}, requests/s", files, service=STATIC),
+        f"connections{suffix}": Row(f"new connections {way}, requests/s", connections, service=STATIC),
+        f"access-log{suffix}": Row(f"static files with an access log {way}, requests/s", files, service=STATIC_WITH_LOG),
+    }
+
+
+READING_ROWS = reading_rows(is_far=False) | reading_rows(is_far=True)
+DATABASE_ROWS = ["pgbench-8", "distant-pgbench", "distant-reads"]
 ROWS = {
     "pgbench-1": pgbench(1, "1 client"),
     "pgbench-8": pgbench(8, "8 clients"),
     "distant-pgbench": pgbench(8, "8 clients, round trips of 2 ms", round_trip_ms=2),
+    "distant-reads": Row(
+        "`pgbench -S` beside one writer, round trips of 2 ms, queries/s", reads_beside_a_writer, service=POSTGRES, round_trip_ms=2
+    ),
     "own-files": Row("8 clients sync their own files, syncs of 5 ms, writes/s", requests("/save", 8), sync_ms=5),
     "sqlite-journal": Row("SQLite with a rollback journal, 1 client, commits/s", requests("/commit/delete", 1)),
     "sqlite-wal": Row("SQLite with WAL, 1 client, commits/s", requests("/commit/wal", 1)),
@@ -94,10 +123,11 @@ ROWS = {
     "read-small": Row("warm reads of 4 KiB, 8 clients, files/s", requests(f"/fetch/{SMALL_FILES}", 8), f"/create/{SMALL_FILES}"),
     "influxdb-1": points(1, "1 client"),
     "influxdb-8": points(8, "8 clients"),
+    **READING_ROWS,
 }
 # A modelled disk has syncs, and no bandwidth. So what streams is measured on the real one.
 ROWS_BY_DISK = {
-    "modelled": [name for name in ROWS if not name.startswith(("stream", "read"))],
+    "modelled": [name for name in ROWS if not name.startswith(("stream", "read")) and name not in {*READING_ROWS, "distant-reads"}],
     "shared": ["sqlite-wal", "stream", "read-cold", "read-warm", "read-small", "influxdb-8"],
 }
 
@@ -169,16 +199,28 @@ def contestants_in(results: Results) -> list[str]:
     return list(dict.fromkeys(who for row in results.values() for who in row))
 
 
+def spread(turns: Turns | None) -> str:
+    return f"{statistics.median(turns.rates):,.0f} ({min(turns.rates):,.0f}-{max(turns.rates):,.0f})" if turns else "-"
+
+
+def ratio(ours: Turns, theirs: Turns | None) -> str:
+    their_rate = statistics.median(theirs.rates) if theirs else 0
+    return f"{statistics.median(ours.rates) / their_rate:.2f}" if their_rate else "-"
+
+
+def modes_table(results: Results) -> str:
+    """Each of our modes against PostgreSQL's own replication."""
+    modes = [who for who in contestants_in(results) if who in OURS]
+    lines = [
+        [ROWS[name].title, spread(row.get("postgres")), *(f"{spread(row[who])}, {ratio(row[who], row.get('postgres'))} x" for who in modes)]
+        for name, row in results.items()
+    ]
+    return table(["median (lowest-highest)", "postgres", *modes], lines)
+
+
 def rates_table(results: Results) -> str:
     names = contestants_in(results)
     peers = [who for who in names if who not in OURS and "standby" in names]
-
-    def spread(turns: Turns | None) -> str:
-        return f"{statistics.median(turns.rates):,.0f} ({min(turns.rates):,.0f}-{max(turns.rates):,.0f})" if turns else "-"
-
-    def ratio(ours: Turns, theirs: Turns | None) -> str:
-        their_rate = statistics.median(theirs.rates) if theirs else 0
-        return f"{statistics.median(ours.rates) / their_rate:.2f}" if their_rate else "-"
 
     lines = [
         [ROWS[name].title, *(spread(row.get(who)) for who in names), *(ratio(row["standby"], row.get(who)) for who in peers)]
