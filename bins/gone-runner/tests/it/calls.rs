@@ -17,7 +17,7 @@ async fn wrong_calls_are_refused_in_a_sentence() {
         (&["run", "--id", "x", "--check-url", "ftp://h/", "--", "y"], "not an http:// or https:// URL"),
         (&["run", "--id", "x", "--listen", "127.0.0.1:1", "--", "y"], "write tcp://HOST:PORT"),
         (&["run", "--id", "x", "--stdin", "xml", "--", "y"], "not one of lines, frames, json"),
-        (&[], "a subcommand is required: run, once, send, status, keygen"),
+        (&[], "a subcommand is required: run, once, send, status, list, step-down, keygen"),
     ] {
         let said = fails(2, args, "").await;
         assert!(said.contains(part), "{args:?}: {said}");
