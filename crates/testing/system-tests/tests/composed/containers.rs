@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use serde_yaml_ng::Value;
-use system_tests::{DAEMONS, root};
+use system_tests::{DAEMONS, read, root};
 use testkit::{TempDir, eventually, free_port};
 
 use crate::guide;
@@ -98,6 +98,8 @@ impl Containers {
             ("deploy/docker-compose.registry.yml", 4),
             ("deploy/docker-compose.standby.yml", 7),
         ] {
+            file.split(':').for_each(assert_our_images_are_never_pulled);
+
             let mut command = compose();
             let form = run(command
                 .env("FILES", file)
@@ -116,9 +118,6 @@ impl Containers {
                 assert_eq!(service["security_opt"][0], "no-new-privileges:true", "{file}: {name}");
                 for key in ["user", "mem_limit", "cpus", "pids_limit", "stop_grace_period", "tmpfs"] {
                     assert!(!service[key].is_null(), "{file}: {name} has no {key}");
-                }
-                if service["image"].as_str().is_some_and(|image| image.starts_with("muster/")) {
-                    assert_eq!(service["pull_policy"], "never", "{file}: {name}");
                 }
                 // On SIGTERM a consul-template without a child keeps running.
                 let ends_by =
@@ -337,4 +336,18 @@ pub(crate) fn try_run(command: &mut Command) -> Result<String, String> {
         return Err(format!("{command:?}: {}: {}", output.status, String::from_utf8_lossy(&output.stderr)));
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// It reads the file itself, because Compose 1 drops `pull_policy` when it merges two files.
+fn assert_our_images_are_never_pulled(file: &str) {
+    let mut form: Value = serde_yaml_ng::from_str(&read(file)).expect("it is YAML");
+    // Each pass resolves one level of anchors that merge others.
+    (0..4).for_each(|_| form.apply_merge().expect("its anchors are mappings"));
+
+    let services = form["services"].as_mapping().expect("there are services");
+    let is_ours =
+        |service: &Value| service["image"].as_str().is_some_and(|image| image.starts_with("muster/"));
+    for (name, service) in services.iter().filter(|(_, service)| is_ours(service)) {
+        assert_eq!(service["pull_policy"], "never", "{file}: {name:?}");
+    }
 }
