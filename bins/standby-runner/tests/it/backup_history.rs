@@ -1,6 +1,6 @@
 //! A backup through random faults of the group and of its own machine: each second that it offers is true.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use testkit::workload::Workload;
 use testkit::{Rng, Snapshot, snapshot};
@@ -39,6 +39,14 @@ struct Moment {
     files: Snapshot,
     /// Otherwise the backup may lack this second.
     was_following: bool,
+    /// The last before a power cut of the follower, which does not sync the seconds in which nothing has changed.
+    may_be_unsynced: bool,
+}
+
+impl Moment {
+    fn new(second: u64, files: Snapshot, was_following: bool) -> Self {
+        Self { second, files, was_following, may_be_unsynced: false }
+    }
 }
 
 struct History {
@@ -61,12 +69,12 @@ impl History {
 
     async fn record(&mut self) {
         let second = next_second().await;
-        self.moments.push(Moment { second, files: self.files(), was_following: false });
+        self.moments.push(Moment::new(second, self.files(), false));
     }
 
     async fn record_while_following(&mut self) {
         let second = self.follower.until_current().await;
-        self.moments.push(Moment { second, files: self.files(), was_following: true });
+        self.moments.push(Moment::new(second, self.files(), true));
     }
 
     /// So that a fault meets the follower at any point between two marks, or of making a copy.
@@ -91,7 +99,7 @@ impl History {
                 self.work_and_restart_follower().await;
             }
             Fault::FollowerLosesPower => {
-                self.follower.cut_power();
+                self.cut_followers_power();
                 self.work_and_restart_follower().await;
             }
             Fault::FollowerIsAwayForLong => {
@@ -105,6 +113,13 @@ impl History {
         self.primary = self.group.whole().await;
     }
 
+    fn cut_followers_power(&mut self) {
+        self.follower.cut_power();
+        if let Some(last) = self.moments.iter_mut().rfind(|moment| moment.was_following) {
+            last.may_be_unsynced = true;
+        }
+    }
+
     /// Its first attempt to catch up is interrupted too.
     async fn work_and_restart_follower(&mut self) {
         self.work();
@@ -113,7 +128,7 @@ impl History {
 
         self.work();
         self.pause_at_random().await;
-        self.follower.cut_power();
+        self.cut_followers_power();
         self.follower.process.restart();
     }
 
@@ -124,15 +139,18 @@ impl History {
         let surviving = self.files();
 
         let standbys = [(self.primary + 1) % 3, (self.primary + 2) % 3];
-        standbys.iter().for_each(|standby| _ = self.group.runner(*standby).kill9());
+        // The next mark is due while the primary still counts on them, so only the gate can hold it back.
+        tokio::time::sleep(until_middle_of_second()).await;
+        standbys.iter().for_each(|standby| self.group.runner(*standby).sigstop());
         let mount = self.group.mount(self.primary);
         std::fs::write(mount.join("never-acknowledged"), self.rng.bytes(100)).unwrap();
 
         let last = next_second().await;
         tokio::time::sleep(Duration::from_secs(1)).await;
         for second in last - 2..=last {
-            self.moments.push(Moment { second, files: surviving.clone(), was_following: false });
+            self.moments.push(Moment::new(second, surviving.clone(), false));
         }
+        standbys.iter().for_each(|standby| _ = self.group.runner(*standby).kill9());
         self.group.lose(self.primary);
         for machine in standbys.into_iter().chain([self.primary]) {
             self.group.start(machine);
@@ -140,9 +158,10 @@ impl History {
     }
 
     async fn check(&self) {
-        for Moment { second, files, was_following } in &self.moments {
+        for Moment { second, files, was_following, may_be_unsynced } in &self.moments {
             match self.follower.restore(*second).await {
                 Ok(restored) => restored.assert_equals(files),
+                Err(_) if *may_be_unsynced => self.last_state_before(*second).await.assert_equals(files),
                 Err(said) => assert!(!was_following && said.contains("was not following then"), "{said}"),
             }
         }
@@ -151,11 +170,25 @@ impl History {
         assert_eq!(code, 0, "{said}");
     }
 
+    async fn last_state_before(&self, second: u64) -> Snapshot {
+        for earlier in (second - 60..second).rev() {
+            if let Ok(restored) = self.follower.restore(earlier).await {
+                return restored;
+            }
+        }
+        panic!("the backup has nothing of the minute before {second}")
+    }
+
     /// A new copy would heal a wrong history, and hide it from the later moments.
     fn expect_no_complaint_of_damage(&self) {
         let log = self.follower.process.log().join("\n");
         assert!(!log.contains("check the disk"), "{log}");
     }
+}
+
+fn until_middle_of_second() -> Duration {
+    let millis = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().subsec_millis();
+    Duration::from_millis(u64::from(1500 - millis) % 1000)
 }
 
 /// `MUSTER_ROUNDS` says how often each fault comes.

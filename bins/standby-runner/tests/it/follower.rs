@@ -68,7 +68,12 @@ impl Follower {
         self.process.sigstop();
         shell(&self.dir, STOP_DISK);
         self.process.kill9();
-        shell(&self.dir, "umount disk; mount -o loop image disk");
+        // On a busy machine, the disk can stay in use for a moment after the kill.
+        shell(
+            &self.dir,
+            "for _ in $(seq 100); do umount disk && break; sleep 0.1; done; ! mountpoint -q disk || exit 1",
+        );
+        shell(&self.dir, "mount -o loop image disk");
     }
 
     pub(crate) fn fill_disk(&self) {
