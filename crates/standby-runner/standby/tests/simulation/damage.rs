@@ -82,6 +82,11 @@ impl World {
 
     /// The comparison in the background.
     fn verify(&mut self) {
+        self.compare_copies();
+        self.settle();
+    }
+
+    fn compare_copies(&mut self) {
         let primary = self.primary();
         let ours = self.file(primary).block;
         let standbys = self.standbys_in_sync(primary);
@@ -96,7 +101,6 @@ impl World {
             Vote::AgainstPrimary => self.file(primary).is_found_damaged = true,
             Vote::Undecided => {}
         }
-        self.settle();
     }
 
     fn crash_and_return(&mut self, machines: &[usize], fault: Fault) {
@@ -106,8 +110,12 @@ impl World {
     }
 
     fn settle(&mut self) {
+        self.settle_within(60);
+    }
+
+    fn settle_within(&mut self, seconds: u64) {
         self.expect_answer(60);
-        self.expect("three copies again", 60, |world| {
+        self.expect("three copies again", seconds, |world| {
             world.is_whole() && !world.hosts.iter().any(|host| host.disk.file.is_found_damaged)
         });
     }
@@ -152,7 +160,10 @@ fn the_good_version_survives_any_faults_that_spare_the_disks() {
         world.file(damaged).block = Block::Rotten;
         world.storm(&Fault::ALL[2..]);
         world.expect("three copies again", 90 + crate::LONGEST_PROBATION, World::is_whole);
-        world.verify();
+
+        // A slow standby that was let back in for the quorum is still on probation when it connects again.
+        world.compare_copies();
+        world.settle_within(60 + crate::LONGEST_PROBATION);
     });
 }
 
