@@ -1,5 +1,7 @@
 //! The kernel's tables of sockets.
 
+mod netlink;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::IpAddr;
@@ -24,6 +26,11 @@ pub struct Socket {
 
 /// The TCP listeners of this network namespace.
 pub fn listeners() -> Vec<Socket> {
+    // A standby asks every second. The tables have all connections too, and take 10 ms even on an idle machine.
+    netlink::listeners().unwrap_or_else(|_| listeners_in_tables())
+}
+
+fn listeners_in_tables() -> Vec<Socket> {
     read(["/proc/net/tcp", "/proc/net/tcp6"], TCP_LISTENING)
 }
 
@@ -114,6 +121,33 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
 
     use super::*;
+
+    #[test]
+    fn netlink_and_the_tables_name_the_same_listeners() {
+        // So many take several datagrams. A machine without IPv6 has only the first kind.
+        let addresses = ["127.0.0.1:0", "[::1]:0", "[::ffff:127.0.0.2]:0"].repeat(150);
+        let ours: Vec<_> = addresses.iter().filter_map(|address| TcpListener::bind(address).ok()).collect();
+        let bound: Vec<_> = ours.iter().map(|listener| listener.local_addr().unwrap()).collect();
+        let _client = TcpStream::connect(bound[0]).unwrap();
+        let _accepted = ours[0].accept().unwrap();
+
+        let among_ours = |mut sockets: Vec<Socket>| {
+            sockets.retain(|socket| {
+                bound
+                    .iter()
+                    .any(|address| (address.ip().to_canonical(), address.port()) == (socket.ip, socket.port))
+            });
+            sockets.sort_by_key(|socket| socket.inode);
+            sockets.dedup();
+            sockets
+        };
+        // Both ways can skip an entry while other tests close their listeners.
+        let thrice = |list: fn() -> Vec<Socket>| among_ours([list(), list(), list()].concat());
+        let asked = thrice(|| netlink::listeners().unwrap());
+
+        assert_eq!(asked.len(), bound.len());
+        assert_eq!(asked, thrice(listeners_in_tables));
+    }
 
     #[test]
     fn clients_that_wait_for_a_program_are_seen() {
