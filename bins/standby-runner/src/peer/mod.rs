@@ -1,5 +1,6 @@
 //! Connections between machines: HTTP/2 in TLS, with one stream for each call.
 
+mod batching;
 mod compression;
 mod keys;
 mod stream;
@@ -17,6 +18,7 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 use crate::protocol::{Call, PATH};
+use batching::Batched;
 pub(crate) use keys::Keys;
 pub(crate) use stream::{Receiver, Sender, Stream};
 
@@ -49,20 +51,25 @@ impl Peer {
             Purpose::Backup => BACKUP_WINDOW,
             Purpose::Following => MIRROR_WINDOW,
         };
-        let (requests, mut connection) = within(HANDSHAKE, async {
+        let (requests, mut connection, socket) = within(HANDSHAKE, async {
             let socket = TcpStream::connect(address).await?;
             // Once heartbeats have not arrived for this long, the primary has given the connection up.
             SockRef::from(&socket)
                 .set_tcp_user_timeout((purpose == Purpose::Following).then_some(SILENCE))?;
-            let (tls, mut http) = (keys.connect(socket).await?, h2::client::Builder::new());
+            let socket = Batched::new(keys.connect(socket).await?);
+
+            let mut http = h2::client::Builder::new();
             http.initial_window_size(window).initial_connection_window_size(UNLIMITED).max_frame_size(WINDOW);
-            http.max_local_error_reset_streams(None).handshake(tls).await.map_err(stream::broken)
+            http.max_local_error_reset_streams(None);
+            let (requests, connection) = http.handshake(socket.clone()).await.map_err(stream::broken)?;
+            Ok((requests, connection, socket))
         })
         .await?;
+
         let silent = until_silent(connection.ping_pong());
-        tokio::spawn(async {
+        tokio::spawn(async move {
             tokio::select! {
-                _ = connection => {}
+                _ = socket.drive(connection) => {}
                 () = silent => {}
             }
         });
@@ -92,7 +99,12 @@ impl Peer {
 }
 
 /// A connection from a machine that has proved to know the secret.
-pub(crate) struct Incoming(h2::server::Connection<secret_tls::server::TlsStream<TcpStream>, Bytes>);
+pub(crate) struct Incoming {
+    connection: h2::server::Connection<AcceptedSocket, Bytes>,
+    socket: AcceptedSocket,
+}
+
+type AcceptedSocket = Batched<secret_tls::server::TlsStream<TcpStream>>;
 
 impl Incoming {
     pub(crate) async fn accept(keys: &Keys, socket: TcpStream) -> io::Result<Self> {
@@ -101,16 +113,18 @@ impl Incoming {
         // Resets are those of clients that hang up, and must not end the connection that all others share.
         http.max_pending_accept_reset_streams(usize::MAX).max_local_error_reset_streams(None);
         within(HANDSHAKE, async {
-            http.handshake(keys.accept(socket).await?).await.map(Self).map_err(stream::broken)
+            let socket = Batched::new(keys.accept(socket).await?);
+            let connection = socket.drive(http.handshake(socket.clone())).await?.map_err(stream::broken)?;
+            Ok(Self { connection, socket })
         })
         .await
     }
 
     /// Passes each call's stream to `start`, until the connection ends.
     pub(crate) async fn serve(mut self, start: impl Fn(Stream)) {
-        let silent = until_silent(self.0.ping_pong());
+        let silent = until_silent(self.connection.ping_pong());
         let accepting = async {
-            while let Some(Ok((request, mut respond))) = self.0.accept().await {
+            while let Some(Ok((request, mut respond))) = self.connection.accept().await {
                 let (mut response, is_known) = (Response::new(()), request.uri().path() == PATH);
                 *response.status_mut() = if is_known { StatusCode::OK } else { StatusCode::NOT_FOUND };
                 if let (Ok(body), true) = (respond.send_response(response, !is_known), is_known) {
@@ -119,7 +133,7 @@ impl Incoming {
             }
         };
         tokio::select! {
-            () = accepting => {}
+            _ = self.socket.drive(accepting) => {}
             () = silent => {}
         }
     }

@@ -40,7 +40,15 @@ pub(super) async fn listen(node: Arc<Node>, listener: TcpListener) {
 }
 
 async fn answer(node: Arc<Node>, mut stream: Stream) -> io::Result<()> {
-    let (call, sender) = (stream.receiver.json().await?, &mut stream.sender);
+    match stream.receiver.json().await? {
+        Call::Relay(client) => gate::relayed(&node, &client, stream).await,
+        // Boxed, or the task of each relayed client would be as large as that of a refill.
+        call => Box::pin(answer_call(node, call, stream)).await,
+    }
+}
+
+async fn answer_call(node: Arc<Node>, call: Call, mut stream: Stream) -> io::Result<()> {
+    let sender = &mut stream.sender;
     let ours = node.ask(|machine| machine.record().map(|record| record.group));
     match (call, node.term()) {
         (
@@ -67,7 +75,7 @@ async fn answer(node: Arc<Node>, mut stream: Stream) -> io::Result<()> {
             Some(why) => sender.refuse(why).await,
             None => feed::standby(&node, hello, stream).await,
         },
-        (Call::Relay(client), _) => gate::relayed(&node, &client, stream).await,
+        (Call::Relay(_), _) => unreachable!("`answer` serves these itself"),
         (Call::Fingerprints(paths), _) => {
             // The thread keeps the lock, so a disk that hangs holds only one.
             let mut fingerprints = node.fingerprints.clone().lock_owned().await;

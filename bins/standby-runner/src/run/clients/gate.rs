@@ -148,7 +148,8 @@ async fn call_primary(node: &Node, uplink: &Uplink, client: &Client) -> Option<S
     let (mut uplink, record) = (uplink.lock().await, node.record()?);
     let peer = match &*uplink {
         Some((epoch, peer)) if *epoch == record.epoch && peer.is_open().await => peer.clone(),
-        _ => Peer::connect(&node.keys, record.primary_address()?, Purpose::Calls).await.ok()?,
+        // Boxed, or the task of each client would have room for a handshake.
+        _ => Box::pin(Peer::connect(&node.keys, record.primary_address()?, Purpose::Calls)).await.ok()?,
     };
     *uplink = Some((record.epoch, peer.clone()));
     drop(uplink);
