@@ -55,7 +55,7 @@ def restarts(standby: Standby) -> Iterator[float]:
     call(alone.door, "/commit/wal")
     for _ in range(SWITCHOVERS):
         began = time.monotonic()
-        alone.stop()
+        alone.door.terminate("service")
         alone.door.revive()
         TINY.wait_at(alone.door, every=0.005)
         call(alone.door, "/commit/wal")
