@@ -72,7 +72,8 @@ def post_tls(bench, rounds, seconds):
         bench.stop(server)
     return (
         "### POST within TLS, 1 KiB, 256 connections, 10,000 paths\n\n"
-        "haproxy sends to one node and stores nothing."
+        "haproxy sends to one node and stores nothing. Each turn begins with 256 handshakes. On a slow machine those can use up a"
+        " short turn, and a rate near 0 then says nothing about requests."
         f"\n\n{contenders_table(rows, [('drain s', 'drain')])}"
     )
 
