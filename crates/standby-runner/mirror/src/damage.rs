@@ -17,7 +17,7 @@ use crate::target::Target;
 use crate::trail::Doubts;
 use crate::tree::InodeId;
 
-/// The witness is asked about this many blocks at once.
+/// The third copy is asked about this many blocks at once.
 const BLOCKS_AT_ONCE: usize = 32;
 /// More blocks of one file are not named to the target, since they would not fit into what it keeps aside.
 const MOST_KEPT_BLOCKS: usize = (crate::aside::MOST_BYTES / BLOCK) as usize + 1;
@@ -177,7 +177,7 @@ impl<T: Target> Inquiry<'_, T> {
     }
 
     /// A vote takes a round trip for each file. It says nothing about a block that has changed meanwhile, or about one
-    /// that the source's own power cut has left in doubt, since the witness was made equal to the source after that.
+    /// that the source's own power cut has left in doubt, since the third copy was made equal to the source after that.
     fn is_vote_useless(&self, file: &DifferingFile, block: &DifferingBlock) -> io::Result<bool> {
         let has_changed = file.has_changed(block, &*self.tracker.freeze()?);
         Ok(has_changed || self.is_in_doubt(&self.our_doubts, file, block)?)
@@ -209,10 +209,10 @@ impl<T: Target> Inquiry<'_, T> {
         }
 
         let numbers = blocks.iter().map(DifferingBlock::number).collect();
-        let testimony = self.target.ask_witness(&file.path, numbers);
+        let third_values = self.target.ask_third_copy(&file.path, numbers);
         for (index, block) in blocks.iter().enumerate() {
-            let witness = testimony.get(index).copied().flatten();
-            match self.dispute(file, block, witness)?.repair() {
+            let third_copy = third_values.get(index).copied().flatten();
+            match self.dispute(file, block, third_copy)?.repair() {
                 Repair::Overwrite => {}
                 Repair::OverwriteOutvoted | Repair::OverwriteOnceKept
                     if self.is_in_doubt(&self.their_doubts, file, block)? => {}
@@ -229,19 +229,19 @@ impl<T: Target> Inquiry<'_, T> {
         Ok(())
     }
 
-    /// Call it after the witness has answered. Only then do the notes show whether all three read the same version.
+    /// Call it after the third copy has responded. Only then do the notes show whether all three read the same version.
     fn dispute(
         &self,
         file: &DifferingFile,
         block: &DifferingBlock,
-        witness: Option<u128>,
+        third_copy: Option<u128>,
     ) -> io::Result<Dispute<u128>> {
         let changed = self.tracker.freeze()?;
         let has_changed = file.has_changed(block, &changed);
         Ok(Dispute {
             primary: block.ours,
             target: block.theirs,
-            witness: witness.filter(|_| changed.is_complete() && !has_changed),
+            third_copy: third_copy.filter(|_| changed.is_complete() && !has_changed),
             is_explained: file.is_behind || has_changed,
         })
     }

@@ -38,7 +38,7 @@ pub trait Target {
     fn compared(&mut self, bytes: u64);
     /// The [`block_values`](crate::block_values) of a third copy, once it has every change so far. Empty if there
     /// is none.
-    fn ask_witness(&mut self, path: &RelativePath, blocks: Vec<u64>) -> Vec<Option<u128>>;
+    fn ask_third_copy(&mut self, path: &RelativePath, blocks: Vec<u64>) -> Vec<Option<u128>>;
     /// Has it [keep a file aside](crate::keep_aside). The inner error says why it could not.
     fn keep_aside(&mut self, path: &RelativePath, blocks: Vec<u64>) -> io::Result<Result<(), String>>;
     /// Whether it may have changes that clients have seen, and that the source lacks.

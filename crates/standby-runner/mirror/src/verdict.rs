@@ -17,7 +17,7 @@ pub struct Verdict<'a> {
 
 /// Takes what [`verify`](crate::verify) has found for each standby. `None` if all copies are equal.
 ///
-/// Only one copy is repaired at a time, because its refill needs another as a witness, and so do the clients.
+/// Only one copy is repaired at a time, because its refill needs another to break ties, and so do the clients.
 pub fn judge(findings: &[Vec<Mismatch>]) -> Option<Verdict<'_>> {
     let mut verdicts = Vec::new();
     for (standby, mismatches) in findings.iter().enumerate() {

@@ -80,7 +80,7 @@ pub struct Dispute<T> {
     /// The version that would be overwritten.
     pub target: Option<T>,
     /// That of a standby which has every change. Also `None` if there is no such standby.
-    pub witness: Option<T>,
+    pub third_copy: Option<T>,
     /// The target has missed a change to this file, so it may just be behind.
     pub is_explained: bool,
 }
@@ -105,13 +105,13 @@ impl<T: Copy + PartialEq> Dispute<T> {
     /// Tells damage from lag, and whose it is.
     pub fn repair(self) -> Repair {
         let Some(primary) = self.primary else {
-            // Without a witness there is no standby to hand over to, until a refill has made one.
-            let is_best = self.target.is_some() && !self.is_explained && self.witness.is_none();
+            // Without a third copy there is no standby to hand over to, until a refill has made one.
+            let is_best = self.target.is_some() && !self.is_explained && self.third_copy.is_none();
             return if is_best { Repair::Leave } else { Repair::Stop };
         };
         let Some(target) = self.target else { return Repair::Overwrite };
 
-        match self.witness.map_or(Vote::Undecided, |witness| vote(&primary, &[target, witness])) {
+        match self.third_copy.map_or(Vote::Undecided, |third_copy| vote(&primary, &[target, third_copy])) {
             Vote::AgainstPrimary if self.is_explained => Repair::Stop,
             // The target may be damaged in another file, for which this primary's vote is needed.
             Vote::AgainstPrimary => Repair::Leave,

@@ -43,7 +43,8 @@ pub(crate) async fn hand_over(node: &Arc<Node>, term: &Term) -> Infallible {
     }
 }
 
-/// The successor may be damaged in another file. It needs a witness, or it would copy that file to this machine.
+/// The successor may be damaged in another file. Without a third copy to break the tie, it would copy that file to
+/// this machine.
 async fn until_standbys_are_in_sync(node: &Node) {
     while node.ask(|machine| machine.in_sync().count()) < node.plan().links.len() {
         sleep(LOOK_EVERY).await;

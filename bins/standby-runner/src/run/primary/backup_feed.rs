@@ -50,7 +50,7 @@ impl Recipient for Backup {
         Err(io::Error::other(BACKUP_TOO_SLOW))
     }
 
-    fn ask_witness(&self, _: &RelativePath, _: Vec<u64>) -> Vec<Option<u128>> {
+    fn ask_third_copy(&self, _: &RelativePath, _: Vec<u64>) -> Vec<Option<u128>> {
         Vec::new()
     }
 

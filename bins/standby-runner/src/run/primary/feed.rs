@@ -185,17 +185,17 @@ impl Recipient for Standby {
         Ok(())
     }
 
-    fn ask_witness(&self, path: &RelativePath, blocks: Vec<u64>) -> Vec<Option<u128>> {
+    fn ask_third_copy(&self, path: &RelativePath, blocks: Vec<u64>) -> Vec<Option<u128>> {
         let Some(term) = self.node.term() else { return Vec::new() };
         let in_sync: Vec<_> = self.node.ask(|machine| machine.in_sync().collect());
-        let is_witness = |(hello, _): &&(Hello, _)| hello.revision >= 1 && in_sync.contains(&hello.copy);
-        let Some((_, witness)) = term.standbys.lock().values().find(is_witness).cloned() else {
+        let can_vote = |(hello, _): &&(Hello, _)| hello.revision >= 1 && in_sync.contains(&hello.copy);
+        let Some((_, third_copy)) = term.standbys.lock().values().find(can_vote).cloned() else {
             return Vec::new();
         };
 
-        let answer = witness.wait(async {
-            witness.has_applied(term.journal.hurry()).await?;
-            witness.ask(&Order::Blocks { path: path.clone(), blocks }).await
+        let answer = third_copy.wait(async {
+            third_copy.has_applied(term.journal.hurry()).await?;
+            third_copy.ask(&Order::Blocks { path: path.clone(), blocks }).await
         });
         if let Ok(Reply::Blocks(values)) = answer { values } else { Vec::new() }
     }

@@ -15,7 +15,7 @@ use crate::run::state::link::{BATCH, Link};
 pub(super) trait Recipient: Send + 'static {
     fn urgency(&self) -> Urgency;
     fn falls_behind(&self) -> io::Result<()>;
-    fn ask_witness(&self, path: &RelativePath, blocks: Vec<u64>) -> Vec<Option<u128>>;
+    fn ask_third_copy(&self, path: &RelativePath, blocks: Vec<u64>) -> Vec<Option<u128>>;
     fn may_have_more(&self) -> bool;
     /// Which orders it knows: see [`protocol::REVISION`].
     fn revision(&self) -> u32;
@@ -139,8 +139,8 @@ impl<R: Recipient> Target for Remote<R> {
         self.link.refill.lock().get_or_insert_default().compared_bytes += bytes;
     }
 
-    fn ask_witness(&mut self, path: &RelativePath, blocks: Vec<u64>) -> Vec<Option<u128>> {
-        self.recipient.ask_witness(path, blocks)
+    fn ask_third_copy(&mut self, path: &RelativePath, blocks: Vec<u64>) -> Vec<Option<u128>> {
+        self.recipient.ask_third_copy(path, blocks)
     }
 
     fn keep_aside(&mut self, path: &RelativePath, blocks: Vec<u64>) -> io::Result<Answer<()>> {

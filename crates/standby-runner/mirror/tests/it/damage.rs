@@ -17,15 +17,15 @@ use crate::rig::{Primary, Standby, shell};
 
 struct Suspect {
     tree: Tree,
-    witness: Option<Tree>,
+    third_copy: Option<Tree>,
     /// `None` if it can keep nothing.
     aside: Option<TempDir>,
 }
 
 impl Suspect {
-    fn new(standby: &Standby, witness: Option<&Standby>) -> Self {
+    fn new(standby: &Standby, third_copy: Option<&Standby>) -> Self {
         let open = |standby: &Standby| Tree::open(&standby.dir).unwrap();
-        Self { tree: open(standby), witness: witness.map(open), aside: Some(TempDir::new()) }
+        Self { tree: open(standby), third_copy: third_copy.map(open), aside: Some(TempDir::new()) }
     }
 
     fn kept(&self) -> Vec<Vec<u8>> {
@@ -49,8 +49,8 @@ impl Target for Suspect {
 
     fn compared(&mut self, _: u64) {}
 
-    fn ask_witness(&mut self, path: &RelativePath, blocks: Vec<u64>) -> Vec<Option<u128>> {
-        self.witness.as_ref().map(|witness| block_values(witness, path, &blocks)).unwrap_or_default()
+    fn ask_third_copy(&mut self, path: &RelativePath, blocks: Vec<u64>) -> Vec<Option<u128>> {
+        self.third_copy.as_ref().map(|third_copy| block_values(third_copy, path, &blocks)).unwrap_or_default()
     }
 
     fn keep_aside(&mut self, path: &RelativePath, blocks: Vec<u64>) -> io::Result<Result<(), String>> {
@@ -76,23 +76,23 @@ fn content(dir: &Path) -> Vec<u8> {
 
 #[test]
 fn a_primary_that_is_outvoted_changes_nothing_even_in_a_file_that_is_behind() {
-    let (primary, [standby, witness]) = &with_two_standbys();
+    let (primary, [standby, third_copy]) = &with_two_standbys();
     let good = content(&standby.dir);
     rot(&primary.data);
     shell(&primary.at, "echo more >>f");
-    witness.catch_up(primary);
+    third_copy.catch_up(primary);
 
-    assert!(mirror::refill(&primary.source, &mut Suspect::new(standby, Some(witness))).is_err());
+    assert!(mirror::refill(&primary.source, &mut Suspect::new(standby, Some(third_copy))).is_err());
     assert_eq!(primary.source.damage(), Some(&Damage::Outvoted(RelativePath::new(b"f").unwrap(), Some(1))));
     assert_eq!(content(&standby.dir), good);
 }
 
 #[test]
 fn an_outvoted_version_is_kept_and_one_that_is_only_behind_is_not() {
-    let (primary, [standby, witness]) = &with_two_standbys();
-    let target = &mut Suspect::new(standby, Some(witness));
+    let (primary, [standby, third_copy]) = &with_two_standbys();
+    let target = &mut Suspect::new(standby, Some(third_copy));
     shell(&primary.at, "echo y | dd of=f conv=notrunc");
-    witness.catch_up(primary);
+    third_copy.catch_up(primary);
     mirror::refill(&primary.source, target).unwrap();
     assert!(target.kept().is_empty());
 
@@ -105,7 +105,7 @@ fn an_outvoted_version_is_kept_and_one_that_is_only_behind_is_not() {
 }
 
 #[test]
-fn without_a_witness_a_version_is_overwritten_only_once_it_is_kept() {
+fn without_a_third_copy_a_version_is_overwritten_only_once_it_is_kept() {
     let (primary, [standby, _]) = &with_two_standbys();
     let good = content(&standby.dir);
     rot(&primary.data);

@@ -147,7 +147,7 @@ impl<F: FnMut(Step)> Target for Refilled<F> {
         self.2(Step::Compared);
     }
 
-    fn ask_witness(&mut self, _: &RelativePath, _: Vec<u64>) -> Vec<Option<u128>> {
+    fn ask_third_copy(&mut self, _: &RelativePath, _: Vec<u64>) -> Vec<Option<u128>> {
         Vec::new()
     }
 

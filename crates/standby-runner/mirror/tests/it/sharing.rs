@@ -35,7 +35,7 @@ impl Target for Backup {
 
     fn compared(&mut self, _: u64) {}
 
-    fn ask_witness(&mut self, _: &RelativePath, _: Vec<u64>) -> Vec<Option<u128>> {
+    fn ask_third_copy(&mut self, _: &RelativePath, _: Vec<u64>) -> Vec<Option<u128>> {
         Vec::new()
     }
 

@@ -47,9 +47,10 @@ impl World {
             return Some(ours);
         }
 
-        let witness = self.standbys_in_sync(link.primary).first().and_then(|at| self.file(*at).block.read());
+        let third_copy =
+            self.standbys_in_sync(link.primary).first().and_then(|at| self.file(*at).block.read());
         let repair =
-            Dispute { primary: ours.read(), target: theirs.read(), witness, is_explained: false }.repair();
+            Dispute { primary: ours.read(), target: theirs.read(), third_copy, is_explained: false }.repair();
         match repair {
             Repair::Overwrite => Some(ours),
             Repair::OverwriteOutvoted | Repair::OverwriteOnceKept => {
@@ -152,7 +153,7 @@ fn a_primary_that_cannot_read_a_block_is_repaired_even_if_no_standby_is_in_sync(
     });
 }
 
-/// `mind_damage` checks it. A refill without a witness copies the rot, and two rotten copies outvote the third.
+/// `mind_damage` checks it. A refill without a third copy copies the rot, and two rotten copies outvote the third.
 #[test]
 fn the_good_version_survives_any_faults_that_spare_the_disks() {
     histories(|world| {
@@ -169,7 +170,7 @@ fn the_good_version_survives_any_faults_that_spare_the_disks() {
 
 #[test]
 fn a_primary_that_cannot_read_a_block_does_not_pass_a_stale_one_as_current() {
-    let behind = Dispute { primary: None, target: Some(1), witness: None, is_explained: true };
+    let behind = Dispute { primary: None, target: Some(1), third_copy: None, is_explained: true };
     assert_eq!(behind.repair(), Repair::Stop);
 }
 

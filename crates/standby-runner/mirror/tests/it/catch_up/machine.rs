@@ -221,7 +221,7 @@ impl<F: FnMut(&Cost) -> bool> Target for Refilled<'_, F> {
         (self.goes_on)(&self.cost);
     }
 
-    fn ask_witness(&mut self, _: &RelativePath, _: Vec<u64>) -> Vec<Option<u128>> {
+    fn ask_third_copy(&mut self, _: &RelativePath, _: Vec<u64>) -> Vec<Option<u128>> {
         self.cost.votes += 1;
         Vec::new()
     }
