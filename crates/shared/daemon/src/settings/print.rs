@@ -83,27 +83,46 @@ pub(crate) fn changed_at_start(old: &Values, new: &Values) -> Vec<&'static str> 
     of_start.filter(|setting| form(old, setting) != form(new, setting)).map(|setting| setting.key).collect()
 }
 
-/// The Markdown table of a program's settings for its reference page, a section per group.
+/// The Markdown tables of a program's settings for its reference page: one for each group, and then one for
+/// each subcommand that has options which cannot be set in a file.
 pub fn reference_table(program: &Program) -> String {
-    let mut text = String::new();
-    let settings = program.all_settings();
+    let mut settings = program.all_settings();
+    settings.retain(|setting| !setting.flag_only || program.own_settings().any(|own| own.key == setting.key));
+
     let mut groups: Vec<&str> = Vec::new();
     for setting in &settings {
         if !groups.contains(&setting.group) {
             groups.push(setting.group);
         }
     }
+
+    let mut text = String::new();
     for group in groups {
-        text.push_str(&format!("### {group}\n\n| key | flag | environment | default | meaning |\n| --- | --- | --- | --- | --- |\n"));
-        for setting in settings.iter().filter(|setting| setting.group == group) {
-            text.push_str(&reference_row(program.name, setting, ""));
-            if let Kind::Tables(columns) = setting.kind {
-                let rows = columns.iter().map(|column| reference_row(program.name, column, setting.key));
-                text.extend(rows);
-            }
-        }
-        text.push('\n');
+        let members: Vec<&Setting> =
+            settings.iter().copied().filter(|setting| setting.group == group).collect();
+        text.push_str(&reference_section(program.name, group, &members));
     }
+    for subcommand in program.subcommands {
+        let options: Vec<&Setting> = subcommand.settings.iter().filter(|setting| setting.flag_only).collect();
+        if !options.is_empty() {
+            let heading = format!("Options of `{}`", subcommand.name);
+            text.push_str(&reference_section(program.name, &heading, &options));
+        }
+    }
+    text
+}
+
+fn reference_section(program: &str, heading: &str, settings: &[&Setting]) -> String {
+    let mut text = format!("### {heading}\n\n");
+    text.push_str("| key | flag | environment | default | meaning |\n| --- | --- | --- | --- | --- |\n");
+
+    for setting in settings {
+        text.push_str(&reference_row(program, setting, ""));
+        if let Kind::Tables(columns) = setting.kind {
+            text.extend(columns.iter().map(|column| reference_row(program, column, setting.key)));
+        }
+    }
+    text.push('\n');
     text
 }
 
