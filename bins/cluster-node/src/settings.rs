@@ -41,7 +41,7 @@ pub static PROGRAM: Program = Program {
 };
 
 const CLUSTER: &str = "Cluster";
-const TIMES: &str = "Times";
+const TIMES: &str = "Intervals and timeouts";
 const MESSAGES: &str = "Messages";
 const APPS: &str = "Applications";
 const API: &str = "API";
@@ -58,27 +58,37 @@ static SETTINGS: &[Setting] = &[
         .value_name("NAME")
         .group(CLUSTER)
         .at_start(),
-    Setting::new("listen", Kind::Text, "Where peers connect: tcp://IP:PORT or tcp://*:PORT")
-        .flag("listen")
-        .value_name("ENDPOINT")
-        .group(CLUSTER)
-        .default("tcp://*:9654")
-        .at_start(),
+    Setting::new(
+        "listen",
+        Kind::Text,
+        "Address on which this node listens for peers: tcp://IP:PORT or tcp://*:PORT",
+    )
+    .flag("listen")
+    .value_name("ENDPOINT")
+    .group(CLUSTER)
+    .default("tcp://*:9654")
+    .at_start(),
     Setting::new(
         "secret-file",
         Kind::Path,
-        "Secrets shared by all nodes, one per line: the first is used, all are accepted; reread on reload",
+        "File with the cluster's secrets, one per line. The node uses the first and accepts all; read again \
+         on reload",
     )
     .flag("secret-file")
     .group(CLUSTER),
-    Setting::new("key-file", Kind::Path, "This node's own key, from keygen; peers then need its public key")
-        .flag("key-file")
-        .group(CLUSTER)
-        .at_start(),
+    Setting::new(
+        "key-file",
+        Kind::Path,
+        "File with this node's own key, made by `keygen`; its peers then need the public key",
+    )
+    .flag("key-file")
+    .group(CLUSTER)
+    .at_start(),
     Setting::new(
         "peers",
         Kind::Tables(PEER),
-        "Another node, NAME=tcp://HOST:PORT[,key=PUBLIC KEY]; repeatable; a reload adds and removes peers",
+        "Another node, as NAME=tcp://HOST:PORT[,key=PUBLIC KEY]; can be repeated. A reload adds and removes \
+         peers",
     )
     .flag("peer")
     .warn_if_removed("no peer is configured any more, so this node may have a quorum alone")
@@ -87,7 +97,8 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "tags",
         Kind::Texts,
-        "A tag of this node; repeatable. As a flag of members and query: only the nodes with this tag",
+        "A tag of this node; can be repeated. With `members` and `query`, the flag selects the nodes that \
+         have the tag",
     )
     .flag("tag")
     .value_name("KEY=VALUE")
@@ -95,7 +106,7 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "expect",
         Kind::Integer { min: 1, max: 1_000_000 },
-        "Cluster size, including this node; a quorum is more than half",
+        "Number of nodes in the cluster, including this one; a quorum is more than half of them",
     )
     .flag("expect")
     .group(CLUSTER)
@@ -103,7 +114,7 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "data-dir",
         Kind::Path,
-        "Directory that stores API changes to peers and `expect`; created on first use",
+        "Directory that keeps the changes to peers and `expect` made through the API; created on first use",
     )
     .flag("data-dir")
     .group(CLUSTER)
@@ -118,7 +129,7 @@ static SETTINGS: &[Setting] = &[
     .value_name("COMMAND")
     .group(CLUSTER)
     .at_start(),
-    Setting::new("on-change-timeout", INTERVAL, "Time after which a run of the on-change command is killed")
+    Setting::new("on-change-timeout", INTERVAL, "Kill the on-change command if it runs for longer than this")
         .flag("on-change-timeout")
         .group(CLUSTER)
         .default("30s")
@@ -136,11 +147,11 @@ static SETTINGS: &[Setting] = &[
         .flag("join-delay")
         .group(TIMES)
         .default("100ms"),
-    Setting::new("read-timeout", INTERVAL, "Silence after which a peer counts as having left")
+    Setting::new("read-timeout", INTERVAL, "A peer that sends nothing for this long counts as having left")
         .flag("read-timeout")
         .group(TIMES)
         .default("3s"),
-    Setting::new("connect-interval", INTERVAL, "Delay before an unreachable peer is redialed")
+    Setting::new("connect-interval", INTERVAL, "Time between attempts to connect to an unreachable peer")
         .flag("connect-interval")
         .group(TIMES)
         .default("1s"),
@@ -156,14 +167,18 @@ static SETTINGS: &[Setting] = &[
     .flag("resend-for")
     .group(MESSAGES)
     .default("30s"),
-    Setting::new("window", Kind::Size { min: 65, max: 1 << 40 }, "Maximum unacknowledged bytes per peer")
-        .flag("window")
-        .group(MESSAGES)
-        .default("64MiB"),
+    Setting::new(
+        "window",
+        Kind::Size { min: 65, max: 1 << 40 },
+        "Maximum total size of the messages that one peer has not acknowledged yet",
+    )
+    .flag("window")
+    .group(MESSAGES)
+    .default("64MiB"),
     Setting::new(
         "window-messages",
         Kind::Integer { min: 1, max: 1_000_000_000 },
-        "Maximum unacknowledged messages per peer",
+        "Maximum number of messages that one peer has not acknowledged yet",
     )
     .flag("window-messages")
     .group(MESSAGES)
@@ -171,7 +186,7 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "max-message",
         Kind::Size { min: 1, max: LARGEST },
-        "Maximum message size; larger messages get 413",
+        "Maximum size of a message; the API refuses larger ones with status 413",
     )
     .flag("max-message")
     .group(MESSAGES)
@@ -179,7 +194,7 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "buffer",
         Kind::Integer { min: 1, max: 100_000_000 },
-        "Messages buffered per application before peers are slowed",
+        "How many messages may wait for an application before the sending peers are slowed down",
     )
     .flag("buffer")
     .group(MESSAGES)
@@ -187,7 +202,7 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "buffer-bytes",
         Kind::Size { min: 65, max: 1 << 40 },
-        "Bytes buffered per application before peers are slowed",
+        "How many bytes may wait for an application before the sending peers are slowed down",
     )
     .flag("buffer-bytes")
     .group(MESSAGES)
@@ -198,7 +213,7 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "app.endpoint",
         Kind::Text,
-        "Where local applications connect: ipc:///PATH, or tcp://127.0.0.1:PORT",
+        "Address on which this node listens for local applications: ipc:///PATH or tcp://127.0.0.1:PORT",
     )
     .flag("app")
     .value_name("ENDPOINT")
@@ -208,7 +223,8 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "app.patience",
         Kind::WAIT,
-        "How long an application with a full buffer may read nothing before it misses messages (a gap)",
+        "If an application's buffer is full and it reads nothing for this long, it misses messages and gets \
+         a `gap`",
     )
     .flag("app-patience")
     .group(APPS)
@@ -223,7 +239,7 @@ static SETTINGS: &[Setting] = &[
     .group(APPS)
     .default("64")
     .at_start(),
-    Setting::new("api.address", Kind::Address, "Where the API listens")
+    Setting::new("api.address", Kind::Address, "Address on which the API listens")
         .flag("api")
         .group(API)
         .default("127.0.0.1:9480")
@@ -257,19 +273,25 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "token-duration",
         Kind::Duration { min: Duration::from_secs(1), max: Duration::from_secs(31_536_000) },
-        "How long a login lasts",
+        "How long the token from a login stays valid",
     )
     .flag("token-duration")
     .group(API)
     .default("1h"),
-    Setting::new("tls.cert", Kind::Path, "Certificate chain of the API, PEM; reread on reload")
-        .flag("tls-cert")
+    Setting::new(
+        "tls.cert",
+        Kind::Path,
+        "File with the API's TLS certificate chain (PEM); read again on reload",
+    )
+    .flag("tls-cert")
+    .group(API),
+    Setting::new("tls.key", Kind::Path, "File with the private key of that certificate (PEM)")
+        .flag("tls-key")
         .group(API),
-    Setting::new("tls.key", Kind::Path, "Private key of the certificate, PEM").flag("tls-key").group(API),
     Setting::new(
         "tls.client-ca",
         Kind::Path,
-        "Require client certificates from these CAs, PEM; such clients need no login",
+        "Require client certificates signed by a CA in this file (PEM); such clients need no login",
     )
     .flag("tls-client-ca")
     .warn_if_removed("the API no longer checks client certificates")
@@ -283,7 +305,7 @@ static SETTINGS: &[Setting] = &[
     .group(LIMITS)
     .default("256")
     .at_start(),
-    Setting::new("body-timeout", Kind::WAIT, "How long a request body may stall")
+    Setting::new("body-timeout", Kind::WAIT, "How long a client may pause while sending a request body")
         .flag("body-timeout")
         .group(LIMITS)
         .default("10s")
@@ -296,9 +318,9 @@ static SETTINGS: &[Setting] = &[
 ];
 
 const PEER: &[Setting] = &[
-    Setting::new("name", Kind::Text, "Its name"),
-    Setting::new("addr", Kind::Text, "Where it listens: tcp://HOST:PORT"),
-    Setting::new("key", Kind::Text, "Its public key, if it uses a key file"),
+    Setting::new("name", Kind::Text, "The peer's name"),
+    Setting::new("addr", Kind::Text, "Address on which the peer listens: tcp://HOST:PORT"),
+    Setting::new("key", Kind::Text, "The peer's public key, if it uses a key file"),
 ];
 
 /// What it takes to ask the running node.
@@ -317,14 +339,14 @@ const MEMBERS: Subcommand = Subcommand {
 
 const QUERY: Subcommand = Subcommand {
     name: "query",
-    about: "Ask all members, or those with a tag; print their replies, and who did not reply",
+    about: "Send a query to all members, or to those with a tag, and print the replies and who did not reply",
     uses: CLIENT,
     settings: &[
         JSON,
         Setting::new(
             "timeout",
             Kind::Duration { min: Duration::from_millis(10), max: crate::query::wire::LONGEST_TIMEOUT },
-            "How long query waits for replies",
+            "How long to wait for replies",
         )
         .flag("timeout")
         .group(CLUSTER)
@@ -333,13 +355,16 @@ const QUERY: Subcommand = Subcommand {
     ],
     arguments: &[
         Argument::required("query", "The name of the query"),
-        Argument::optional("payload", "What the nodes get on stdin; `-` for standard input"),
+        Argument::optional(
+            "payload",
+            "Data that each node's on-query command gets on stdin, or - to read it from this command's stdin",
+        ),
     ],
 };
 
 const DOCTOR: Subcommand = Subcommand {
     name: "doctor",
-    about: "Dial a configured peer once with each secret, and say which side has the wrong key",
+    about: "Test the connection to a configured peer with each secret, and say which side has the wrong key",
     uses: Uses::only(&[&["name", "secret-file", "key-file", "peer", "data-dir", "connect-timeout"]]),
     settings: &[],
     arguments: &[Argument::required("peer", "The peer's name")],
@@ -347,7 +372,7 @@ const DOCTOR: Subcommand = Subcommand {
 
 const KEYGEN: Subcommand = Subcommand {
     name: "keygen",
-    about: "Print a new key file, one for each node: `(umask 077; cluster-node keygen > n1.key)`",
+    about: "Print a new key file. Make one for each node, as in `(umask 077; cluster-node keygen > n1.key)`",
     uses: Uses::NONE.refusing(&[("key-file", "write a new key with `> FILE`, or read one with --public-of")]),
     settings: &[Setting::new("public-of", Kind::Path, "Print the public key of this key file instead")
         .flag("public-of")

@@ -36,7 +36,7 @@ const LISTENING: &str = "Listening";
 const LIMITS: &str = "Limits";
 
 static SETTINGS: &[Setting] = &[
-    Setting::new("services", Kind::Path, "File listing the services and their nodes; reloaded on SIGHUP")
+    Setting::new("services", Kind::Path, "File that lists the services and their nodes; reloaded on SIGHUP")
         .flag("services")
         .group(SERVICES)
         .default("services.toml")
@@ -56,11 +56,11 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "hold-empty",
         Kind::Switch,
-        "Keep the previous nodes of a service that a reload would empty, until confirm-empty",
+        "If a reload would leave a service without nodes, keep its old ones until you run `confirm-empty`",
     )
     .flag("hold-empty")
     .group(SERVICES),
-    Setting::new("address", Kind::Address, "Listen address")
+    Setting::new("address", Kind::Address, "Address on which the API listens")
         .flag("address")
         .group(LISTENING)
         .default(":8080")
@@ -74,24 +74,36 @@ static SETTINGS: &[Setting] = &[
         .flag("api-token-file")
         .warn_if_removed("the API no longer checks a token")
         .group(LISTENING),
-    Setting::new("api.cors-origin", Kind::Text, "Origin allowed to make browser requests (CORS), or *")
-        .flag("cors-origin")
-        .group(LISTENING)
-        .value_name("ORIGIN"),
-    Setting::new("tls.cert", Kind::Path, "Certificate chain of the listener, PEM; reread on reload")
-        .flag("tls-cert")
-        .group(LISTENING),
-    Setting::new("tls.key", Kind::Path, "Private key of the certificate, PEM")
+    Setting::new(
+        "api.cors-origin",
+        Kind::Text,
+        "Origin whose web pages may call the API (CORS), or * for any",
+    )
+    .flag("cors-origin")
+    .group(LISTENING)
+    .value_name("ORIGIN"),
+    Setting::new(
+        "tls.cert",
+        Kind::Path,
+        "File with the API's TLS certificate chain (PEM); read again on reload",
+    )
+    .flag("tls-cert")
+    .group(LISTENING),
+    Setting::new("tls.key", Kind::Path, "File with the private key of that certificate (PEM)")
         .flag("tls-key")
         .group(LISTENING),
-    Setting::new("tls.client-ca", Kind::Path, "Require client certificates signed by these CAs, PEM")
-        .flag("tls-client-ca")
-        .warn_if_removed("the API no longer checks client certificates")
-        .group(LISTENING),
+    Setting::new(
+        "tls.client-ca",
+        Kind::Path,
+        "Require client certificates signed by a CA in this file (PEM)",
+    )
+    .flag("tls-client-ca")
+    .warn_if_removed("the API no longer checks client certificates")
+    .group(LISTENING),
     Setting::new(
         "max-batch",
         Kind::Integer { min: 1, max: 10_000_000 },
-        "Maximum keys per batch; more get 413",
+        "Maximum number of keys in a batch; larger batches get status 413",
     )
     .flag("max-batch")
     .group(LIMITS)
@@ -99,7 +111,7 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "max-body",
         Kind::Size { min: 1, max: 1 << 30 },
-        "Maximum request body size; larger bodies get 413",
+        "Maximum size of a request body; larger requests get status 413",
     )
     .flag("max-body")
     .group(LIMITS)
@@ -107,19 +119,23 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "max-buffer",
         Kind::SIZE,
-        "Total memory for request bodies and large responses; 503 when exhausted",
+        "Total memory for request bodies and large responses; requests get status 503 when it is used up",
     )
     .flag("max-buffer")
     .group(LIMITS)
     .default("64MiB"),
-    Setting::new("max-services-size", Kind::Size { min: 1, max: 1 << 30 }, "Maximum services file size")
-        .flag("max-services-size")
-        .group(LIMITS)
-        .default("4MiB"),
+    Setting::new(
+        "max-services-size",
+        Kind::Size { min: 1, max: 1 << 30 },
+        "Maximum size of the services file",
+    )
+    .flag("max-services-size")
+    .group(LIMITS)
+    .default("4MiB"),
     Setting::new(
         "body-timeout",
         Kind::WAIT,
-        "How long a request body may stall; it must also average 500 bytes per second",
+        "How long a client may pause while sending a body; it must also average 500 bytes per second",
     )
     .flag("body-timeout")
     .group(LIMITS)
@@ -130,30 +146,33 @@ const COUNT: Kind = Kind::Integer { min: i64::MIN, max: i64::MAX };
 
 const LOOKUP: Subcommand = Subcommand {
     name: "lookup",
-    about: "Print the nodes of a key, one per line, without a daemon",
+    about: "Look up a key in the services file and print its nodes, one per line; needs no running daemon",
     uses: Uses::only(&[&["services", "algorithm", "max-services-size"]]),
     settings: &[
-        Setting::new("min", COUNT, "Minimum number of nodes required").flag("min").default("1").flag_only(),
-        Setting::new("max", COUNT, "How many nodes to print")
+        Setting::new("min", COUNT, "Fail if the service has fewer nodes than this")
+            .flag("min")
+            .default("1")
+            .flag_only(),
+        Setting::new("max", COUNT, "Maximum number of nodes to print")
             .flag("max")
             .default_note("the greater of min and 1")
             .flag_only(),
     ],
     arguments: &[
         Argument::required("service", "The service's name"),
-        Argument::required("key", "The key; - reads keys from stdin, one per line"),
+        Argument::required("key", "The key to look up, or - to read keys from stdin, one per line"),
     ],
 };
 
 const DIFF: Subcommand = Subcommand {
     name: "diff",
-    about: "Print the share of keys that an edit of the file moves, per service and node",
+    about: "Compare two services files and print the share of keys that would move, per service and node",
     uses: Uses::only(&[&["algorithm", "max-services-size"]]),
     settings: &[
         Setting::new(
             "keys",
             Kind::Text,
-            "How many keys to try per service, or a file of real keys, one per line (-: stdin)",
+            "Number of sample keys per service, or a file with your own keys, one per line (- for stdin)",
         )
         .flag("keys")
         .value_name("N|FILE")

@@ -51,10 +51,10 @@ const CHECKS: &str = "Health check";
 const CONSUL: &str = "Consul";
 const INSTANCE: &str = "Instance";
 const COMMAND: &str = "Command";
-const API: &str = "API of serve";
-const LIMITS: &str = "Limits of serve";
+const API: &str = "API of `serve`";
+const LIMITS: &str = "Limits of `serve`";
 const OUTPUT: &str = "Output";
-const SYNC: &str = "Files and proxies of serve";
+const SYNC: &str = "Files and proxies of `serve`";
 
 /// The ttl range: below a second, networks are too slow; above a day, dead instances would linger.
 const TTL: Kind = Kind::Duration { min: Duration::from_secs(1), max: Duration::from_secs(86_400) };
@@ -63,7 +63,7 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "backend",
         Kind::Url,
-        "The service store: consul://H, etcd://H1,H2/PREFIX, zk://H1,H2/PREFIX, exhibitor://H/PATH, file:DIR",
+        "The store: consul://HOST, etcd://HOSTS/PREFIX, zk://HOSTS/PREFIX, exhibitor://HOST/PATH or file:DIR",
     )
     .flag("backend")
     .group(STORE)
@@ -92,11 +92,15 @@ static SETTINGS: &[Setting] = &[
         .flag("check-http")
         .group(CHECKS)
         .at_start(),
-    Setting::new("check.host", Kind::Host, "Host at which the Consul agent polls the built-in health server")
-        .flag("check-host")
-        .group(CONSUL)
-        .at_start(),
-    Setting::new("check.port", Kind::PORT, "Port of that health server; 0 picks a free one")
+    Setting::new(
+        "check.host",
+        Kind::Host,
+        "Run a built-in health server, which the Consul agent polls at this host name or IP address",
+    )
+    .flag("check-host")
+    .group(CONSUL)
+    .at_start(),
+    Setting::new("check.port", Kind::PORT, "Port of the built-in health server; 0 picks a free one")
         .flag("check-port")
         .group(CONSUL)
         .default_note("0")
@@ -129,15 +133,19 @@ static SETTINGS: &[Setting] = &[
     .group(CONSUL)
     .default("1s")
     .at_start(),
-    Setting::new("api.address", Kind::Address, "Listen address of the API")
+    Setting::new("api.address", Kind::Address, "Address on which the API listens")
         .flag("api")
         .group(API)
         .default("127.0.0.1:7130")
         .at_start(),
-    Setting::new("api.token-file", Kind::Path, "File with the bearer token required for changes")
-        .flag("api-token-file")
-        .warn_if_removed("the API no longer checks a token")
-        .group(API),
+    Setting::new(
+        "api.token-file",
+        Kind::Path,
+        "File with the bearer token that callers need to make changes through the API",
+    )
+    .flag("api-token-file")
+    .warn_if_removed("the API no longer checks a token")
+    .group(API),
     Setting::new(
         "api.insecure",
         Kind::Switch,
@@ -146,14 +154,24 @@ static SETTINGS: &[Setting] = &[
     .flag("insecure-api")
     .warn_if_added("the API may accept changes without authentication")
     .group(API),
-    Setting::new("tls.cert", Kind::Path, "Certificate chain of the API, PEM; reread on reload")
-        .flag("tls-cert")
+    Setting::new(
+        "tls.cert",
+        Kind::Path,
+        "File with the API's TLS certificate chain (PEM); read again on reload",
+    )
+    .flag("tls-cert")
+    .group(API),
+    Setting::new("tls.key", Kind::Path, "File with the private key of that certificate (PEM)")
+        .flag("tls-key")
         .group(API),
-    Setting::new("tls.key", Kind::Path, "Private key of the certificate, PEM").flag("tls-key").group(API),
-    Setting::new("tls.client-ca", Kind::Path, "Require client certificates signed by these CAs, PEM")
-        .flag("tls-client-ca")
-        .warn_if_removed("the API no longer checks client certificates")
-        .group(API),
+    Setting::new(
+        "tls.client-ca",
+        Kind::Path,
+        "Require client certificates signed by a CA in this file (PEM)",
+    )
+    .flag("tls-client-ca")
+    .warn_if_removed("the API no longer checks client certificates")
+    .group(API),
 ];
 
 const ID: Setting = Setting::new("id", Kind::Text, "Id of the instance or candidate")
@@ -162,37 +180,47 @@ const ID: Setting = Setting::new("id", Kind::Text, "Id of the instance or candid
     .group(INSTANCE)
     .default_note("a random UUID")
     .at_start();
-const ADDRESS: Setting = Setting::new("address", Kind::Text, "Host name or IP address to advertise")
-    .flag("address")
-    .value_name("HOST")
-    .group(INSTANCE)
-    .at_start();
-const PORT: Setting =
-    Setting::new("port", Kind::PORT, "Port to advertise").flag("port").group(INSTANCE).at_start();
-const ATTR: Setting = Setting::new("attr", Kind::Texts, "Attribute to advertise; can be repeated")
-    .flag("attr")
-    .value_name("K=V")
-    .group(INSTANCE)
-    .at_start();
-const GRACE: Setting =
-    Setting::new("grace", Kind::DURATION, "Time between SIGTERM and SIGKILL for the command")
-        .flag("grace")
-        .group(COMMAND)
-        .default_note("5s; for elect: min(5s, TTL/4)")
+const ADDRESS: Setting =
+    Setting::new("address", Kind::Text, "Host name or IP address at which clients reach the instance")
+        .flag("address")
+        .value_name("HOST")
+        .group(INSTANCE)
         .at_start();
+const PORT: Setting = Setting::new("port", Kind::PORT, "Port at which clients reach the instance")
+    .flag("port")
+    .group(INSTANCE)
+    .at_start();
+const ATTR: Setting =
+    Setting::new("attr", Kind::Texts, "Attribute to publish with the instance; can be repeated")
+        .flag("attr")
+        .value_name("K=V")
+        .group(INSTANCE)
+        .at_start();
+const GRACE: Setting = Setting::new(
+    "grace",
+    Kind::DURATION,
+    "How long the command has to exit after SIGTERM, before it gets SIGKILL",
+)
+.flag("grace")
+.group(COMMAND)
+.default_note("5s; for elect: min(5s, TTL/4)")
+.at_start();
 const WORDS: Setting =
     Setting::new("command", Kind::Texts, "The command and its arguments, if none follows `--`")
         .group(COMMAND)
         .at_start();
 const JSON: Setting = Setting::new("json", Kind::Switch, "Print JSON").flag("json").group(OUTPUT).flag_only();
-const WITH_TAG: Setting =
-    Setting::new("with-tag", Kind::Texts, "Only instances with this tag; if repeated, with all")
-        .flag("tag")
-        // In the environment of a registered command, RECEPTION_AGENT_TAG has that command's own tags.
-        .env("RECEPTION_AGENT_WITH_TAG")
-        .value_name("TAG")
-        .group(OUTPUT)
-        .flag_only();
+const WITH_TAG: Setting = Setting::new(
+    "with-tag",
+    Kind::Texts,
+    "Show only instances with this tag; if you repeat it, they must have all the tags",
+)
+.flag("tag")
+// In the environment of a registered command, RECEPTION_AGENT_TAG has that command's own tags.
+.env("RECEPTION_AGENT_WITH_TAG")
+.value_name("TAG")
+.group(OUTPUT)
+.flag_only();
 
 const NAME: Argument = Argument::required("name", "The service's name");
 const AFTER_DASHES: Argument = Argument::command("command", "The command to run, with its arguments");
@@ -212,7 +240,7 @@ const REGISTER: Subcommand = Subcommand {
         ADDRESS,
         PORT,
         ATTR,
-        Setting::new("tag", Kind::Texts, "Tag to advertise; can be repeated")
+        Setting::new("tag", Kind::Texts, "Tag to publish with the instance; can be repeated")
             .flag("tag")
             .value_name("TAG")
             .group(INSTANCE)
@@ -225,8 +253,8 @@ const REGISTER: Subcommand = Subcommand {
         Setting::new(
             "on-disconnect",
             Kind::Text,
-            "Action when the registration is lost: `exit`, `log`, or a command for sh -c; all \
-             but `exit` register again",
+            "What to do if the registration is lost: `exit`, `log`, or a shell command to run. The last two \
+             also register again",
         )
         .flag("on-disconnect")
         .value_name("WHAT")
@@ -284,14 +312,19 @@ const LEADER: Subcommand = Subcommand {
 
 const ELECT: Subcommand = Subcommand {
     name: "elect",
-    about: "Join a leader election and run the command while leader; without a command, print each change",
+    about: "Join an election and run the command while this agent is the leader; without a command, \
+            print each change",
     uses: Uses::only(&[STORE_FLAGS, DRAIN_FLAGS, &["lock-delay"]]),
     settings: &[ID, ADDRESS, PORT, ATTR, GRACE, WORDS],
     arguments: &[NAME, AFTER_DASHES],
 };
 
-const FILES: Setting =
-    Setting::new("render", Kind::Tables(rows::RENDER), "A file to render from service lists").group(SYNC);
+const FILES: Setting = Setting::new(
+    "render",
+    Kind::Tables(rows::RENDER),
+    "A file that the agent writes from the lists of instances",
+)
+.group(SYNC);
 
 const RENDER: Subcommand = Subcommand {
     name: "render",
@@ -303,15 +336,23 @@ const RENDER: Subcommand = Subcommand {
             .flag("dry-run")
             .group(OUTPUT)
             .flag_only(),
-        Setting::new("once", Kind::Switch, "Check and write the files, then exit; for entry points")
-            .flag("once")
-            .group(OUTPUT)
-            .flag_only(),
-        Setting::new("wait", Kind::DURATION, "How long --once waits for the store and for good lists")
-            .flag("wait")
-            .group(OUTPUT)
-            .default("30s")
-            .flag_only(),
+        Setting::new(
+            "once",
+            Kind::Switch,
+            "Check and write the files once, then exit, for example in a container's entry point",
+        )
+        .flag("once")
+        .group(OUTPUT)
+        .flag_only(),
+        Setting::new(
+            "wait",
+            Kind::DURATION,
+            "How long --once waits for the store, and for each service to have enough instances",
+        )
+        .flag("wait")
+        .group(OUTPUT)
+        .default("30s")
+        .flag_only(),
         Setting::new("diff", Kind::Switch, "Print a diff against the current file")
             .flag("diff")
             .group(OUTPUT)
@@ -326,26 +367,35 @@ const SERVE: Subcommand = Subcommand {
     uses: Uses::ALL,
     settings: &[
         FILES,
-        Setting::new("spawn", Kind::Tables(rows::SPAWN), "A spawn-proxy whose nodes follow a service")
-            .group(SYNC),
+        Setting::new(
+            "spawn",
+            Kind::Tables(rows::SPAWN),
+            "A spawn-proxy whose nodes the agent keeps in sync with a service's instances",
+        )
+        .group(SYNC),
         Setting::new(
             "data-dir",
             Kind::Path,
-            "State directory for [[spawn]]; created only if one is configured",
+            "Directory in which the agent records the nodes that it added; created only if there is a \
+             [[spawn]]",
         )
         .flag("data-dir")
         .group(SYNC)
         .default("reception-data")
         .at_start(),
-        Setting::new("watch-idle", Kind::WAIT, "How long a list stays watched after its last request")
-            .flag("watch-idle")
-            .group(LIMITS)
-            .default("5m")
-            .at_start(),
+        Setting::new(
+            "watch-idle",
+            Kind::WAIT,
+            "How long the agent keeps watching a list of instances after the last request for it",
+        )
+        .flag("watch-idle")
+        .group(LIMITS)
+        .default("5m")
+        .at_start(),
         Setting::new(
             "max-watches",
             Kind::COUNT,
-            "Maximum lists watched for callers; further requests get 503",
+            "Maximum number of lists that the agent watches for API callers; further requests get status 503",
         )
         .flag("max-watches")
         .group(LIMITS)
@@ -359,17 +409,21 @@ const SERVE: Subcommand = Subcommand {
         Setting::new(
             "max-streams",
             Kind::COUNT,
-            "Maximum concurrent event streams; further requests get 503",
+            "Maximum number of open event streams; further requests get status 503",
         )
         .flag("max-streams")
         .group(LIMITS)
         .default("500")
         .at_start(),
-        Setting::new("max-polls", Kind::COUNT, "Maximum concurrent long polls; further requests get 503")
-            .flag("max-polls")
-            .group(LIMITS)
-            .default("500")
-            .at_start(),
+        Setting::new(
+            "max-polls",
+            Kind::COUNT,
+            "Maximum number of waiting long polls; further requests get status 503",
+        )
+        .flag("max-polls")
+        .group(LIMITS)
+        .default("500")
+        .at_start(),
         Setting::new("heartbeat", Kind::WAIT, "Interval between keep-alive comments on an idle event stream")
             .flag("heartbeat")
             .group(LIMITS)
@@ -378,7 +432,8 @@ const SERVE: Subcommand = Subcommand {
         Setting::new(
             "max-registrations",
             Kind::COUNT,
-            "Maximum instances and candidates held for callers; further requests get 503",
+            "Maximum number of instances and candidates registered through the API; further ones get status \
+             503",
         )
         .flag("max-registrations")
         .group(LIMITS)
@@ -387,27 +442,32 @@ const SERVE: Subcommand = Subcommand {
         Setting::new(
             "max-connections",
             Kind::Integer { min: 1, max: 1_000_000 },
-            "Maximum concurrent connections; others wait. Must exceed max-streams plus max-polls",
+            "Maximum number of open connections; further clients wait. Must exceed max-streams plus \
+             max-polls",
         )
         .flag("max-connections")
         .group(LIMITS)
         .default("2000")
         .at_start(),
-        Setting::new("send-timeout", Kind::WAIT, "How long a caller may stop reading")
-            .flag("send-timeout")
-            .group(LIMITS)
-            .default("60s")
-            .at_start(),
+        Setting::new(
+            "send-timeout",
+            Kind::WAIT,
+            "Disconnect a client that reads nothing of its response for this long",
+        )
+        .flag("send-timeout")
+        .group(LIMITS)
+        .default("60s")
+        .at_start(),
         Setting::new(
             "max-body",
             Kind::Size { min: 1, max: 16 << 20 },
-            "Maximum request body size; larger requests get 413",
+            "Maximum size of a request body; larger requests get status 413",
         )
         .flag("max-body")
         .group(LIMITS)
         .default("256KiB")
         .at_start(),
-        Setting::new("body-timeout", Kind::WAIT, "How long a request body may stall")
+        Setting::new("body-timeout", Kind::WAIT, "How long a client may pause while sending a request body")
             .flag("body-timeout")
             .group(LIMITS)
             .default("10s")

@@ -8,13 +8,13 @@ pub const SIGNALS: &[&str] = &["HUP", "INT", "QUIT", "TERM", "USR1", "USR2", "WI
 const MIN_INSTANCES: Setting = Setting::new(
     "min_instances",
     Kind::Integer { min: 0, max: 1_000_000 },
-    "A list with fewer instances does not replace the last good one",
+    "If a service has fewer instances than this, keep using its last good list",
 )
 .default("0");
 const EMPTY_GRACE: Setting = Setting::new(
     "empty_grace",
     Kind::DURATION,
-    "How long a list must stay empty before it replaces a non-empty one",
+    "How long to keep using a service's last good list after all its instances have gone",
 )
 .default("30s");
 const TAGS: Setting = Setting::new("tags", Kind::Texts, "Use only the instances that have all of these tags");
@@ -28,19 +28,29 @@ pub(super) static RENDER: &[Setting] = &[
     Setting::new(
         "format",
         Kind::Choice(&["keyrouter", "keyrouter-names"]),
-        "Built-in format: keyrouter's services file, or the same with instance ids as node names",
+        "Built-in format: `keyrouter` for its services file, or `keyrouter-names` to add instance ids as \
+         node names",
     ),
-    Setting::new("template", Kind::Path, "Template (minijinja) to use instead of a format; reread on SIGHUP"),
+    Setting::new(
+        "template",
+        Kind::Path,
+        "File with a minijinja template to use instead of a format; read again on SIGHUP",
+    ),
     Setting::new("debounce", Kind::DURATION, "How long lists must stay unchanged before the file is written")
         .default("100ms"),
-    Setting::new("debounce_max", Kind::DURATION, "Maximum delay of a write while lists keep changing")
-        .default("2s"),
+    Setting::new(
+        "debounce_max",
+        Kind::DURATION,
+        "Write the file after this long even if the lists keep changing",
+    )
+    .default("2s"),
     MIN_INSTANCES,
     EMPTY_GRACE,
     Setting::new(
         "check",
         Kind::Text,
-        "Shell command that must succeed on the new file, `%s`, before it replaces the old one",
+        "Shell command that must succeed before the new file replaces the old one; `%s` is the new file's \
+         path",
     ),
     Setting::new("owner", Kind::Text, "User who owns the file, by name or number, in quotes"),
     Setting::new("group", Kind::Text, "Group of the file, by name or number"),
@@ -53,13 +63,17 @@ pub(super) static RENDER: &[Setting] = &[
     Setting::new(
         "on_change",
         Kind::Choice(&["none", "signal", "command"]),
-        "How the readers of the file are notified of a change",
+        "How to tell the programs that read the file about a change: `none`, `signal` or `command`",
     )
     .default("none"),
     Setting::new("pid_file", Kind::Path, "File with the process id to signal"),
     Setting::new("signal", Kind::Choice(SIGNALS), "The signal to send").default("HUP").compat(without_sig),
-    Setting::new("command", Kind::Texts, "Program and arguments to run, as a list of words"),
-    Setting::new("command_timeout", Kind::WAIT, "Timeout for the command and for the check").default("30s"),
+    Setting::new(
+        "command",
+        Kind::Texts,
+        "Program to run after a change, and its arguments, as a list of strings",
+    ),
+    Setting::new("command_timeout", Kind::WAIT, "Timeout for `command` and for `check`").default("30s"),
 ];
 
 /// The keys of one `[[spawn]]`.
@@ -70,7 +84,7 @@ pub(super) static SPAWN: &[Setting] = &[
     Setting::new(
         "token_file",
         Kind::Path,
-        "File with the bearer token for that API, reread for each request",
+        "File with the bearer token for that API; read again for each request",
     ),
     Setting::new("ca_file", Kind::Path, "CA certificates (PEM) to trust for https, instead of the system's"),
     Setting::new("cert_file", Kind::Path, "Client certificate (PEM) for https, if the API requires one"),
@@ -78,11 +92,15 @@ pub(super) static SPAWN: &[Setting] = &[
     Setting::new(
         "on_leave",
         Kind::Choice(&["maintenance", "delete"]),
-        "What happens to a node whose instance has left",
+        "What to do with a node whose instance has left: `maintenance` or `delete`",
     )
     .default("maintenance"),
-    Setting::new("delete_after", Kind::DURATION, "Time in maintenance before the node is removed")
-        .default("0s"),
+    Setting::new(
+        "delete_after",
+        Kind::DURATION,
+        "With on_leave = \"delete\", how long the node stays in maintenance before it is removed",
+    )
+    .default("0s"),
     MIN_INSTANCES,
     EMPTY_GRACE,
 ];

@@ -88,8 +88,8 @@ fn settings_without_flag(program: &Program) -> Option<String> {
     let count = program.all_settings().iter().filter(|setting| setting.flag.is_none()).count();
     (count > 0).then(|| {
         format!(
-            "Settings without a flag ({count}) go into the file of --config, and most have a variable too. \
-             `{} reference` lists all settings.",
+            "Settings without a flag ({count}) go into the configuration file (--config), and most have an \
+             environment variable too. `{} reference` lists all settings.",
             program.name
         )
     })
@@ -103,7 +103,9 @@ fn plain_subcommands() -> [Command; 5] {
         Command::new("man").about("Print the manual page"),
         Command::new("reference").about("Print the table of all settings"),
         Command::new("routes").about("Print the routes of the API").hide(true),
-        Command::new("healthcheck").about("Check the running daemon's /readyz; exit 0 if ready, 1 if not"),
+        Command::new("healthcheck").about(
+            "Ask the running daemon whether it is ready (/readyz); exit with 0 if so, otherwise with 1",
+        ),
     ]
 }
 
@@ -190,11 +192,11 @@ fn config_args(program: &Program) -> [Arg; 3] {
             .help(format!("Configuration file, TOML or JSON [env: {}]", program.config_env()))
             .help_heading(COMMON_HEADING)
             .overrides_with("config"),
-        switch("check-config", "Check the configuration, print every problem, start nothing")
+        switch("check-config", "Check the configuration, print every problem, and exit")
             .short('t')
             .alias("test")
             .overrides_with("check-config"),
-        switch("print-config", "Print the effective values and their sources, start nothing")
+        switch("print-config", "Print each setting's value and where it comes from, and exit")
             .overrides_with("print-config"),
     ]
 }

@@ -30,7 +30,7 @@ enum Verb {
 }
 
 const VERBS: &[(&str, Verb, &str)] = &[
-    ("install", Verb::Install, "Write the systemd unit, enable it at boot"),
+    ("install", Verb::Install, "Write the systemd unit and enable it at boot"),
     ("remove", Verb::Remove, "Stop the service and delete its unit"),
     ("start", Verb::Start, "Start the service"),
     ("stop", Verb::Stop, "Stop the service"),
@@ -46,7 +46,7 @@ pub(super) fn subcommand(program: &Program) -> Command {
         .long("root")
         .value_name("DIR")
         .default_value("/")
-        .help("Use this directory as the file system root; start and stop nothing");
+        .help("Treat this directory as the root of the file system, and do not start or stop anything");
     let name = (program.unit.job.is_some() || program.unit.several).then(|| {
         Arg::new(NAME).long("name").value_name("NAME").help(
             "Name the unit PROGRAM-NAME, to run several on one host [default: PROGRAM]"
@@ -64,7 +64,8 @@ pub(super) fn subcommand(program: &Program) -> Command {
                         .help("Run as this user [default: a dynamic user]")
                 }))
                 .arg(Arg::new("executable").long("executable").value_name("FILE").help(
-                    "Installed path of the program, for a package or an image [default: its current path]",
+                    "Path at which the unit finds the program, if you build a package or an image [default: \
+                     its current path]",
                 )),
             _ => command,
         }

@@ -8,7 +8,7 @@ pub static LISTENER_SETTINGS: &[Setting] = &[
     Setting::new(
         "max-connections",
         Kind::Integer { min: 1, max: 10_000_000 },
-        "Maximum concurrent client connections; others wait",
+        "Maximum number of open client connections; further clients wait",
     )
     .flag("max-connections")
     .group("Limits")
@@ -17,7 +17,7 @@ pub static LISTENER_SETTINGS: &[Setting] = &[
     Setting::new(
         "max-header",
         Kind::Size { min: 8192, max: 16 << 20 },
-        "Maximum request header size; larger gets 431",
+        "Maximum size of a request's headers; larger requests get status 431",
     )
     .flag("max-header")
     .group("Limits")
@@ -33,11 +33,15 @@ pub static LISTENER_SETTINGS: &[Setting] = &[
         .group("Limits")
         .default("75s")
         .at_start(),
-    Setting::new("send-timeout", Kind::WAIT, "How long a client may stop reading")
-        .flag("send-timeout")
-        .group("Limits")
-        .default("60s")
-        .at_start(),
+    Setting::new(
+        "send-timeout",
+        Kind::WAIT,
+        "Disconnect a client that reads nothing of its response for this long",
+    )
+    .flag("send-timeout")
+    .group("Limits")
+    .default("60s")
+    .at_start(),
 ];
 
 impl Limits {
