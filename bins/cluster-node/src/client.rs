@@ -55,7 +55,7 @@ impl<'a> Client<'a> {
 
         let mut json: Value = serde_json::from_str(&answer.body).unwrap_or_default();
         if json["success"] != true {
-            let why = json["error"].as_str().unwrap_or("the answer is not that of cluster-node's API");
+            let why = json["error"].as_str().unwrap_or("the response is not from cluster-node's API");
             return Err(Failure::running(format!(
                 "the node refuses `{}` ({}): {why}",
                 self.command, answer.status

@@ -74,7 +74,7 @@ fn advice(config: &NodeConfig, node: &Node, findings: &[Finding]) -> String {
         Some(Verdict::NoNode) => format!("the program listening on {} is not a cluster-node", node.addr),
         Some(Verdict::Silent) => {
             format!(
-                "{} accepts connections but does not answer: the node hangs, another program listens \
+                "{} accepts connections but does not respond: the node hangs, another program listens \
                  there, or a firewall drops the traffic",
                 node.addr
             )

@@ -111,7 +111,7 @@ impl Collector for ClusterCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let manager = &self.0;
         let nodes = manager.status();
-        gauge(&mut encoder, "quorum", "Whether there is a quorum", manager.quorum())?;
+        gauge(&mut encoder, "quorum", "Whether this node has a quorum", manager.quorum())?;
         let totals = manager.counters();
         for (name, help, value) in [
             ("sent", "Messages accepted from API callers and applications", totals.sent),

@@ -10,7 +10,7 @@ pub fn two_quorums(peers: usize, expect: Option<usize>) -> Option<String> {
     has_quorum(peers, others_in_half, expect).then(|| {
         let cause = match expect {
             Some(expect) => format!("{nodes} nodes are configured, but --expect is {expect}"),
-            None => "without --expect, each of two nodes has one alone".to_owned(),
+            None => "without --expect, each of two nodes has a quorum on its own".to_owned(),
         };
         format!(
             "both sides of a network partition can have a quorum: {cause}; set --expect {nodes} on all nodes"

@@ -45,10 +45,10 @@ impl Metrics {
 
     /// Registers the counters, and a collector for the services and buffer usage.
     pub fn register(&self, registry: &mut Registry, catalog: Arc<ArcSwapOption<Catalog>>, buffer: Buffer) {
-        registry.register("lookups", "Lookups answered", self.lookups.clone());
-        registry.register("batches", "Batches answered", self.batches.clone());
-        registry.register("batch_keys", "Keys in answered batches", self.batch_keys.clone());
-        registry.register("requests_refused", "Requests answered with an error", self.refused.clone());
+        registry.register("lookups", "Lookups served", self.lookups.clone());
+        registry.register("batches", "Batches served", self.batches.clone());
+        registry.register("batch_keys", "Keys in the batches that were served", self.batch_keys.clone());
+        registry.register("requests_refused", "Requests that got an error response", self.refused.clone());
         registry.register_collector(Box::new(ServicesCollector { catalog, buffer }));
     }
 }

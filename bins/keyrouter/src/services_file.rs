@@ -56,10 +56,14 @@ impl ServicesFile {
             let registry = registry.sub_registry_with_prefix("keyrouter");
             let help = "Whether the last read of the services file was applied in full";
             registry.register("services_file_ok", help, metrics.ok.clone());
-            registry.register("services_load", "Loads that changed something", metrics.load.clone());
+            registry.register(
+                "services_load",
+                "Loads of the services file that changed something",
+                metrics.load.clone(),
+            );
             let help = "When the current services were loaded, in Unix seconds";
             registry.register("services_loaded_timestamp_seconds", help, metrics.loaded_at.clone());
-            let help = "Seconds taken to read and apply or reject the file the last time";
+            let help = "Duration of the last read of the services file, including applying it, in seconds";
             registry.register("services_read_seconds", help, metrics.last.clone());
             registry.register("services_reads", "Reads of the services file", metrics.reads.clone());
         });

@@ -108,7 +108,7 @@ pub(crate) fn describe_failure(query: &Query, backend: &str, error: Error) -> Fa
     let (cause, advice) = match error {
         Error::Disconnected { what, .. } => (cause(backend, &what), CONNECT_ADVICE),
         Error::Silent { within, .. } => {
-            (format!("no answer within {within:?}"), "Check that the store is running, or raise --timeout")
+            (format!("no response within {within:?}"), "Check that the store is running, or raise --timeout")
         }
         Error::NoServers { .. } => (
             "Exhibitor responded but listed no servers".to_owned(),
@@ -196,7 +196,7 @@ mod tests {
         let within = std::time::Duration::from_secs(2);
         assert_eq!(
             of(&Query::Leader(name), Error::Silent { backend: store.clone(), within }),
-            "cannot read the leader of web from etcd://h:1: no answer within 2s. Check that the store is \
+            "cannot read the leader of web from etcd://h:1: no response within 2s. Check that the store is \
              running, or raise --timeout"
         );
         let refused = Error::Refused { backend: store, what: "user or password are wrong".to_owned() };

@@ -89,7 +89,7 @@ impl Counters {
         for (name, help, counter) in counters {
             registry.register(name, help, counter.clone());
         }
-        registry.register("streams", "Event streams", self.streams.clone());
+        registry.register("streams", "Open event streams", self.streams.clone());
     }
 }
 
@@ -345,9 +345,9 @@ impl Api {
             if run_process_action(node, action, &self.drain) {
                 return Ok(answer::ok(&json!({ "node": node, "action": action })));
             }
-            self.calls
-                .send(node, action, data)
-                .map_err(|_| Refusal::unavailable("too many calls at once"))?;
+            self.calls.send(node, action, data).map_err(|_| {
+                Refusal::unavailable("too many actions and queries are waiting on this node: retry later")
+            })?;
         } else {
             self.manager.admin(node, action, data).map_err(not_sent)?;
         }

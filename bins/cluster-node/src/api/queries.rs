@@ -39,7 +39,9 @@ pub async fn ask(
     tracing::info!(by = who, query = name, tags = required.to_string(), "sending a query");
     let query = Query { id: format!("{:016x}", rand::random::<u64>()), name, timeout_ms, payload };
     let outcome = asker.ask(&query, &required).await;
-    let busy = |TooManyQueries| Refusal::unavailable(format!("{MOST_OPEN} queries are open already"));
+    let busy = |TooManyQueries| {
+        Refusal::unavailable(format!("{MOST_OPEN} queries are open already: retry when one has finished"))
+    };
     Ok(outcome_json(&outcome.map_err(busy)?))
 }
 

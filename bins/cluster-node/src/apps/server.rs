@@ -82,7 +82,7 @@ fn log_failure(id: &PeerId, sent: Result<(), SendError>) {
     match sent {
         Ok(()) | Err(SendError::Unreachable | SendError::Closed) => {}
         Err(error) => {
-            tracing::error!(app = %id, %error, "cannot send to an application; dropping answers or events")
+            tracing::error!(app = %id, %error, "cannot send to an application; dropping responses or events")
         }
     }
 }
@@ -381,12 +381,12 @@ impl Apps {
             }
         };
         if tokio::time::timeout(LINGER, last).await.is_err() {
-            tracing::debug!("applications did not read all pending answers and events");
+            tracing::debug!("applications did not read all pending responses and events");
         }
         if self.sessions.values().any(Session::has_to_send) {
             tracing::warn!(
                 "shutting down: some messages from applications could not be accepted in time and get no \
-                 answer"
+                 response"
             );
         }
         self.writes.abort_all();

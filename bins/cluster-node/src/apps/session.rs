@@ -11,8 +11,8 @@ use super::backlog::{Backlog, Bounds};
 use super::frames::{self, Outcome};
 
 /// The error for a message that exceeds the limits in the welcome.
-const OVER: &str =
-    "too many unanswered messages (see the limits in the welcome): wait for answers, then resend this one";
+const OVER: &str = "too many messages await a response (see the limits in the welcome): wait for \
+                    responses, then resend this one";
 
 /// At shutdown, an application that reads nothing for this long gets no more messages.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -224,7 +224,7 @@ mod tests {
         session.sent(vec![receipt(3), Err(SendError::Unknown("n9".into()))]);
         let answer = answer(&mut session);
         assert_eq!(counts(&answer), [3, 1, 3], "{answer}");
-        assert!(answer[2]["error"].as_str().unwrap().contains("unanswered"));
+        assert!(answer[2]["error"].as_str().unwrap().contains("await a response"));
         assert!(!session.has_to_send());
     }
 }

@@ -142,7 +142,9 @@ fn choose(is_online: bool, tags: Option<&Tags>, required: &Tags) -> Choice {
     match (is_online, tags) {
         (_, Some(tags)) if !tags.includes(required) => Choice::NotMeant,
         (true, Some(_)) => Choice::Ask,
-        (true, None) if required.is_empty() => Choice::CannotAsk("its version has no queries: upgrade it"),
+        (true, None) if required.is_empty() => {
+            Choice::CannotAsk("its version does not support queries: upgrade it")
+        }
         (true, None) => Choice::NotMeant,
         (false, None) if !required.is_empty() => {
             Choice::CannotAsk("it is offline, and its tags are not known")

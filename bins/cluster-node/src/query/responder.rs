@@ -40,7 +40,7 @@ impl Responder {
 
     /// Sees to a reply. Returns false if that is up to the applications, which then need the event.
     pub fn respond(&self, from: &Arc<str>, query: Query) -> bool {
-        tracing::info!(by = &**from, query = query.name, bytes = query.payload.len(), "a query has come");
+        tracing::info!(by = &**from, query = query.name, bytes = query.payload.len(), "received a query");
 
         let Some(command) = self.command.clone() else {
             let has_listeners = self.listeners.iter().any(|count| count.get() > 0);

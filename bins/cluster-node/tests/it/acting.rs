@@ -111,7 +111,7 @@ async fn members_prints_the_state_and_logs_in_where_it_has_to() {
     );
     assert_eq!(state["nodes"]["n3"]["status"], "Offline");
     let (code, said) = printed(&["members", "--api", &format!("127.0.0.1:{}", testkit::free_port())]).await;
-    assert!(code == Some(1) && said.contains("does not answer"), "{said}");
+    assert!(code == Some(1) && said.contains("does not respond"), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -145,7 +145,7 @@ async fn settings_that_allow_two_quorums_are_warned_of_wherever_they_arise() {
     let plan = Plan::of(5);
     let file = plan.dir.write("n1.toml", "log-level = 'info'");
     let mut n1 = Node::spawn(&plan.lone(1).args(["--peer", &plan.peer(2), "--config"]).arg(&file), 1).await;
-    n1.process.logs("without --expect, each of two nodes has one alone; set --expect 2").await;
+    n1.process.logs("without --expect, each of two nodes has a quorum on its own; set --expect 2").await;
     for at in 3..=5 {
         n1.done("PUT", &format!("/nodes/n{at}"), json!({ "addr": plan.address(at) }).to_string()).await;
     }

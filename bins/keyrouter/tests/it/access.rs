@@ -241,7 +241,7 @@ fn confirm_empty_fails_at_another_web_server_and_keeps_its_token() {
     ]);
     let said = text(&output.stderr);
     assert!(
-        output.status.code() == Some(1) && said.contains("does not answer as the API of keyrouter"),
+        output.status.code() == Some(1) && said.contains("does not respond as the API of keyrouter"),
         "{said}"
     );
     let heads: Vec<String> = heads.try_iter().collect();

@@ -70,8 +70,11 @@ fn number(text: &str) -> Option<u32> {
 
 fn user_id(text: &str) -> Result<u32, String> {
     let named = || Some(User::from_name(text).ok()??.uid.as_raw());
-    let advice =
-        if text.contains(':') { "put the group into 'group'" } else { "create it, or give its number" };
+    let advice = if text.contains(':') {
+        "give only the user here, and set the group with 'group'"
+    } else {
+        "create it, or give its number"
+    };
     number(text).or_else(named).ok_or_else(|| format!("there is no user {text:?}: {advice}"))
 }
 

@@ -45,7 +45,7 @@ impl Counters {
                 &self.expired,
             ),
             ("refused", "Requests rejected because a limit was reached", &self.refused),
-            ("unanswered", "Requests that the store did not answer in time", &self.unanswered),
+            ("unanswered", "Requests to which the store did not respond in time", &self.unanswered),
             ("forbidden", "Change requests that were not allowed", &self.forbidden),
             ("store_outages", "Number of times the store became unreachable", &self.outages),
         ];
@@ -54,11 +54,11 @@ impl Counters {
         }
         let gauges = [
             ("store_reachable", "Whether the store is reachable", &self.reachable),
-            ("streams", "Event streams", &self.streams),
+            ("streams", "Open event streams", &self.streams),
             ("polls", "Pending long polls", &self.polls),
-            ("instances", "Instances held for callers", &self.instances),
-            ("candidates", "Election candidates held for callers", &self.candidates),
-            ("watches", "Watched lists", &self.watches),
+            ("instances", "Instances registered through the API", &self.instances),
+            ("candidates", "Election candidates registered through the API", &self.candidates),
+            ("watches", "Lists of instances that the agent watches", &self.watches),
             ("stale_watches", "Watched lists that are stale", &self.stale),
             ("unreadable_records", "Records left out of lists because they cannot be read", &self.unreadable),
         ];

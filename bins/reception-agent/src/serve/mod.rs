@@ -170,7 +170,7 @@ async fn monitor(api: Arc<Api>, condition: ConditionHandle) {
         api.counters.outages.inc_by(outage.count - api.counters.outages.get());
         api.counters.reachable.set(i64::from(health.reached && outage.why.is_none()));
         let detail = match &health.why {
-            None if !health.reached => "the store has not answered yet".to_owned(),
+            None if !health.reached => "the store has not responded yet".to_owned(),
             None => format!("{} lists are up to date", health.watched),
             Some(why) => format!("{} of {} lists are stale: {why}", health.stale, health.watched),
         };

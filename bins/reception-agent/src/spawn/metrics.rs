@@ -39,7 +39,8 @@ pub struct Counters {
 impl Counters {
     /// Adds the metrics to `registry`.
     pub fn register(&self, registry: &mut Registry) {
-        let help = "Changes made at a spawn-proxy: add, activate, prioritize, rest, remove";
+        let help = "Changes made to a spawn-proxy's nodes: add, activate, prioritize, rest (put in \
+                    maintenance), remove";
         registry.register("spawn_changes", help, self.changes.clone());
         let help = "Removals that the proxy refused because of undelivered writes";
         registry.register("spawn_conflicts", help, self.conflicts.clone());
@@ -51,7 +52,8 @@ impl Counters {
         registry.register("spawn_nodes", "Nodes that this agent added", self.nodes.clone());
         let help = "Instances whose node this agent did not add and leaves alone";
         registry.register("spawn_foreign_nodes", help, self.foreign.clone());
-        let help = "Whether the service's latest list is ignored: unconfirmed, empty or too few instances";
+        let help =
+            "Whether the service's latest list is ignored because it is unconfirmed, empty or too short";
         registry.register("spawn_held", help, self.held.clone());
         let help = "When the proxy was last known to be in sync, in Unix seconds";
         registry.register("spawn_last_success_seconds", help, self.last_success.clone());

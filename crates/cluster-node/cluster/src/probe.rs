@@ -50,7 +50,7 @@ pub enum Verdict {
 impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Ok => f.write_str("ok: the keys match and the node answers"),
+            Self::Ok => f.write_str("ok: the keys match and the node responds"),
             Self::NotConfiguredThere => f.write_str(describe_mismatch(KeyMismatch::OursRefused)),
             Self::OtherKeyThere => f.write_str(describe_mismatch(KeyMismatch::TheirsDiffers)),
             Self::NoNode => {

@@ -52,7 +52,7 @@ pub enum Error {
         what: String,
     },
     /// The request timed out.
-    #[error("{backend}: no answer within {within:?}")]
+    #[error("{backend}: no response within {within:?}")]
     Silent {
         /// The store's address.
         backend: String,

@@ -72,7 +72,7 @@ mod tests {
         for _ in 0..2 {
             outages.failed(&Error::Silent { backend: backend.clone(), within: LOG_INTERVAL });
         }
-        assert_eq!((outage().why.as_deref(), outage().count), (Some("b: no answer within 10s"), 1));
+        assert_eq!((outage().why.as_deref(), outage().count), (Some("b: no response within 10s"), 1));
         outages.answered();
         outages.failed(&Error::Disconnected { backend, what: "cut".to_owned() });
         assert_eq!((outage().why.as_deref(), outage().count), (Some("b: cut"), 2));

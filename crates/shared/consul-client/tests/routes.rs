@@ -300,7 +300,10 @@ async fn tokens_datacenters_and_unhealthy_servers() {
     eventually("an answer in so short a time", LIMIT, async || through.leader().await.ok()?).await;
     link.blackhole();
     let error = through.leader().await.unwrap_err().to_string();
-    assert!(error.contains("no answer within 300ms") && error.contains(&link.addr().to_string()), "{error}");
+    assert!(
+        error.contains("no response within 300ms") && error.contains(&link.addr().to_string()),
+        "{error}"
+    );
     link.heal();
     link.cut();
     assert!(matches!(through.leader().await, Err(ConsulError::NoAnswer { .. })));

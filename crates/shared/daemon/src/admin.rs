@@ -54,7 +54,7 @@ impl Admin {
             _ => return None,
         };
         if method != Method::GET && method != Method::HEAD {
-            let body = error(&format!("{path} answers only GET and HEAD"));
+            let body = error(&format!("{path} allows only GET and HEAD"));
             let mut response = answer(StatusCode::METHOD_NOT_ALLOWED, JSON, body.into(), false);
             response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
             return Some(response);
@@ -125,6 +125,6 @@ mod tests {
             (StatusCode::METHOD_NOT_ALLOWED, &HeaderValue::from_static("GET, HEAD"))
         );
         assert_eq!(post.headers()[CONTENT_TYPE], JSON);
-        assert_eq!(post.body(), "{\"error\":\"/livez answers only GET and HEAD\"}\n");
+        assert_eq!(post.body(), "{\"error\":\"/livez allows only GET and HEAD\"}\n");
     }
 }

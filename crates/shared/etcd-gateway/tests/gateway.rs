@@ -180,7 +180,7 @@ async fn endpoints_are_tried_in_order_and_a_bad_one_only_once() {
     let all_bad = client(endpoints[..2].to_vec()).timeout(Duration::from_millis(400));
     let error = all_bad.range(&key).await.unwrap_err().to_string();
     assert!(
-        error.contains("127.0.0.1:1: cannot connect") && error.contains("no answer within 200ms"),
+        error.contains("127.0.0.1:1: cannot connect") && error.contains("no response within 200ms"),
         "{error}"
     );
     hung.heal();

@@ -20,7 +20,7 @@ pub enum FetchError {
         what: String,
     },
     /// The request timed out.
-    #[error("no answer within {within:?}")]
+    #[error("no response within {within:?}")]
     Silent {
         /// The timeout.
         within: Duration,
@@ -32,7 +32,7 @@ pub enum FetchError {
         what: String,
     },
     /// The response exceeds the size limit.
-    #[error("the answer is longer than {limit} bytes")]
+    #[error("the response is longer than {limit} bytes")]
     TooLarge {
         /// The limit in bytes.
         limit: usize,

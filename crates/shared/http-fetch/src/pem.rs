@@ -45,7 +45,7 @@ pub fn identity(
     let certified = CertifiedKey::new(chain, any_supported_type(key).map_err(|error| error.to_string())?);
     match certified.keys_match() {
         Err(rustls::Error::InconsistentKeys(rustls::InconsistentKeys::KeyMismatch)) => {
-            Err("cannot use the client certificate: the key is that of another one".to_owned())
+            Err("cannot use the client certificate: the key belongs to another certificate".to_owned())
         }
         _ => Ok(Arc::new(certified.into())),
     }

@@ -266,7 +266,7 @@ impl TlsOptions {
         let client = match (self.cert, self.key) {
             (Some(cert), Some(key)) => Some((cert, key)),
             (None, None) => None,
-            _ => return Err(UrlError::new(url, "cert and key go together")),
+            _ => return Err(UrlError::new(url, "cert and key go together: give both or neither")),
         };
         if !self.on && (self.ca.is_some() || client.is_some()) {
             return Err(UrlError::new(url, "certificates need tls=1"));

@@ -151,7 +151,8 @@ impl Reader<'_, '_> {
                 let address = self.text("Address", address)?;
                 let (name, shard) = (name?, shard?);
                 if name.is_some() && shard.is_some() {
-                    let message = "node has both Name and Shard: keep Shard if others share its address";
+                    let message = "node has both Name and Shard: keep Shard if others share its address, \
+                                   and Name otherwise";
                     self.findings.error(line, message.to_owned());
                 }
                 let (name, is_shard) = (shard.or(name), shard.is_some());

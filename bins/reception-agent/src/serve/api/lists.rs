@@ -108,8 +108,11 @@ where
     match tokio::time::timeout(timeout, watcher.next()).await {
         Ok(Some(view)) => Ok(view),
         _ => {
-            let why =
-                watcher.latest().err().flatten().map_or("no answer yet".to_owned(), |why| why.to_string());
+            let why = watcher
+                .latest()
+                .err()
+                .flatten()
+                .map_or("the store has not responded yet".to_owned(), |why| why.to_string());
             Err(Refusal::unanswered(format!("cannot read the list: {why}")))
         }
     }

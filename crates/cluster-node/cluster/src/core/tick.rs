@@ -115,7 +115,7 @@ impl Core {
     fn dial_timed_out(&mut self, at: usize, now: Time) {
         let wait = self.settings.connect_interval;
         if let Some(peer) = self.peers[at].as_mut() {
-            "timed out: no answer within connect-timeout".clone_into(&mut peer.error);
+            "timed out: no response within connect-timeout".clone_into(&mut peer.error);
         }
         self.close_connection(at, Some(now + wait), now);
     }

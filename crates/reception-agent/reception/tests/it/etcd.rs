@@ -177,7 +177,7 @@ async fn a_dead_link_is_noticed_by_a_watch_within_the_ttl_and_a_store_that_begin
         }
     });
     let error = error.await.expect("silence is noticed").to_string();
-    assert!(error.contains("no answer within"), "{error}");
+    assert!(error.contains("no response within"), "{error}");
     link.heal();
     let healed = timeout(LIMIT, async {
         loop {

@@ -32,7 +32,9 @@ fn interpret(address: &Address, Answer { status, body }: &Answer) -> Result<Stri
     match status.as_str() {
         "200" if report["conditions"].is_array() => Ok(format!("ready{reasons}\n")),
         "503" => Err(Failure::running(format!("not ready{reasons}"))),
-        _ => Err(Failure::running(format!("{address} is not this daemon's API: it answered '{status}'"))),
+        _ => {
+            Err(Failure::running(format!("{address} is not this daemon's API: it responded with '{status}'")))
+        }
     }
 }
 

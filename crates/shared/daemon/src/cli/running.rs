@@ -96,10 +96,10 @@ impl OwnApi {
             body if status == "400" && body.contains("https") => {
                 "it expects TLS; run this command with its TLS settings"
             }
-            _ => "another program answers there; check the address",
+            _ => "another program listens there; check the address",
         };
         Err(Failure::running(format!(
-            "{} does not answer as the API of {}: {why}",
+            "{} does not respond as the API of {}: {why}",
             self.address, program.name
         )))
     }
@@ -131,7 +131,7 @@ impl OwnApi {
     fn call(&self, call: &ApiRequest<'_>) -> Result<Answer, Failure> {
         let ApiRequest { method, path, token, body, wait } = *call;
         let address = &self.address;
-        let silent = |error| Failure::running(format!("{address} does not answer: {error}"));
+        let silent = |error| Failure::running(format!("{address} does not respond: {error}"));
         let authorization =
             token.map(|token| format!("Authorization: Bearer {token}\r\n")).unwrap_or_default();
         let length =

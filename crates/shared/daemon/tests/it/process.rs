@@ -143,6 +143,17 @@ fn help_names_defaults_variables_and_examples() {
 }
 
 #[test]
+fn reference_and_manual_page_name_the_command_that_has_a_flag() {
+    let table = outcome(&call(&["reference"])).1;
+    let (general, of_greet) = table.split_once("### Options of `greet`\n").unwrap();
+    assert!(general.contains("`--greeting`") && !general.contains("`--times`"), "{table}");
+    assert!(of_greet.contains("`--times`"), "{table}");
+
+    let page = outcome(&call(&["man"])).1;
+    assert!(page.contains("OPTIONS OF GREET"), "{page}");
+}
+
+#[test]
 fn check_and_print_start_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("x.toml");
@@ -209,7 +220,7 @@ fn healthcheck_finds_the_daemon_by_its_settings() {
     let (code, out, _) = outcome(&call(&["healthcheck", "--config", path.to_str().unwrap()]));
     assert_eq!((code, out.as_str()), (0, "ready\n"));
     let (code, _, error) = outcome(&call(&["healthcheck", "--api", "127.0.0.1:1"]));
-    assert!(code == 1 && error.contains("127.0.0.1:1 does not answer"), "{error}");
+    assert!(code == 1 && error.contains("127.0.0.1:1 does not respond"), "{error}");
 }
 
 #[test]
@@ -276,7 +287,7 @@ fn healthcheck_fails_at_another_daemon() {
         }
     });
     let (code, _, error) = outcome(&call(&["healthcheck", "--api", &address]));
-    assert!(code == 1 && error.contains("does not answer as the API of daemon-example"), "{error}");
+    assert!(code == 1 && error.contains("does not respond as the API of daemon-example"), "{error}");
 }
 
 /// A FIFO as the configuration file blocks startup at a point where nothing can be reloaded yet.
