@@ -37,61 +37,65 @@ pub struct Metrics {
 impl Metrics {
     /// Adds the counters to `/metrics`.
     pub fn register(&self, registry: &mut Registry) {
-        registry.register("updates_answered", "Writes answered with a node's answer", self.answered.clone());
+        registry.register(
+            "updates_answered",
+            "Writes whose client got a node's response",
+            self.answered.clone(),
+        );
         registry.register(
             "updates_accepted",
-            "Writes answered 202: no answer in time, or ack = queued",
+            "Writes whose client got 202, because no node responded in time or updates.ack is queued",
             self.accepted.clone(),
         );
         registry.register(
             "updates_replayed",
-            "Writes answered from an earlier one with the same Idempotency-Key",
+            "Writes that got the response of an earlier write with the same Idempotency-Key",
             self.replayed.clone(),
         );
         registry.register(
             "requests_refused",
-            "Requests that the proxy answered itself with an error",
+            "Requests to which the proxy itself responded with an error",
             self.refused.clone(),
         );
         registry.register("updates_rejected", "Writes that every node refused", self.rejected.clone());
         registry.register(
             "reads_verified",
-            "Reads whose answers from several nodes were compared",
+            "Reads whose responses from several nodes were compared",
             self.reads_verified.clone(),
         );
         registry.register(
             "reads_unverified",
-            "Reads that could not be compared: writes were in flight, or an answer was missing",
+            "Reads that could not be compared: writes were in flight, or a response was missing",
             self.reads_unverified.clone(),
         );
         registry.register(
             "read_divergences",
-            "Reads that nodes with the same writes answered differently",
+            "Reads that got different responses from nodes with the same writes",
             self.read_divergences.clone(),
         );
         registry.register(
             "conflicts",
-            "Times that a node was found to have other data than the rest",
+            "Times that a node's data was found to differ from that of the others",
             self.conflicts.clone(),
         );
         registry.register(
             "doubts",
-            "Writes that a node may have applied without answering",
+            "Writes that a node may have applied without responding",
             self.doubts.clone(),
         );
         registry.register(
             "answers_cut",
-            "Answers to writes that did not end, and were cut off",
+            "Responses to writes that were cut off because they did not end",
             self.answers_cut.clone(),
         );
         registry.register(
             "translations_forgotten",
-            "Cookies and validators dropped from a table, for their age or number",
+            "Cookies and validators dropped from a translation table because of their age or number",
             self.forgotten.clone(),
         );
         registry.register(
             "maybe_duplicates",
-            "4xx answers to a repeated attempt",
+            "Repeated deliveries that got a 4xx, so the node may have had the write already",
             self.maybe_duplicates.clone(),
         );
     }

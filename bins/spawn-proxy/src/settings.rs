@@ -21,24 +21,26 @@ pub static PROGRAM: Program = Program {
     subcommands: &[
         Subcommand {
             name: "status",
-            about: "Show each node, each proxy and Redis, and exit with 0 only if any one machine can be lost now",
+            about: "Show the state of the nodes, the proxies and Redis. Exits with 0 only if any one \
+                    machine can be lost now",
             uses: Uses::only(&[API_CLIENT_FLAGS]),
             settings: &[],
             arguments: &[],
         },
         Subcommand {
             name: "passwd",
-            about: "Ask for a password, or read it from stdin, and print an entry for auth.file",
+            about: "Print a user's entry for auth.file. Asks for the password, or reads it from stdin",
             uses: Uses::NONE.refusing(&[("auth-file", "it prints the entry, so write `>> FILE`")]),
             settings: logins::PASSWD,
             arguments: &[Argument::required("name", "The user's login name")],
         },
         Subcommand {
             name: "backup",
-            about: "Copy the log with its translations: from Redis at any time, from files while the proxy is stopped",
+            about: "Copy the log of writes and its translation tables to a directory. If the log is in \
+                    files, stop the proxy first",
             uses: Uses::only(&[LOG_FLAGS]),
             settings: &[],
-            arguments: &[Argument::required("dir", "A new or empty directory")],
+            arguments: &[Argument::required("dir", "Where to put the backup: a new or empty directory")],
         },
         Subcommand {
             name: "restore",
@@ -52,7 +54,10 @@ pub static PROGRAM: Program = Program {
             about: "Print the settings of a profile, or list the profiles",
             uses: Uses::NONE,
             settings: &[],
-            arguments: &[Argument::optional("name", "The profile")],
+            arguments: &[Argument::optional(
+                "name",
+                "Name of the profile. Without it, all profiles are listed",
+            )],
         },
     ],
     profiles: profiles::FILES,
@@ -71,7 +76,8 @@ pub static PROGRAM: Program = Program {
     },
     ..Program::new(
         "spawn-proxy",
-        "Sends reads to one healthy node and writes to every node in one order; a node that was unavailable catches up",
+        "Sends reads to one healthy node and writes to every node in one order; a node that was unavailable \
+         catches up",
         env!("CARGO_PKG_VERSION"),
     )
 };
@@ -102,12 +108,12 @@ static SETTINGS: &[Setting] = &[
         .group(LISTENING)
         .default("7117")
         .at_start(),
-    Setting::new("api.host", Kind::Host, "Address of the API")
+    Setting::new("api.host", Kind::Host, "Address to listen on for the API and the panel")
         .flag("api-host")
         .group(LISTENING)
         .default("127.0.0.1")
         .at_start(),
-    Setting::new("api.port", PORTS, "Port of the API")
+    Setting::new("api.port", PORTS, "Port to listen on for the API and the panel")
         .flag("api-port")
         .group(LISTENING)
         .default("7118")
@@ -128,29 +134,51 @@ static SETTINGS: &[Setting] = &[
     .flag("insecure-api")
     .warn_if_added("the API may accept changes without authentication")
     .group(LISTENING),
-    Setting::new("api.cors-origin", Kind::Text, "Origin whose pages may call the API from a browser, or *")
-        .flag("cors-origin")
-        .group(LISTENING)
-        .value_name("ORIGIN"),
-    Setting::new("workers", Kind::Integer { min: 1, max: 256 }, "Threads that serve clients and nodes")
-        .flag("workers")
-        .group(LISTENING)
-        .default_note("one per processor")
-        .at_start(),
-    Setting::new("nodes", Kind::Tables(NODE), "A node: [https://]HOST:PORT[,priority=N][,maintenance][,inactive]")
-        .flag("node")
-        .warn_if_removed("no node is configured any more")
-        .value_name("NODE"),
-    Setting::new("moved-nodes", Kind::Texts, "A node with a new address, which keeps its queue and its translations: HOST:PORT=HOST:PORT, the old one first")
-        .flag("moved-node")
-        .value_name("OLD=NEW"),
-    Setting::new("profile", Kind::Choice(&profiles::NAMES), "Defaults for a known service: see spawn-proxy profile")
-        .flag("profile")
-        .value_name("NAME"),
+    Setting::new(
+        "api.cors-origin",
+        Kind::Text,
+        "Origin whose pages may call the API from a browser, or * for any",
+    )
+    .flag("cors-origin")
+    .group(LISTENING)
+    .value_name("ORIGIN"),
+    Setting::new(
+        "workers",
+        Kind::Integer { min: 1, max: 256 },
+        "Number of threads that serve clients and nodes",
+    )
+    .flag("workers")
+    .group(LISTENING)
+    .default_note("one per processor")
+    .at_start(),
+    Setting::new(
+        "nodes",
+        Kind::Tables(NODE),
+        "A copy of your service, as [https://]HOST:PORT[,priority=N][,maintenance][,inactive]",
+    )
+    .flag("node")
+    .warn_if_removed("no node is configured any more")
+    .value_name("NODE"),
+    Setting::new(
+        "moved-nodes",
+        Kind::Texts,
+        "The old and the new HOST:PORT of a node that has moved, so that it keeps its queue and its \
+         translation table",
+    )
+    .flag("moved-node")
+    .value_name("OLD=NEW"),
+    Setting::new(
+        "profile",
+        Kind::Choice(&profiles::NAMES),
+        "Use the settings for a known service as defaults. `spawn-proxy profile` lists them",
+    )
+    .flag("profile")
+    .value_name("NAME"),
     Setting::new(
         "mode",
         Kind::Choice(&["broadcast", "primary"]),
-        "Whether a write goes to all nodes at once, or to a primary first, whose ids are translated for the others",
+        "Send each write to all nodes at once (broadcast), or to one node first and translate its ids for \
+         the others (primary)",
     )
     .flag("mode")
     .default("broadcast")
@@ -158,55 +186,74 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "traceparent",
         Kind::Choice(&["sampled", "unsampled", "none"]),
-        "The traceparent to add to a request that has none: sampled, unsampled, or none",
+        "Which traceparent header to add to a request that lacks one: sampled, unsampled or none",
     )
     .default("none"),
-    Setting::new("data-dir", Kind::Path, "Directory for the update log and the node list")
+    Setting::new("data-dir", Kind::Path, "Directory for the log of writes and the list of nodes")
         .flag("data-dir")
         .default("spawn-data")
         .at_start(),
-    Setting::new("log", Kind::Url, "Where the update log is kept: file:DIR, or redis://HOST:PORT/DB?stream=NAME for several proxies")
-        .flag("log")
-        .value_name("URL")
-        .default_note("file:DATA-DIR/log")
-        .at_start(),
+    Setting::new(
+        "log",
+        Kind::Url,
+        "Where the log of writes is kept: file:DIR, or redis://HOST:PORT/DB?stream=NAME for several proxies",
+    )
+    .flag("log")
+    .value_name("URL")
+    .default_note("file:DATA-DIR/log")
+    .at_start(),
     // TLS.
-    Setting::new("tls.cert", Kind::Path, "Certificate chain of both listeners, PEM; reread on reload")
-        .flag("tls-cert")
+    Setting::new(
+        "tls.cert",
+        Kind::Path,
+        "PEM file with the certificate chain for the proxy and the API. A reload reads it again",
+    )
+    .flag("tls-cert")
+    .group(TLS),
+    Setting::new("tls.key", Kind::Path, "PEM file with the private key for tls.cert")
+        .flag("tls-key")
         .group(TLS),
-    Setting::new("tls.key", Kind::Path, "Private key of the certificate, PEM").flag("tls-key").group(TLS),
-    Setting::new("tls.api-cert", Kind::Path, "Separate certificate chain for the API, PEM")
+    Setting::new("tls.api-cert", Kind::Path, "PEM file with a separate certificate chain for the API")
         .flag("api-tls-cert")
         .group(TLS)
         .default_note("tls.cert"),
-    Setting::new("tls.api-key", Kind::Path, "Private key of the API's certificate, PEM")
+    Setting::new("tls.api-key", Kind::Path, "PEM file with the private key for tls.api-cert")
         .flag("api-tls-key")
         .group(TLS)
         .default_note("tls.key"),
     Setting::new(
         "tls.client-ca",
         Kind::Path,
-        "Changes through the API require a client certificate from these CAs, PEM",
+        "PEM file with CAs. Changes through the API then require a client certificate from one of them",
     )
     .flag("tls-client-ca")
     .group(TLS),
     Setting::new(
         "tls.proxy-client-ca",
         Kind::Path,
-        "The proxy requires a client certificate from these CAs, PEM",
+        "PEM file with CAs. Clients of the proxy then need a certificate from one of them",
     )
     .flag("proxy-client-ca")
     .warn_if_removed("the proxy no longer checks client certificates")
     .group(TLS),
-    Setting::new("nodes-tls.ca", Kind::Path, "CAs trusted for https nodes, PEM")
+    Setting::new("nodes-tls.ca", Kind::Path, "PEM file with the CAs to trust for https nodes")
         .flag("nodes-tls-ca")
         .group(TLS)
         .default_note("the system's"),
-    Setting::new("nodes-tls.cert", Kind::Path, "Client certificate chain for https nodes, PEM").group(TLS),
-    Setting::new("nodes-tls.key", Kind::Path, "Private key of that certificate, PEM").group(TLS),
-    Setting::new("nodes-tls.server-name", Kind::Host, "Name expected in https nodes' certificates")
-        .group(TLS)
-        .default_note("each node's own host"),
+    Setting::new(
+        "nodes-tls.cert",
+        Kind::Path,
+        "PEM file with the client certificate chain to present to https nodes",
+    )
+    .group(TLS),
+    Setting::new("nodes-tls.key", Kind::Path, "PEM file with the private key for nodes-tls.cert").group(TLS),
+    Setting::new(
+        "nodes-tls.server-name",
+        Kind::Host,
+        "Name that the certificates of https nodes must be valid for",
+    )
+    .group(TLS)
+    .default_note("each node's own host"),
     // Reads.
     Setting::new("query-mode.round-robin", Kind::Switch, "Spread reads over the nodes in turn")
         .flag("round-robin")
@@ -214,14 +261,15 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "query-mode.by-priority",
         Kind::Switch,
-        "Reads prefer priority 1, then 2, 3, .., then 0, then -1, -2, ..",
+        "Send reads to the node with the best priority: 1 is best, then 2, 3, ..., then 0, then -1, -2, ...",
     )
     .flag("by-priority")
     .group(READS),
     Setting::new(
         "timeout",
         Kind::WAIT,
-        "How long to wait for a node's answer; then 504 for a read, and in broadcast mode 202 for a write",
+        "How long to wait for a node's response. After that, a read gets 504, and a write in broadcast mode \
+         gets 202",
     )
     .flag("timeout")
     .group(READS)
@@ -229,15 +277,20 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "reads.consistency",
         Kind::Choice(&["strong", "eventual"]),
-        "Whether a read sees every write that was answered before it, or may go to a node that is behind",
+        "Whether a read sees every write that already has a response (strong), or may go to a node that is \
+         behind (eventual)",
     )
     .group(READS)
     .default("strong"),
-    Setting::new("reads.methods", Kind::Texts, "Methods that go to one node")
+    Setting::new("reads.methods", Kind::Texts, "Methods that count as reads, and go to one node")
         .group(READS)
         .default("GET HEAD OPTIONS TRACE PURGE PROPFIND REPORT SEARCH QUERY"),
-    Setting::new("reads.match", Kind::Tables(MATCH), "Requests that are reads whatever their method")
-        .group(READS),
+    Setting::new(
+        "reads.match",
+        Kind::Tables(MATCH),
+        "Rules for requests that count as reads whatever their method",
+    )
+    .group(READS),
     Setting::new(
         "reads.max-lag",
         Kind::DURATION,
@@ -246,30 +299,49 @@ static SETTINGS: &[Setting] = &[
     .flag("max-lag")
     .group(READS)
     .default("1s"),
-    Setting::new("reads.host", Kind::Choice(&["client", "node"]), "Host header sent to nodes: the client's, or the node's address")
-        .group(READS)
-        .default("client"),
+    Setting::new(
+        "reads.host",
+        Kind::Choice(&["client", "node"]),
+        "Host header that nodes get with reads and writes: the one that the client sent, or the node's \
+         address",
+    )
+    .group(READS)
+    .default("client"),
     Setting::new(
         "reads.verify",
         Kind::Number,
-        "Fraction of reads that also go to a second node, to compare the answers: 0.01 is one in a hundred",
+        "Fraction of reads that also go to a second node, to compare the responses. For example, 0.01 is one \
+         in a hundred",
     )
     .group(READS)
     .default("0"),
-    Setting::new("reads.verify-headers", Kind::Texts, "Response headers to compare besides status and body")
-        .group(READS),
-    Setting::new("reads.verify-except", Kind::Texts, "Path prefixes that are neither compared nor probed")
-        .group(READS),
+    Setting::new(
+        "reads.verify-headers",
+        Kind::Texts,
+        "Response headers to compare when a read is verified, besides the status and the body",
+    )
+    .group(READS),
+    Setting::new(
+        "reads.verify-except",
+        Kind::Texts,
+        "Path prefixes to leave out of verified reads, and out of the probes that compare nodes",
+    )
+    .group(READS),
     // Health.
-    Setting::new("health-check.seconds", SECONDS, "Time between two health checks of a node; in primary mode 1s unless it is set")
-        .flag("check-sec")
-        .bare(BareUnit::Seconds)
-        .group(HEALTH)
-        .default("10s"),
+    Setting::new(
+        "health-check.seconds",
+        SECONDS,
+        "Time between two health checks of a node. In primary mode, the default is 1s",
+    )
+    .flag("check-sec")
+    .bare(BareUnit::Seconds)
+    .group(HEALTH)
+    .default("10s"),
     Setting::new(
         "health-check.url",
         Kind::Text,
-        "Path or full URL that health checks request; if set, only 2xx and 3xx pass",
+        "Path or full URL that health checks request. If you set it, only 2xx and 3xx pass, and otherwise \
+         any status below 500",
     )
     .flag("check-url")
     .value_name("PATH")
@@ -280,23 +352,37 @@ static SETTINGS: &[Setting] = &[
         .value_name("HOST")
         .group(HEALTH)
         .default_note("the URL's host, else the node's address"),
-    Setting::new("health-check.regexp", Kind::Regex, "Pattern that a health check's response body must match")
-        .flag("check-regexp")
-        .group(HEALTH),
+    Setting::new(
+        "health-check.regexp",
+        Kind::Regex,
+        "Regular expression that the body of a health check's response must match",
+    )
+    .flag("check-regexp")
+    .group(HEALTH),
     Setting::new("health-check.timeout", Kind::WAIT, "How long one health check may take")
         .group(HEALTH)
         .default("5s"),
-    Setting::new("health-check.last-resort", Kind::Switch, "While no node passes its health check, use those that respond to it")
-        .group(HEALTH)
-        .default_note("only if no url or regexp is set, and not after a 503"),
-    Setting::new("health-check.state-url", Kind::Text, "Path of a page whose body is equal on nodes with equal data")
-        .value_name("PATH")
-        .group(HEALTH),
+    Setting::new(
+        "health-check.last-resort",
+        Kind::Switch,
+        "While no node passes its health check, keep using the nodes that at least respond to it",
+    )
+    .group(HEALTH)
+    .default_note("only if no url or regexp is set, and not after a 503"),
+    Setting::new(
+        "health-check.state-url",
+        Kind::Text,
+        "Path of a page, such as a checksum, that is the same on all nodes with the same data. The proxy \
+         compares nodes by it",
+    )
+    .value_name("PATH")
+    .group(HEALTH),
     // Writes.
     Setting::new(
         "updates.ack",
         Kind::Choice(&["first", "quorum", "all", "queued"]),
-        "When a write is answered: by the first node, once most or all nodes have answered, or at once (202)",
+        "When the client gets the response to a write: after the first node, a majority or all nodes have \
+         responded, or as soon as the write is stored (queued, with 202)",
     )
     .flag("ack")
     .group(WRITES)
@@ -304,58 +390,81 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "updates.ordering",
         ORDERINGS,
-        "Which writes keep their order: all, those that may depend on each other, or only those whose paths conflict",
+        "Which writes keep their order: all (global), those that may depend on each other (causal), or those \
+         whose paths conflict (path)",
     )
     .flag("ordering")
     .group(WRITES)
     .default("global"),
-    Setting::new("updates.order", Kind::Tables(ORDER), "Paths whose writes are ordered separately")
-        .group(WRITES),
-    Setting::new("updates.methods", Kind::Texts, "Methods that go to all nodes")
+    Setting::new(
+        "updates.order",
+        Kind::Tables(ORDER),
+        "Rules that give the writes to some paths an order of their own",
+    )
+    .group(WRITES),
+    Setting::new("updates.methods", Kind::Texts, "Methods that count as writes, and go to all nodes")
         .group(WRITES)
-        .default("POST PUT PATCH DELETE PROPPATCH MKCOL COPY MOVE LOCK UNLOCK MKCALENDAR ACL BIND UNBIND REBIND ORDERPATCH"),
-    Setting::new("updates.match", Kind::Tables(WRITE_MATCH), "Requests that are writes whatever their method")
-        .group(WRITES),
+        .default(
+            "POST PUT PATCH DELETE PROPPATCH MKCOL COPY MOVE LOCK UNLOCK MKCALENDAR ACL BIND UNBIND REBIND \
+             ORDERPATCH",
+        ),
+    Setting::new(
+        "updates.match",
+        Kind::Tables(WRITE_MATCH),
+        "Rules for requests that count as writes whatever their method",
+    )
+    .group(WRITES),
     Setting::new(
         "updates.max-attempts",
         Kind::Integer { min: 1, max: 1_000_000 },
-        "Failures on a healthy node before a write becomes a dead letter",
+        "How many times a write may fail on a healthy node before it becomes a dead letter",
     )
     .flag("max-attempts")
     .group(WRITES)
     .default("12"),
-    Setting::new("updates.retry-max", Kind::WAIT, "Longest wait between two attempts")
+    Setting::new("updates.retry-max", Kind::WAIT, "Longest wait between two attempts to deliver a write")
         .flag("retry-max")
         .group(WRITES)
         .default("5s"),
-    Setting::new("updates.timeout", Kind::WAIT, "When a delivery to a node counts as slow; after ten times as long it is cut off")
-        .group(WRITES)
-        .default("60s"),
+    Setting::new(
+        "updates.timeout",
+        Kind::WAIT,
+        "How long a node may work on a write before the proxy checks its health. After ten times as long, \
+         the delivery is cut off",
+    )
+    .group(WRITES)
+    .default("60s"),
     Setting::new(
         "updates.concurrency",
         Kind::Integer { min: 1, max: 4096 },
-        "Maximum concurrent deliveries per node",
+        "Maximum number of writes that one node gets at a time",
     )
     .group(WRITES)
     .default("64"),
     Setting::new(
         "updates.unanimous-5xx",
         Kind::Choice(&["answer", "retry"]),
-        "When every node refuses a write (5xx, 408, 425, 429): answer the client, or retry",
+        "What to do when every node refuses a write (5xx, 408, 425, 429): pass the refusal to the client \
+         (answer), or retry",
     )
     .group(WRITES)
     .default("answer"),
     Setting::new(
         "updates.when-full",
         Kind::Choice(&["park", "refuse"]),
-        "When the log is full: park the node that fills it while others keep up, or refuse writes (503)",
+        "What to do when the log is full: park the node that is behind if others keep up, or refuse new \
+         writes with 503",
     )
     .flag("when-full")
     .group(WRITES)
     .default("park"),
-    Setting::new("updates.status-url", Kind::Url, "Base URL for the Location header of a 202")
-        .group(WRITES)
-        .default_note("the API's address"),
+    Setting::new(
+        "updates.status-url",
+        Kind::Url,
+        "URL at which clients reach the API, for the Location header of a 202",
+    )
+    .group(WRITES)
+    .default_note("the API's address"),
     Setting::new("updates.remember", Kind::DURATION, "How long a client's Idempotency-Key is remembered")
         .group(WRITES)
         .default("10m")
@@ -364,14 +473,18 @@ static SETTINGS: &[Setting] = &[
         .group(WRITES)
         .default("10m")
         .at_start(),
-    Setting::new("updates.retain-bytes", Kind::SIZE, "Maximum size of retained writes that every node has")
-        .group(WRITES)
-        .default("256MiB")
-        .at_start(),
+    Setting::new(
+        "updates.retain-bytes",
+        Kind::SIZE,
+        "Maximum total size of the writes that are kept although every node has them",
+    )
+    .group(WRITES)
+    .default("256MiB")
+    .at_start(),
     Setting::new(
         "updates.durability",
         Kind::Choice(&["strict", "relaxed"]),
-        "With a log in Redis: whether to refuse a Redis that may lose acknowledged writes, or accept it",
+        "Whether to refuse (strict) or accept (relaxed) a Redis that may lose acknowledged writes",
     )
     .group(WRITES)
     .default("strict")
@@ -379,7 +492,8 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "updates.takeover",
         Kind::Duration { min: Duration::from_secs(2), max: Duration::from_secs(3600) },
-        "With a log in Redis: maximum time until another proxy takes over from a dead one; must be the same on all proxies",
+        "With a log in Redis, the longest time until another proxy takes over from a dead leader. It must be \
+         the same on all proxies",
     )
     .group(WRITES)
     .default("5s")
@@ -387,7 +501,8 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "clone-command",
         Kind::Text,
-        "Shell command that copies a node's data to another: see POST /nodes/HOST/PORT/clone. Without it, copy by hand",
+        "Shell command that copies one node's data to another during a clone. Without it, you copy the data \
+         yourself",
     )
     .flag("clone-command")
     .value_name("LINE")
@@ -409,26 +524,34 @@ static SETTINGS: &[Setting] = &[
         .flag("max-buffer")
         .group(LIMITS)
         .default("256MiB"),
-    Setting::new("max-answer-spool", Kind::SIZE, "Total disk space for answers to writes that clients read slowly")
-        .group(LIMITS)
-        .default("1GiB"),
+    Setting::new(
+        "max-answer-spool",
+        Kind::SIZE,
+        "Total disk space for buffering the responses to writes while clients read them slowly",
+    )
+    .group(LIMITS)
+    .default("1GiB"),
     Setting::new(
         "max-pending-bytes",
         Kind::SIZE,
-        "Maximum size of undelivered writes; when-full says what happens at the limit",
+        "Maximum total size of pending writes. updates.when-full says what happens at the limit",
     )
     .flag("max-pending-bytes")
     .group(LIMITS)
     .default_note("8GiB; 1GiB in Redis")
     .at_start(),
-    Setting::new("max-keys", Kind::COUNT, "Maximum number of client Idempotency-Keys remembered")
-        .group(LIMITS)
-        .default("5000000")
-        .at_start(),
+    Setting::new(
+        "max-keys",
+        Kind::COUNT,
+        "Maximum number of clients' idempotency keys that the proxy remembers",
+    )
+    .group(LIMITS)
+    .default("5000000")
+    .at_start(),
     Setting::new(
         "body-timeout",
         Kind::WAIT,
-        "How long a request body may stall; it must also average 500 bytes a second",
+        "How long a client may pause while it sends a request body. It must also average 500 bytes a second",
     )
     .flag("body-timeout")
     .group(LIMITS)
@@ -436,40 +559,63 @@ static SETTINGS: &[Setting] = &[
 ];
 
 static NODE: &[Setting] = &[
-    Setting::new("host", Kind::Host, "Name or address"),
-    Setting::new("port", Kind::Integer { min: 1, max: 65535 }, "Port"),
+    Setting::new("host", Kind::Host, "Host name or IP address of the node"),
+    Setting::new("port", Kind::Integer { min: 1, max: 65535 }, "Port of the node"),
     Setting::new(
         "priority",
         Kind::Integer { min: i64::MIN, max: i64::MAX },
-        "Rank: 1 is best, then 2, 3, .., then 0, then -1, -2, ..",
+        "Rank for reads by priority: 1 is best, then 2, 3, ..., then 0, then -1, -2, ...",
     )
     .default("0"),
-    Setting::new("active", Kind::Switch, "Gets reads and writes; in JSON the default is false"),
-    Setting::new("maintenance", Kind::Switch, "No reads, and its writes wait"),
-    Setting::new("tls", Kind::Switch, "Requests to it use https"),
+    Setting::new(
+        "active",
+        Kind::Switch,
+        "Whether the node gets reads and writes. In JSON, the default is false",
+    ),
+    Setting::new(
+        "maintenance",
+        Kind::Switch,
+        "Whether the node is in maintenance: it gets no reads, and its writes wait in its queue",
+    ),
+    Setting::new("tls", Kind::Switch, "Whether the proxy connects to the node with https"),
 ];
 
 const ORDERINGS: Kind = Kind::Choice(&["global", "causal", "path"]);
 
-const METHOD: Setting = Setting::new("method", Kind::Text, "Only this method");
-const PREFIX: Setting = Setting::new("path", Kind::Text, "Only paths that begin with this");
-const PATTERN: Setting =
-    Setting::new("pattern", Kind::Regex, "Only paths that this matches whole, decoded and normalized");
-const QUERY: Setting =
-    Setting::new("query", Kind::Text, "NAME=PATTERN: only if the pattern matches that parameter whole");
-const NOT_QUERY: Setting =
-    Setting::new("not-query", Kind::Text, "NAME=PATTERN: not if the pattern matches that parameter whole");
+const METHOD: Setting = Setting::new("method", Kind::Text, "Match only requests with this method");
+const PREFIX: Setting = Setting::new("path", Kind::Text, "Match only paths that begin with this prefix");
+const PATTERN: Setting = Setting::new(
+    "pattern",
+    Kind::Regex,
+    "Regular expression that must match the whole path, after decoding and normalizing",
+);
+const QUERY: Setting = Setting::new(
+    "query",
+    Kind::Text,
+    "NAME=PATTERN: match only if PATTERN matches the whole value of the query parameter NAME",
+);
+const NOT_QUERY: Setting = Setting::new(
+    "not-query",
+    Kind::Text,
+    "NAME=PATTERN: do not match if PATTERN matches the whole value of the query parameter NAME",
+);
 
 static ORDER: &[Setting] = &[
-    Setting::new("path", Kind::Text, "Applies to this path and those below it"),
+    Setting::new("path", Kind::Text, "Match this path and the paths below it"),
     Setting::new(
         "pattern",
         Kind::Regex,
-        "Only paths that this matches whole; each value of its captures has an order of its own",
+        "Regular expression that must match the whole path. Writes with different captured values are \
+         ordered separately",
     ),
     QUERY,
     NOT_QUERY,
-    Setting::new("ordering", ORDERINGS, "Which of them keep their order").default("global"),
+    Setting::new(
+        "ordering",
+        ORDERINGS,
+        "Which of the matching writes keep their order, as in updates.ordering",
+    )
+    .default("global"),
 ];
 
 static MATCH: &[Setting] = &[METHOD, PREFIX, PATTERN, QUERY, NOT_QUERY];
@@ -480,7 +626,7 @@ static BODY_MATCH: &[Setting] = &[
     PATTERN,
     QUERY,
     NOT_QUERY,
-    Setting::new("parts", Kind::Text, "Regular expression for the parts of the body that count")
+    Setting::new("parts", Kind::Text, "Regular expression that selects the parts of the body to compare")
         .default_note("all of it"),
 ];
 
@@ -490,6 +636,6 @@ static WRITE_MATCH: &[Setting] = &[
     PATTERN,
     QUERY,
     NOT_QUERY,
-    Setting::new("idempotent", Kind::Switch, "Whether applying them twice is harmless")
+    Setting::new("idempotent", Kind::Switch, "Whether it is harmless to apply a matching write twice")
         .default_note("as for other writes"),
 ];

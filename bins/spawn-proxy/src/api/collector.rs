@@ -52,7 +52,12 @@ impl<L: Send + Sync + 'static> Collector for Observer<L> {
             shared.peers.as_ref().map_or(0, |peers| peers.lost.load(Relaxed)),
         )?;
         let max_ids = shared.config.load().translate.limits.ids as u64;
-        single(&mut encoder, "translations_max_ids", "The limit of ids in each node's table", max_ids)?;
+        single(
+            &mut encoder,
+            "translations_max_ids",
+            "Maximum number of ids in each node's translation table",
+            max_ids,
+        )?;
         single(&mut encoder, "buffer_bytes", "Memory used by request bodies", shared.buffer.used())
     }
 }
@@ -84,7 +89,12 @@ fn nodes(encoder: &mut DescriptorEncoder<'_>, rows: &[NodeRow]) -> fmt::Result {
     // Inactive nodes are not checked, so it is not known whether they are up.
     let up =
         |row: &NodeRow| row.entry.node.active.then(|| f64::from(u8::from(row.entry.node_state.is_healthy())));
-    per_node(encoder, ("node_up", "Whether an active node passed its last check and answers"), rows, up)?;
+    per_node(
+        encoder,
+        ("node_up", "Whether an active node passed its last health check and responds"),
+        rows,
+        up,
+    )?;
     per_node(encoder, ("node_active", "Whether the node is active"), rows, |row| {
         flag(row.entry.node.active)
     })?;
@@ -99,7 +109,8 @@ fn nodes(encoder: &mut DescriptorEncoder<'_>, rows: &[NodeRow]) -> fmt::Result {
     };
     let help = "Whether the node differs from the others, and so serves no clients";
     per_node(encoder, ("node_out_of_sync", help), rows, |row| role(row, Role::is_out_of_sync))?;
-    let help = "Whether clients may get the node's answers: it is not out of sync, in doubt or on probation";
+    let help =
+        "Whether clients may get the node's responses: it is not out of sync, in doubt or on probation";
     per_node(encoder, ("node_trusted", help), rows, |row| role(row, Role::is_trusted))?;
     per_node(encoder, ("node_primary", "Whether the node is the primary"), rows, |row| {
         role(row, Role::is_primary)
@@ -121,7 +132,8 @@ fn nodes(encoder: &mut DescriptorEncoder<'_>, rows: &[NodeRow]) -> fmt::Result {
             .map(|lag| lag.as_secs_f64())
     };
     per_node(encoder, ("node_lag_seconds", "Lag of the node, as used for routing reads"), rows, lag)?;
-    let help = "Answers (success) and failed requests by node and kind: get is reads, set is writes other than DELETE";
+    let help =
+        "Requests to the node, by result and kind: get counts reads, and set counts writes other than DELETE";
     let mut metric = encoder.encode_descriptor("node_requests", help, None, MetricType::Counter)?;
     for row in rows {
         let node_state = &row.entry.node_state;
@@ -157,14 +169,18 @@ fn queues(encoder: &mut DescriptorEncoder<'_>, rows: &[NodeRow], now_ms: u64) ->
         |row: &NodeRow| row.queue.as_ref().map(|_| f64::from(u8::from(row.entry.node_state.is_parked())));
     per_node(
         encoder,
-        ("queue_parked", "Whether the node is parked: nothing is kept for it until a sync or a discard"),
+        (
+            "queue_parked",
+            "Whether the node is parked: no writes are kept for it until it is synced or its queue is \
+             discarded",
+        ),
         rows,
         parked,
     )?;
     let limited = |row: &NodeRow| {
         row.queue.as_ref().map(|_| f64::from(u8::from(row.entry.node_state.is_limited_by_order())))
     };
-    let help = "Whether write ordering, not the node, limits delivery";
+    let help = "Whether the node's writes wait for each other because of their order, and not for the node";
     per_node(encoder, ("queue_limited_by_order", help), rows, limited)?;
     per_node(encoder, ("queue_waiting", "Whether the queue waits for the node to be healthy"), rows, waiting)
 }
@@ -182,10 +198,10 @@ fn log(encoder: &mut DescriptorEncoder<'_>, usage: &LogUsage, lost: u64) -> fmt:
     single(encoder, "log_dead_letters", "Dead letters in the log", usage.dead_letters)?;
     let counters = [
         ("log_appends", "Writes appended", usage.appends),
-        ("log_commits", "Commits made durable, one for many appends", usage.commits),
+        ("log_commits", "Durable commits to the log, each of which can hold many writes", usage.commits),
         (
             "divergences",
-            "First answers that differed from another node's to the same write",
+            "Responses to the first attempt at a write that differed from another node's response",
             usage.divergences,
         ),
         (

@@ -9,82 +9,98 @@ pub(super) static SETTINGS: &[Setting] = &[
     Setting::new(
         "updates.on-divergence",
         Kind::Choice(&["out-of-sync", "report"]),
-        "Whether a node that differs serves no more clients, or is only reported",
+        "What to do with a node whose data differs: stop it from serving clients (out-of-sync), or only \
+         report it",
     )
     .group(COMPARING)
     .default("out-of-sync"),
     Setting::new(
         "updates.idempotent",
         Kind::Switch,
-        "Every write is harmless twice, and not only PUT and DELETE",
+        "Declare that it is harmless to apply any write twice. Otherwise the proxy assumes that only of PUT \
+         and DELETE",
     )
     .group(COMPARING),
     Setting::new(
         "updates.compare-fields",
         Kind::Texts,
-        "JSON fields that must be equal on all nodes, as ids must",
+        "JSON fields, besides ids, that must be equal in all nodes' responses to a write",
     )
     .group(COMPARING),
     Setting::new(
         "updates.ignore-fields",
         Kind::Texts,
-        "JSON fields that may differ between nodes; location for the header",
+        "JSON fields that may differ between the nodes' responses. The name location stands for the Location \
+         header",
     )
     .group(COMPARING),
     Setting::new(
         "updates.compare-body",
         Kind::Tables(super::BODY_MATCH),
-        "Writes whose answers must have the same body on all nodes, as they must have the same ids",
+        "Rules for writes whose responses must have the same body on all nodes, and not only the same ids",
     )
     .group(COMPARING),
     Setting::new(
         "reads.safe",
         Kind::Tables(super::MATCH),
-        "GETs without any effect, which the proxy may repeat to find a node that has lost data",
+        "Rules for GET requests that have no side effects. The proxy may repeat them to detect a node that \
+         has lost data",
     )
     .group(COMPARING),
-    Setting::new("heal", Kind::Switch, "Overwrite a node that is out of sync, with clone-command")
-        .flag("heal")
-        .group(COMPARING),
+    Setting::new(
+        "heal",
+        Kind::Switch,
+        "Repair a node that is out of sync automatically, by overwriting its data with clone-command",
+    )
+    .flag("heal")
+    .group(COMPARING),
     Setting::new(
         "translate.fields",
         Kind::Texts,
-        "Fields and headers with generated values, besides ids, tokens and keys",
+        "Fields and headers whose generated values must be translated, besides those named like an id, a \
+         token or a key",
     )
     .group(TRANSLATING),
-    Setting::new("translate.ignore-cookies", Kind::Texts, "Cookies that every node accepts as they are")
-        .group(TRANSLATING),
+    Setting::new(
+        "translate.ignore-cookies",
+        Kind::Texts,
+        "Cookies that need no translation, because every node accepts them",
+    )
+    .group(TRANSLATING),
     Setting::new(
         "translate.stored",
         Kind::Tables(super::MATCH),
-        "Requests that upload a file, or download one by GET: its bytes are never changed",
+        "Rules for requests that upload a file, or download one with GET. The proxy translates nothing \
+         inside such a file",
     )
     .group(TRANSLATING),
     Setting::new(
         "translate.min-length",
         Kind::Integer { min: translate::SHORTEST_TOKEN as i64, max: 256 },
-        "The length of the shortest value that is taken to be generated",
+        "Minimum length of a value that the proxy treats as generated, and translates",
     )
     .group(TRANSLATING)
     .default("12"),
     Setting::new(
         "translate.max-ids",
         Kind::COUNT,
-        "Maximum number of ids for each node; a node that needs more is out of sync",
+        "Maximum number of ids in each node's translation table. A node that needs more is out of sync",
     )
     .group(TRANSLATING)
     .default("5000000"),
     Setting::new(
         "translate.max-cookies",
         Kind::COUNT,
-        "Maximum number of cookies for each node, and of validators; the oldest unused one goes",
+        "Maximum number of cookies, and of validators such as ETags, in each node's table. At the limit, the \
+         oldest unused one is dropped",
     )
     .group(TRANSLATING)
     .default("100000"),
     Setting::new(
         "translate.cookie-age",
         Kind::DURATION,
-        "How long validators are translated; cookies end only by translate.max-cookies",
+        "How long validators such as ETags are translated. It does not apply to cookies, which only \
+         translate.max-cookies limits",
     )
     .group(TRANSLATING)
     .default("720h"),
