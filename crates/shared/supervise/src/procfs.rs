@@ -1,12 +1,15 @@
 //! Processes and their parents, read from `/proc`.
 
 use std::collections::HashSet;
-use std::fs;
+use std::fs::{self, File};
+use std::io::Read;
 
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
 /// Ids that are reused while a chain of parents is read could make it a cycle.
 const MOST_GENERATIONS: usize = 1000;
+/// More than the fields of `/proc/PID/stat` that we use can take.
+const STAT_BYTES: usize = 1024;
 
 /// The fields of `/proc/PID/stat` for one process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +39,13 @@ pub(crate) fn processes() -> Vec<Process> {
 /// One process, while it exists.
 pub(crate) fn process(pid: i32) -> Option<Process> {
     // The kernel takes no memory lock for this file, so only a process stuck inside exec blocks the reader.
-    parse(pid, &fs::read(format!("/proc/{pid}/stat")).ok()?)
+    let mut file = File::open(format!("/proc/{pid}/stat")).ok()?;
+
+    // One call returns the whole line. `fs::read` would make six, since the file has no size, and a runner looks up
+    // all ancestors of each process that opens a file.
+    let mut stat = [0; STAT_BYTES];
+    let length = file.read(&mut stat).ok()?;
+    parse(pid, &stat[..length])
 }
 
 /// The name in the second field can contain anything, even parentheses and spaces, so fields are counted from
@@ -122,6 +131,22 @@ mod tests {
         assert_eq!(pids, [3, 6, 4, 5]);
         assert_eq!(descendants(9, &list).len(), 1);
         assert_eq!(descendants(77, &list), []);
+    }
+
+    #[test]
+    fn looking_a_process_up_takes_one_read() {
+        let reads_so_far = || -> u64 {
+            let counters = fs::read_to_string("/proc/thread-self/io").unwrap();
+            counters.lines().find_map(|line| line.strip_prefix("syscr: ")).unwrap().parse().unwrap()
+        };
+
+        let before = reads_so_far();
+        for _ in 0..100 {
+            assert!(process(std::process::id().cast_signed()).is_some());
+        }
+
+        // Reading the counters counts too.
+        assert!(reads_so_far() - before < 120);
     }
 
     #[test]
