@@ -88,6 +88,15 @@ need_postgres() { has initdb || compgen -G '/usr/lib/postgresql/*/bin/initdb' >/
 
 has() { command -v "$1" >/dev/null; }
 
+# is_among WORD WORD...: whether the first word is one of the others.
+is_among() {
+    local word
+    for word in "${@:2}"; do
+        [ "$word" != "$1" ] || return 0
+    done
+    return 1
+}
+
 # What a build needs beside Rust: a linker, a C compiler for the TLS library's C code, and libzmq, which pkg-config finds.
 need_build_tools() {
     find_cargo

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Output};
 
 use system_tests::{DAEMONS, files, read, root};
 use testkit::{TempDir, binary};
@@ -109,6 +109,58 @@ fn the_package_has_programs_pages_and_completions_but_no_secrets() {
             assert!(missing.is_empty(), "{name}: {shell} lacks {missing:?}");
         }
     }
+}
+
+/// Runs `scripts/package` where only keyrouter has been built.
+fn package_with_keyrouter_built(target: &TempDir, arguments: &[&str]) -> Output {
+    std::os::unix::fs::symlink(binary("keyrouter", "keyrouter"), target.join("keyrouter")).unwrap();
+
+    let mut command = Command::new(root().join("scripts/package"));
+    command.args(arguments).env("MUSTER_BIN", &**target).env("CARGO_TARGET_DIR", &**target);
+    command.env("DPKG_DEB_COMPRESSOR_TYPE", "none").output().unwrap()
+}
+
+#[test]
+fn a_mistyped_daemon_is_refused() {
+    let output = package_with_keyrouter_built(&TempDir::new(), &["keyrouter", "standby"]);
+
+    assert_eq!(output.status.code(), Some(2));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("unknown argument 'standby'"));
+}
+
+#[test]
+fn a_package_of_one_daemon_leaves_the_others_alone() {
+    let target = TempDir::new();
+    let output = package_with_keyrouter_built(&target, &["keyrouter"]);
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+
+    let tree = target.join("package/muster");
+    let names_in = |directory: &str| -> Vec<_> {
+        std::fs::read_dir(tree.join(directory)).unwrap().map(|entry| entry.unwrap().file_name()).collect()
+    };
+    assert_eq!(names_in("usr/bin"), ["keyrouter"]);
+    assert_eq!(names_in("usr/lib/systemd/system"), ["keyrouter.service"]);
+    assert_eq!(names_in("usr/share/muster"), ["keyrouter"]);
+    for script in ["postinst", "prerm", "postrm"] {
+        assert!(text(&tree.join("DEBIAN").join(script)).contains("\ndaemons='keyrouter'\n"), "{script}");
+    }
+
+    let machine = TempDir::new();
+    let enabled = machine.join("etc/systemd/system/multi-user.target.wants");
+    std::fs::create_dir_all(&enabled).unwrap();
+    let upgrade = || {
+        let mut preinst = Command::new(tree.join("DEBIAN/preinst"));
+        preinst.args(["upgrade", "0.4.0-1"]).env("DPKG_ROOT", &*machine).output().unwrap()
+    };
+
+    std::fs::write(enabled.join("keyrouter.service"), read("deploy/systemd/keyrouter.service")).unwrap();
+    assert!(upgrade().status.success());
+
+    let group = read("deploy/systemd/standby-runner@.service");
+    std::fs::write(enabled.join("standby-runner@wiki.service"), group).unwrap();
+    let refused = upgrade();
+    let said = String::from_utf8_lossy(&refused.stderr);
+    assert!(!refused.status.success() && said.contains("standby-runner@wiki.service"), "{said}");
 }
 
 #[test]
