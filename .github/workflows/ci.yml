@@ -66,16 +66,25 @@ jobs:
   packages:
     if: github.ref_type == 'tag'
     needs: [check, advisories]
-    runs-on: ubuntu-24.04
+    strategy:
+      matrix:
+        suite: [bookworm, trixie]
+        architecture: [amd64, arm64]
+    runs-on: ${{ matrix.architecture == 'arm64' && 'ubuntu-24.04-arm' || 'ubuntu-24.04' }}
     timeout-minutes: 120
-    # A package needs a C library that is at least as new as the one that it was built with.
-    container: rust:1.95-bookworm
+    # A package depends on the libraries of the Debian that builds it: bookworm is 12, and trixie is 13.
+    container: rust:1.95-${{ matrix.suite }}
     steps:
       - uses: actions/checkout@v5
-      - run: scripts/release "$GITHUB_REF_NAME" amd64 arm64
+      - run: scripts/release "$GITHUB_REF_NAME"
+      - name: The package installs, and its programs start
+        run: |
+          apt-get update
+          apt-get install -y ./target/dist/muster_*.deb
+          for program in $(dpkg --listfiles muster | grep '^/usr/bin/.'); do "$program" --version; done
       - uses: actions/upload-artifact@v4
         with:
-          name: release
+          name: release-${{ matrix.suite }}-${{ matrix.architecture }}
           path: target/dist
 
   publish:
@@ -87,8 +96,11 @@ jobs:
     steps:
       - uses: actions/download-artifact@v5
         with:
-          name: release
-      - run: gh release create "$GITHUB_REF_NAME" --verify-tag --notes-file NOTES.md muster_*.deb SHA256SUMS
+          pattern: release-*
+      - run: cat release-*/SHA256SUMS >SHA256SUMS
+      - run: >-
+          gh release create "$GITHUB_REF_NAME" --verify-tag --notes-file release-bookworm-amd64/NOTES.md
+          release-*/muster_*.deb SHA256SUMS
         env:
           GH_REPO: ${{ github.repository }}
           GH_TOKEN: ${{ github.token }}
