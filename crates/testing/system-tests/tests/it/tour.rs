@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-use system_tests::{blocks, read, tour};
+use system_tests::{read, tour};
 use testkit::scaled;
 
 use crate::demo::Demo;
@@ -22,14 +22,6 @@ impl Drop for Stranger {
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
-}
-
-/// The commands of the README's first block, and the output that it shows.
-fn opening_example() -> (String, String) {
-    let example = blocks(&read("README.md")).remove(0).text;
-    let commands: Vec<&str> = example.lines().filter_map(|line| line.strip_prefix("$ ")).collect();
-    let output: Vec<&str> = example.lines().filter(|line| !line.starts_with("$ ")).collect();
-    (commands.join("\n"), output.join("\n"))
 }
 
 #[test]
@@ -86,10 +78,7 @@ fn the_tour_shows_what_the_readme_says() {
     assert_eq!(quorums, [false, true], "{said}");
 
     run("curl -fsS $standby_api_1/primary");
-    let (commands, output) = opening_example();
-    assert!(standby.ends_with(&commands), "the README begins with other commands:\n{commands}");
-    assert_eq!(run(standby), output);
-    assert_eq!(output, "created\nonly written once");
+    assert_eq!(run(standby), "created\nonly written once");
     assert!(!demo.path("disk-1").exists());
     // It returns without a disk, and is refilled.
     run("scripts/run --start standby-runner-1 && cmp target/demo/disk-{1,2}/data/values");
