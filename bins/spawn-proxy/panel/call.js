@@ -9,7 +9,7 @@ let login = null;
 /** An error response from the API. */
 export class Refusal extends Error {
   constructor(status, data, retryAfter = null) {
-    super(data.message || `The proxy answered ${status}`);
+    super(data.message || `The proxy responded with ${status}`);
     this.status = status;
     this.info = data.info || "";
     this.data = data;

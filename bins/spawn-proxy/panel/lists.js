@@ -179,9 +179,9 @@ const brief = ({ status, bytes: size, sha256 }) => `${status}, ${bytes(size)}, $
 /** Sends the same read to all nodes, and shows how each answered. */
 async function compare(path) {
   const { equal, results } = await call("POST", "verify", { path });
-  const verdicts = new Map([[true, "The answers are equal"], [false, "The answers differ"]]);
+  const verdicts = new Map([[true, "The responses are equal"], [false, "The responses differ"]]);
   await ask({
-    title: verdicts.get(equal) ?? "Fewer than two answers to compare",
+    title: verdicts.get(equal) ?? "Fewer than two responses to compare",
     paragraphs: [`GET ${path}`],
     list: results.map((row) => `${row.node}: ${row.error ? plainly(row.error, row.node) : brief(row)}${row.behind ? " (behind, not compared)" : ""}`),
     yes: "",
@@ -237,7 +237,7 @@ async function showUpdate(sequence) {
     const item = make("li");
     const badge = make("span", "badge", fate.state);
     badge.dataset.mood = MOODS[fate.state];
-    const status = fate.status === null ? "" : `, answered ${fate.status}`;
+    const status = fate.status === null ? "" : `, responded with ${fate.status}`;
     item.append(make("b", "", node), badge, make("span", "sub", `${many(fate.attempts, "attempt")}${status}`));
     if (fate.error) item.append(make("span", "why", plainly(fate.error, node)));
     return item;

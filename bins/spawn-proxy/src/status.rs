@@ -58,7 +58,7 @@ fn fetch(loaded: &Loaded) -> Result<Value, Failure> {
             Err(Failure::running("the proxy or its leader is of an earlier version, which has no /status"))
         }
         code => Err(Failure::running(format!(
-            "no status ({code}): {}. {}",
+            "cannot get the status (HTTP {code}): {}. {}",
             text(&data["message"]),
             text(&data["info"])
         ))),

@@ -52,7 +52,7 @@ fn counted(level: LevelFilter, traceparent: &'static str) -> u64 {
             span.record("node", "127.0.0.1:8080");
             span.record("attempt", 1);
             let own = span.clone();
-            own.in_scope(|| tracing::debug!(status = 200, "answered"));
+            own.in_scope(|| tracing::debug!(status = 200, "responded"));
             drop((span, own));
             ALLOCATIONS.get() - before
         };

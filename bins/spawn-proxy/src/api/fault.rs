@@ -118,7 +118,7 @@ impl Fault {
     /// 503: the maximum number of event streams is open.
     pub(super) fn too_many_streams(most: usize) -> Self {
         let info = format!("At most {most} event streams can be open at once: close one, or poll the lists");
-        Self::new(StatusCode::SERVICE_UNAVAILABLE, "Too many follow the events", info)
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, "Too many event streams are open", info)
     }
 
     /// 409: the node is inactive, so nothing is sent to it.
@@ -128,7 +128,7 @@ impl Fault {
 
     /// 409 if the node is inactive, 503 if its deliverer was replaced in the meantime.
     pub(super) fn not_idle(error: IdleError, id: &NodeId) -> Self {
-        let moved = "The deliveries to the node have moved";
+        let moved = "The deliveries to the node were interrupted";
         match error {
             IdleError::Inactive => Self::inactive(id),
             IdleError::Interrupted => Self::new(
@@ -170,7 +170,7 @@ impl Fault {
                 format!("Call /nodes/{}/{}/clone/done once the data is copied", id.host(), id.port()),
             ),
             CloneError::Changed(_) => (
-                "The node that was copied got writes since",
+                "The source node got writes during the copy",
                 "The copy is inconsistent and the clone was cancelled: start it again".to_owned(),
             ),
         };
@@ -233,7 +233,7 @@ fn waiting(nodes: &[(NodeId, u64)]) -> Value {
     json!({
         "error": StatusCode::CONFLICT.as_u16(),
         "info": "Wait until they are delivered, set maintenance instead, or repeat the request with ?discard=true to drop them",
-        "message": format!("The change would discard {total} update(s) that wait for {} node(s)", nodes.len()),
+        "message": format!("The change would discard {total} write(s) that wait for {} node(s)", nodes.len()),
         "nodes": list,
         "success": false,
     })
@@ -275,7 +275,7 @@ impl From<ChangeError<Fault>> for Fault {
                 Self::new(StatusCode::CONFLICT, "A translation table prevents the change", error.to_string())
             }
             ChangeError::Store(error) => {
-                let message = "The change could not be kept, so it was not made";
+                let message = "The change could not be stored, so it was not made";
                 let info = format!("Writing the nodes to the data directory failed: {error}");
                 Self::new(StatusCode::INTERNAL_SERVER_ERROR, message, info)
             }

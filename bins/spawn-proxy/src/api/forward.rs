@@ -52,7 +52,7 @@ pub(super) async fn ask_leader(
         }
         if call.changes() || begun.elapsed() > patience {
             let info = "The request may or may not have taken effect: check, and repeat it if needed";
-            return Err(unavailable("The leader did not answer", info.to_owned()));
+            return Err(unavailable("The leader did not respond", info.to_owned()));
         }
         sleep(RETRY_DELAY).await;
     }

@@ -217,7 +217,11 @@ fn changed(plan: &Plan, discarded: u64, busy: Vec<String>) -> Reply {
     };
     if let (false, Value::Object(map)) = (busy.is_empty(), &mut data) {
         map.shift_insert(0, "busy".to_owned(), busy.into());
-        map.insert("warning".to_owned(), "The busy nodes are not quiet: they still work on a write. Repeat the request before you stop or copy them".into());
+        map.insert(
+            "warning".to_owned(),
+            "The busy nodes are still working on a write. Repeat the request before you stop or copy them"
+                .into(),
+        );
     }
     Reply::new(plan.status, Content::Wrapped(data))
 }

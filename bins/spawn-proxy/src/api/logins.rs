@@ -91,7 +91,7 @@ fn fault(denied: Denied) -> Fault {
             wait.as_secs() + u64::from(wait.subsec_nanos() > 0),
         ),
         Denied::Busy => {
-            later(StatusCode::SERVICE_UNAVAILABLE, "Too many log in at this moment", "Try again", 1)
+            later(StatusCode::SERVICE_UNAVAILABLE, "Too many logins are in progress", "Try again", 1)
         }
         // The reason is only logged: the caller is not authenticated.
         Denied::Unavailable(_) => later(

@@ -88,7 +88,7 @@ impl SyncView {
         }
         let message = match state {
             Status::InDoubt => {
-                "It serves no clients until its answer to a write has been compared with another node's"
+                "It serves no clients until its response to a write has been compared with another node's"
             }
             _ if !entry.serves_reads() => return None,
             Status::Probation if newcomer_since.is_some() => {
@@ -99,13 +99,16 @@ impl SyncView {
                 api_path(id)
             ),
             Status::Probation => {
-                "It was away, and serves no clients until it has caught up and agreed with another node"
+                "It was unavailable, and serves no clients until it has caught up and agreed with another \
+                 node"
             }
             Status::Unchecked if !may_have_lost_data => {
-                "It is unchecked, because it alone keeps answering writes with a different body, so reads prefer other nodes. Outside an upgrade, compare its data"
+                "It is unchecked, because it alone keeps responding to writes with a different body, so \
+                 reads prefer other nodes. Unless you are upgrading the nodes, compare its data"
             }
             Status::Unchecked => {
-                "It is unchecked: it was away, and nothing shows that it has kept its data, so reads prefer other nodes"
+                "It is unchecked: it was unavailable, and nothing shows that it has kept its data, so reads \
+                 prefer other nodes"
             }
             Status::InSync | Status::OutOfSync => return None,
         };

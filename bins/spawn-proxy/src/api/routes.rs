@@ -357,13 +357,13 @@ pub(super) const ROUTES: &[Route] = &[
         path: "/divergences",
         options: true,
         resource: Resource::Divergences,
-        verbs: &[get("Writes that nodes answered differently at the first attempt")],
+        verbs: &[get("Writes that got different responses from the nodes at the first attempt")],
     },
     Route {
         path: "/divergences/reads",
         options: true,
         resource: Resource::ReadDivergences,
-        verbs: &[get("Reads that nodes with the same writes answered differently")],
+        verbs: &[get("Reads that got different responses from nodes with the same writes")],
     },
     Route {
         path: "/verify",
@@ -371,7 +371,7 @@ pub(super) const ROUTES: &[Route] = &[
         resource: Resource::Verify,
         verbs: &[Verb {
             method: "POST",
-            does: "GET the path in the JSON body from all active nodes, and compare their answers",
+            does: "GET the path in the JSON body from all active nodes, and compare their responses",
             query: &[],
         }],
     },

@@ -104,7 +104,7 @@ fn node(entry: &NodeEntry, queue: Option<&QueueView>, clone_detail: Option<Strin
     let Some(queue) = queue else { return part(false, "inactive", clone_detail.unwrap_or_default()) };
     let sync = queue.sync.as_ref();
     let backlog =
-        format!("{} write(s) wait, the oldest for {:.0} s now", queue.pending, queue.oldest_seconds);
+        format!("{} write(s) are pending, the oldest for {:.0} s", queue.pending, queue.oldest_seconds);
     let message = sync.map(|sync| match sync.next_step() {
         Some(next) => format!("{}. {next}", sync.message),
         None => sync.message.clone(),
@@ -153,12 +153,14 @@ impl Counts {
             Ack::First | Ack::Queued => all.clamp(2, 3),
         };
         if good < needed {
-            return Some(format!("{good} node(s) serve clients and keep up, and it takes {needed}"));
+            return Some(format!("{good} node(s) serve clients and keep up, but {needed} are needed"));
         }
 
         (checked < 2).then(|| {
             format!(
-                "{checked} node(s) are known to have their data, and it takes 2. Set health-check.state-url, or compare the unchecked nodes yourself and POST /nodes/HOST/PORT/in-sync"
+                "{checked} node(s) are known to have their data, but 2 are needed. Set \
+                 health-check.state-url, or compare the unchecked nodes yourself and POST \
+                 /nodes/HOST/PORT/in-sync"
             )
         })
     }
@@ -231,7 +233,7 @@ async fn redis(peers: Option<&LeaderClient>) -> Section {
         Ok(redundancy) => redundancy,
         Err(detail) => {
             let part = Part { kind: "redis", name: "-".to_owned(), ok: false, state: "unreachable", detail };
-            return (vec![part], Some("Redis does not answer".to_owned()));
+            return (vec![part], Some("Redis does not respond".to_owned()));
         }
     };
     let parts = redundancy.members.into_iter().map(|member| {

@@ -147,13 +147,13 @@ mod tests {
             target: "/a".into(),
             attempts: 12,
             status: 503,
-            error: "answered 503".into(),
+            error: "responded with 503".into(),
             since_ms: 0,
             overtaken: None,
         };
         let want = concat!(
             r#"{"node":"[::1]:80","sequence":3,"id":"k","method":"DELETE","path":"/a","attempts":12,"#,
-            r#""status":503,"error":"answered 503","since":"1970-01-01T00:00:00.000Z"}"#
+            r#""status":503,"error":"responded with 503","since":"1970-01-01T00:00:00.000Z"}"#
         );
         assert_eq!(serde_json::to_string(&DeadLetterView::from(letter)).unwrap(), want);
     }

@@ -200,7 +200,7 @@ impl Auth {
 fn too_late(config: &AuthConfig) -> Denied {
     match &config.method {
         LoginMethod::Directory(directory) => Denied::Unavailable(format!(
-            "{} did not answer within {:?} (auth.timeout)",
+            "{} did not respond within {:?} (auth.timeout)",
             directory.config.url, config.timeout
         )),
         _ => Denied::Busy,

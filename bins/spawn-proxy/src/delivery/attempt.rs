@@ -142,7 +142,7 @@ impl Attempt {
                 self.refused(large_refusal.unwrap_or_else(|| receiver.take_answer().0), sent_before).await
             }
         } else if receiver.ending == Ending::BrokeOff && self.is_worth_repeating() {
-            let (node, reason) = (node_state.id.clone(), format!("its answer ({status}) broke off"));
+            let (node, reason) = (node_state.id.clone(), format!("its response ({status}) broke off"));
             self.unanswered(
                 &ExchangeError::Broken { node, reason, status: None, is_malformed: false },
                 sent_before,
@@ -200,7 +200,11 @@ impl Attempt {
         // A full disk must not stop deliveries: they are what lets the log free space.
         if let Err(error) = written.await {
             self.shared().hints.once("unrecorded deliveries", || {
-                tracing::error!(%error, "deliveries go on unrecorded: a crash now would repeat them without notice");
+                tracing::error!(
+                    %error,
+                    "cannot record deliveries in the log, delivering anyway: a crash now would repeat them \
+                     without notice"
+                );
             });
         }
         sent_before

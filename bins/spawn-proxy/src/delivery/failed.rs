@@ -40,7 +40,7 @@ impl Attempt {
         let backoff = self.config.writes.delivery.backoff;
         let retry_after = retry::retry_after(&answer.headers, SystemTime::now(), self.ordering, backoff);
         let (status, answer) = (answer.status, Arc::new(answer));
-        let error = format!("{} answered {status}", self.node_state.id);
+        let error = format!("{} responded with {status}", self.node_state.id);
         let decision = self.record_failure(status.as_u16(), error.clone(), Some(answer.clone())).await;
         let outcome = if decision == Some(Decision::Reject)
             && self

@@ -23,9 +23,11 @@ impl Attempt {
         let has_fields = |kind| matches!(Content::of(kind), Some(Content::Json | Content::Xml));
         if body.is_none() && headers.get("content-type").is_none_or(has_fields) {
             self.warn_once(if headers.has("content-encoding") {
-                "cannot learn ids from a compressed answer: if the nodes generate any, turn off their compression, or"
+                "cannot learn ids from a compressed response: if the nodes generate any, turn off their \
+                 compression, or"
             } else {
-                "cannot learn ids from an answer that is too large (over 1 MiB) or incomplete: if the nodes generate any, write in smaller batches, or"
+                "cannot learn ids from a response that is too large (over 1 MiB) or incomplete: if the nodes \
+                 generate any, write in smaller batches, or"
             });
         }
         Answer { headers: headers.iter().collect(), body: body.unwrap_or_default() }
@@ -116,10 +118,17 @@ impl Attempt {
 
     fn warn_of(&self, comparison: Comparison) {
         if comparison.has_unmatched {
-            self.warn_once("cannot pair the ids in an answer, because its items differ between nodes or cannot be told apart: add fields that may differ to updates.ignore-fields, create one item with each write, or");
+            self.warn_once(
+                "cannot pair the ids in a response, because its items differ between nodes or cannot be told \
+                 apart: add fields that may differ to updates.ignore-fields, create one item with each \
+                 write, or",
+            );
         }
         if comparison.has_unselectable {
-            self.warn_once("each node generates its own value in an answer, and no setting can translate it: if clients send it back,");
+            self.warn_once(
+                "each node generates its own value in a response, and no setting can translate it: if \
+                 clients send it back,",
+            );
         }
         for field in comparison.unlisted {
             self.shared().hints.once(&format!("field {field}"), || {

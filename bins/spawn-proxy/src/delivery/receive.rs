@@ -153,7 +153,10 @@ impl Receiver {
                 let keeps_coming = is_stream || last_heard.elapsed() < longest / 2;
                 if keeps_coming && began.elapsed() >= longest || is_stream && is_abandoned(has_reader) {
                     return shared.hints.once("endless answer", || {
-                        tracing::warn!("the answer to a write did not end, and later writes had to wait for it: if the request only subscribes to something, add it to reads.match");
+                        tracing::warn!(
+                            "the response to a write did not end, and later writes had to wait for it: if \
+                             the request only subscribes to something, add it to reads.match"
+                        );
                     });
                 } else if began.elapsed() >= longest * TIMEOUTS_UNTIL_CUT {
                     self.cut_off(shared);
@@ -165,7 +168,11 @@ impl Receiver {
 
     fn cut_off(&mut self, shared: &Shared) {
         shared.metrics.answers_cut.inc();
-        tracing::warn!(node = %self.node, "the answer to a write does not end, and is cut off: if the node was still working, raise updates.timeout");
+        tracing::warn!(
+            node = %self.node,
+            "the response to a write does not end, and is cut off: if the node was still working, raise \
+             updates.timeout"
+        );
         (self.body, self.ending, self.error) = (None, Ending::BrokeOff, Some(io::ErrorKind::TimedOut.into()));
     }
 

@@ -69,7 +69,7 @@ impl Relay {
         };
         let Err(error) = sent else { return Some(self) };
         if !self.client.is_closed() {
-            tracing::warn!(%error, "a client reads the answer to its write too slowly, and is cut off");
+            tracing::warn!(%error, "a client reads the response to its write too slowly, and is cut off");
         }
         self.spool.take().inspect(|spool| spool.reader.abort());
         tokio::task::spawn_local(self.end(Err(error)));

@@ -51,7 +51,10 @@ impl Attempt {
             Ok(answer) => Ok(Receiver::new(answer, &self.node_state, translation)),
             // The status decides the outcome even if the rest of the answer cannot be read.
             Err(ExchangeError::Broken { status: Some(status), reason, is_malformed, .. }) => {
-                tracing::warn!(node = %self.node_state.id, sequence = %self.write.sequence, %status, reason, "the rest of an answer cannot be read");
+                tracing::warn!(
+                    node = %self.node_state.id, sequence = %self.write.sequence, %status, reason,
+                    "the rest of a response cannot be read"
+                );
                 Ok(Receiver::of_status(
                     &self.node_state,
                     status,

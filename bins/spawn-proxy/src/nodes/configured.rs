@@ -108,7 +108,11 @@ impl Nodes {
                     }
                     waited_for.iter().for_each(|id| drain::log_left(id, editor.leaves(id)));
                     editor.stored.removed().for_each(|node| {
-                        tracing::warn!(%node, "node is configured, but the stored list lacks it, after a change through the API or at another proxy: PUT it to use it");
+                        tracing::warn!(
+                            %node,
+                            "node is configured, but the stored list lacks it because of a change through \
+                             the API or at another proxy: to use it, add it with PUT /nodes/HOST/PORT"
+                        );
                     });
                     return Ok(());
                 }

@@ -135,7 +135,7 @@ async fn check(node_state: &NodeState, config: &HealthConfig) -> Result<(), Chec
             Ok(())
         } else {
             Err(CheckFailure {
-                error: format!("the answer does not match '{regexp}'"),
+                error: format!("the response does not match '{regexp}'"),
                 status: Some(answer.head.status),
             })
         }
@@ -149,7 +149,7 @@ async fn check(node_state: &NodeState, config: &HealthConfig) -> Result<(), Chec
         pool.close().await;
     }));
     verdict.unwrap_or_else(|_| {
-        Err(CheckFailure::no_response(format!("no complete answer within {:?}", config.timeout)))
+        Err(CheckFailure::no_response(format!("no complete response within {:?}", config.timeout)))
     })
 }
 
@@ -160,7 +160,7 @@ fn check_status(status: StatusCode, strict: bool) -> Result<(), CheckFailure> {
         return Ok(());
     }
 
-    Err(CheckFailure { error: format!("answered {status}"), status: Some(status) })
+    Err(CheckFailure { error: format!("responded with {status}"), status: Some(status) })
 }
 
 /// Resolves the name of a node periodically, so that pools close connections to addresses that it no longer

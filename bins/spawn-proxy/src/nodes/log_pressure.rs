@@ -144,7 +144,8 @@ impl Nodes {
         match self.park(&blocking.id).await {
             Ok(discarded) => {
                 tracing::error!(node = %blocking.id, discarded, bytes = blocking.bytes,
-                    "the node blocked the full log and is parked: it gets neither writes nor reads until it is synced or its queue is discarded");
+                    "the node's queue filled the log, so the node is parked: it gets neither writes nor \
+                     reads until it is synced or its queue is discarded");
                 true
             }
             Err(error) => {

@@ -138,7 +138,7 @@ pub enum IdleError {
     Inactive,
     /// The deliveries to the node ended while the job ran, or repeatedly before it
     /// began.
-    #[error("the deliveries to the node have moved")]
+    #[error("the deliveries to the node were interrupted")]
     Interrupted,
 }
 

@@ -26,7 +26,7 @@ use crate::upstream::scratch;
 
 /// The size of a string in Redis.
 const MAX_BODY: u64 = 512 << 20;
-const NOT_TAKEN: &str = "The update was not taken, and no node got it";
+const NOT_TAKEN: &str = "The write was not stored, and no node got it";
 
 /// Has the leader store and answer a write, whose headers are prepared for the nodes.
 ///
@@ -71,7 +71,7 @@ pub(super) async fn write<L>(
             return Ok(answer);
         }
         if first_break.get_or_insert_with(Instant::now).elapsed() > patience {
-            break "no leader has answered".to_owned();
+            break "no leader has responded".to_owned();
         }
         if let Call::Write(write) = &mut call.what {
             write.since = tail;
@@ -84,7 +84,7 @@ pub(super) async fn write<L>(
     };
     Err(Refusal::new(
         StatusCode::GATEWAY_TIMEOUT,
-        "It is not known whether the update was taken",
+        "It is not known whether the write was stored",
         format!("{advice}. {why}"),
     ))
 }

@@ -23,7 +23,7 @@ pub(super) fn requested(fields: &Fields) -> Result<Option<Sequence>, Refusal> {
     match number.filter(|_| values.next().is_none()) {
         Some(number) => Ok(Some(Sequence(number))),
         None => {
-            let info = "Send it once, with the Spawn-Sequence from the answer to a write";
+            let info = "Send it once, with the Spawn-Sequence from the response to a write";
             Err(Refusal::new(StatusCode::BAD_REQUEST, "The Spawn-Min-Sequence cannot be used", info)
                 .closing())
         }

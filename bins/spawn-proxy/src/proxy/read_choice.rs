@@ -245,11 +245,11 @@ impl<'a, L> ReadChoice<'a, L> {
     fn unavailable(&self, has_waited: bool) -> Refusal {
         match self.min_sequence {
             Some(least) => Refusal::unavailable(
-                format!("No usable node has applied update {least}"),
+                format!("No usable node has applied write {least}"),
                 "Try again, or read without Spawn-Min-Sequence; /queues in the API shows each node's progress",
             ),
             None if has_waited => Refusal::unavailable(
-                "No usable node has all writes that were answered",
+                "No usable node has all acknowledged writes",
                 "Try again; /queues in the API shows each node's progress",
             ),
             None => Refusal::unavailable(

@@ -184,7 +184,7 @@ async fn translated(
         return Err(Refusal::new(
             StatusCode::BAD_GATEWAY,
             "The node broke the connection",
-            "Its answer is incomplete",
+            "Its response is incomplete",
         ));
     };
     Ok(ClientBody::Whole(Some(translation.body(Direction::ToClient, fields, &whole.to_bytes()))))
@@ -218,7 +218,7 @@ fn classify_failure(
                 node_state.ask_for_check();
             }
             (
-                Refusal::new(StatusCode::GATEWAY_TIMEOUT, "The node did not answer in time", info),
+                Refusal::new(StatusCode::GATEWAY_TIMEOUT, "The node did not respond in time", info),
                 connecting && replayable,
             )
         }

@@ -116,7 +116,7 @@ enum Work<W> {
 
 fn respond<L>(worker: &Worker<L>, answered: Result<Answer, Refusal>) -> Answer {
     if let Ok(answer) = &answered {
-        tracing::debug!(status = answer.head.status.as_u16(), "answered");
+        tracing::debug!(status = answer.head.status.as_u16(), "responded");
     }
     answered.unwrap_or_else(|refusal| {
         worker.shared.metrics.refused.inc();
@@ -164,7 +164,7 @@ async fn read<L: 'static>(
 ) -> Result<Answer, Refusal> {
     let head = &mut request.head;
     if class.is_none() {
-        let message = format!("The method {} is neither a read nor an update", head.method);
+        let message = format!("The method {} is neither a read nor a write", head.method);
         let info = "Add it to reads.methods or to updates.methods in the configuration";
         worker.shared.hints.once(head.method.as_str(), || tracing::warn!(method = %head.method, "a client uses a method that is refused: add it to reads.methods or to updates.methods"));
         return Err(Refusal::new(StatusCode::NOT_IMPLEMENTED, message, info).closing());

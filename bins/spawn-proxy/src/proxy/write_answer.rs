@@ -62,7 +62,7 @@ impl StoredWrite {
             (None, None) if !self.takes_202 => self.refused(
                 shared,
                 StatusCode::GATEWAY_TIMEOUT,
-                "The update is stored, but its outcome is not known",
+                "The write is stored, but its outcome is not known",
             ),
             (answer, _) => {
                 answer.as_deref().and_then(to_client).unwrap_or_else(|| self.accepted(shared, &[]))
@@ -97,7 +97,7 @@ impl StoredWrite {
                 return self.refused(
                     shared,
                     StatusCode::GATEWAY_TIMEOUT,
-                    "The update is stored, but its outcome is not known",
+                    "The write is stored, but its outcome is not known",
                 );
             }
         };
@@ -119,7 +119,7 @@ impl StoredWrite {
             None => self.refused(
                 shared,
                 StatusCode::BAD_GATEWAY,
-                "The node's answer to the update cannot be read",
+                "The node's response to the write cannot be read",
             ),
         }
     }

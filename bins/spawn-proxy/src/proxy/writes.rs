@@ -62,7 +62,7 @@ pub async fn store(
             shared.log.find(&id, since).await.map_err(|error| {
                 Refusal::new(
                     StatusCode::GATEWAY_TIMEOUT,
-                    "It is not known whether the update was taken",
+                    "It is not known whether the write was stored",
                     error.to_string(),
                 )
             })?
@@ -93,7 +93,7 @@ pub async fn store(
         && !Box::pin(shared.table.load_full().has_node_returned(&[])).await
     {
         let info = "No node can be primary: each is inactive, in maintenance, out of sync or down";
-        return Err(Refusal::unavailable("The update was not taken, and no node got it", info).closing());
+        return Err(Refusal::unavailable("The write was not stored, and no node got it", info).closing());
     }
     let mut reserved = shared.buffer.reserve();
     let received = receive(nodes, &config, body, own_key, &mut reserved).await?;
@@ -123,7 +123,7 @@ pub async fn store(
                 StatusCode::UNPROCESSABLE_ENTITY,
                 "This Idempotency-Key was used with another body",
                 "The first request had another body or other credentials. Repeat it unchanged to get its \
-                     answer; a new key makes a new write",
+                 response, or use a new key for a new write",
             ));
         }
     };
@@ -275,11 +275,11 @@ async fn spool_part(nodes: &Nodes, spool: &mut dyn Spool, chunk: Bytes, length: 
 
 /// The error for a write of about `size` bytes that was not stored.
 fn not_appended(error: AppendError, size: u64) -> Refusal {
-    let refusal = Refusal::unavailable("The update was not taken, and no node got it", error.to_string());
+    let refusal = Refusal::unavailable("The write was not stored, and no node got it", error.to_string());
     match error {
         AppendError::Full { limit, .. } if size > limit => Refusal::new(
             StatusCode::PAYLOAD_TOO_LARGE,
-            "The update is larger than the log, and no node got it",
+            "The write is larger than the log, and no node got it",
             format!("It has {size} bytes; pending writes are limited to {limit} (max-pending-bytes)"),
         )
         .closing(),

@@ -129,7 +129,7 @@ impl Configured {
             Some((REFUSED, Some(reason), _)) => return Err(ApplyError::Refused(reason)),
             Some((_, Some(reason), _)) => return Err(ApplyError::Failed(reason)),
             Some((_, None, list)) => StoredNodes::from_json(&list).map_err(ApplyError::Failed)?,
-            None => return Err(ApplyError::Failed("the leader did not answer: reload again".to_owned())),
+            None => return Err(ApplyError::Failed("the leader did not respond: reload again".to_owned())),
         };
 
         let copy = StoredNodes { configured: request.configured.clone(), ..list };

@@ -104,7 +104,11 @@ impl Follower {
         let own = WriteSettings::of(&self.shared.config.load());
         // No refusal, because a change of settings has to begin at some proxy.
         if let Some(theirs) = settings.filter(|theirs| *theirs != own && settings != before.settings) {
-            tracing::error!(%own, leader = %theirs, "this proxy has other settings than the leader, so the nodes may come to differ at a takeover: give all proxies the same");
+            tracing::error!(
+                %own, leader = %theirs,
+                "this proxy has other settings than the leader, so the nodes may diverge after a takeover: \
+                 give all proxies the same settings"
+            );
         }
         self.apply(&mut state);
     }

@@ -208,7 +208,10 @@ impl Candidate {
             tracing::warn!(term = term.number(), "the lease has run out: deliveries wait for Redis");
             term.until_lapsed(false).await;
             self.peers.leads.store(true, SeqCst);
-            tracing::info!(term = term.number(), "Redis is back with the whole log, and this proxy leads on");
+            tracing::info!(
+                term = term.number(),
+                "Redis is back with the whole log, and this proxy still leads"
+            );
         }
     }
 

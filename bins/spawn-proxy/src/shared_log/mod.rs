@@ -119,7 +119,7 @@ impl SharedLog {
         let review = move || {
             let lost = match peers.lost.load(SeqCst) {
                 0 => String::new(),
-                lost => format!("; Redis has lost {lost} update(s) that it had acknowledged"),
+                lost => format!("; Redis has lost {lost} write(s) that it had acknowledged"),
             };
             let leads = if peers.leads.load(SeqCst) { ", and this proxy leads" } else { "" };
             match &*peers.leader.borrow() {

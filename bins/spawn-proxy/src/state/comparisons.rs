@@ -79,7 +79,7 @@ impl Comparisons {
                 nodes = nodes.join(" "),
                 method,
                 target = common::mask_target(path),
-                "nodes answered this read differently"
+                "nodes responded differently to this read"
             );
         }
         while found.len() >= MAX_KEPT {

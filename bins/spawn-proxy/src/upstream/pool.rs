@@ -72,7 +72,7 @@ pub enum ExchangeError {
     #[error("the request's body ended early: {0}")]
     Body(String),
     /// No answer in time.
-    #[error("{node} gave no answer within {after:?}")]
+    #[error("{node} did not respond within {after:?}")]
     TimedOut {
         /// The node.
         node: NodeId,
@@ -446,7 +446,7 @@ impl Body for NodeBody {
         }
         match &frame {
             Poll::Ready(Some(Err(error))) => {
-                tracing::warn!(node = %self.home.node, %error, "the rest of an answer cannot be read");
+                tracing::warn!(node = %self.home.node, %error, "the rest of a response cannot be read");
                 self.upstream = None;
             }
             Poll::Ready(_) => self.release(),

@@ -137,9 +137,9 @@ async fn ask_one(
             translation.translator(Direction::ToClient, &answer.head.fields)
         });
         let read = summarize(answer, translator, &config.verify.headers).await;
-        read.map_err(|error| format!("{} sent an incomplete answer: {error}", node_state.id))
+        read.map_err(|error| format!("{} sent an incomplete response: {error}", node_state.id))
     };
-    let late = |_| Err(format!("{} gave no complete answer within {LONGEST:?}", node_state.id));
+    let late = |_| Err(format!("{} sent no complete response within {LONGEST:?}", node_state.id));
     tokio::time::timeout(LONGEST, answer).await.unwrap_or_else(late)
 }
 

@@ -40,7 +40,10 @@ async fn serves_and_is_repaired(proxy: &Proxy, nodes: &[RecorderNode]) {
     assert_eq!(proxy.get("/post").await.status, 200);
     eventually("the API to show the failing checks", SOON, async || {
         let listed = proxy.results("/nodes").await;
-        listed.iter().all(|node| node["check_error"] == "answered 500 Internal Server Error").then_some(())
+        listed
+            .iter()
+            .all(|node| node["check_error"] == "responded with 500 Internal Server Error")
+            .then_some(())
     })
     .await;
     assert_eq!(proxy.api("/status").await["data"]["parts"][0]["state"], "unhealthy");

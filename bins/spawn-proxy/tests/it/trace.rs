@@ -136,11 +136,11 @@ async fn at_level_debug_the_log_has_a_span_of_each_request_and_delivery() {
         })
         .await
     };
-    let read = line("answered", Some("GET")).await;
+    let read = line("responded", Some("GET")).await;
     assert_eq!((&read["status"], &read["span"]["name"]), (&200.into(), &"request".into()));
     assert_eq!((&read["span"]["node"], &read["span"]["attempt"]), (&own.clone().into(), &1.into()));
     assert_eq!(read["span"]["target"], "/kv/a?q=***");
-    let write = line("answered", Some("PUT")).await;
+    let write = line("responded", Some("PUT")).await;
     assert_eq!((&write["span"]["node"], &write["span"]["sequence"]), (&own.clone().into(), &1.into()));
     let delivery = line("delivered", None).await;
     assert_eq!(delivery["span"]["name"], "delivery");

@@ -81,7 +81,7 @@ async fn equal_answers_are_counted_and_others_listed_with_both_hashes() {
     assert_eq!(headers["answers"][nodes[1].addr().to_string()]["headers"], json!({ "x-kind": "b" }));
     proxy.process.logs("/headers").await;
     let log = proxy.process.log();
-    assert_eq!(log.iter().filter(|line| line.contains("answered this read differently")).count(), 2);
+    assert_eq!(log.iter().filter(|line| line.contains("responded differently to this read")).count(), 2);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

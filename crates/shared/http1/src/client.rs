@@ -26,7 +26,7 @@ const LIMITS: HeadLimits = HeadLimits { bytes: 256 * 1024, fields: MOST_FIELDS }
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// The connection was closed before the response head arrived.
-    #[error("the connection was closed before an answer arrived")]
+    #[error("the connection was closed before a response arrived")]
     Closed,
     /// The connection broke.
     #[error(transparent)]

@@ -90,7 +90,7 @@ impl Deployment<'_> {
 
     fn replica_problem(&self, address: &str, lag: Option<u64>) -> Option<String> {
         match lag {
-            None => Some("it is being filled".to_owned()),
+            None => Some("it is still copying the master's data".to_owned()),
             Some(lag) if lag > MAX_LAG_SECONDS => Some(format!("it has been silent for {lag} s")),
             Some(_) => self.promotion_problem(address),
         }
@@ -152,7 +152,11 @@ impl Deployment<'_> {
 
     fn obstacle(&self, members: &[Member], needed: usize) -> Option<String> {
         if self.reports.is_empty() {
-            return Some("Redis may be lost with acknowledged writes. Run three with Sentinel, and set `sentinel=NAME&replicas=1` in --log".to_owned());
+            return Some(
+                "losing Redis may lose acknowledged writes. Run three Redis servers with Sentinel, and set \
+                 `sentinel=NAME&replicas=1` in --log"
+                    .to_owned(),
+            );
         }
         if self.survey.master_problem.is_some() {
             return Some("the master of Redis has a wrong setting".to_owned());
@@ -167,7 +171,7 @@ impl Deployment<'_> {
         let needed = self.replicas_per_write(needed);
         if replicas <= needed {
             return Some(format!(
-                "Redis has {replicas} replica(s) that follow it, and needs {} to go on without one",
+                "Redis has {replicas} replica(s) that follow it, and needs {} to go on after losing one",
                 needed + 1
             ));
         }
@@ -176,7 +180,8 @@ impl Deployment<'_> {
         let votes = self.valid_reports().map(|report| report.votes).max().unwrap_or(1);
         if voters <= votes {
             return Some(format!(
-                "{voters} of the Sentinels in --log are ready, and it takes {} to fail over without one",
+                "{voters} of the Sentinels in --log are ready, but {} are needed to fail over after losing \
+                 one",
                 votes + 1
             ));
         }

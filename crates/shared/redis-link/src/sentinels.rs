@@ -106,7 +106,7 @@ impl Sentinels {
         let report =
             |heard: &Option<Heard>| match heard.as_ref().filter(|heard| heard.asked.elapsed() < FRESH) {
                 Some(heard) => heard.report.clone().ok_or("it does not allow SENTINEL MASTER"),
-                None => Err("it does not answer"),
+                None => Err("it does not respond"),
             };
         self.lock().iter().map(report).collect()
     }

@@ -138,50 +138,69 @@ impl Finding {
         let (other, theirs) = self.other.as_ref().map_or(("", 0), |(node, status)| (node, *status));
 
         match self.reason {
-            Reason::Status => format!("It answered write {write} with {status}, and {other} with {theirs}"),
+            Reason::Status => {
+                format!("It responded to write {write} with {status}, and {other} with {theirs}")
+            }
             Reason::Ids if self.is_counter_lower == Some(true) => {
-                format!("Its answer to write {write} has a lower id than that of {other}, so it seems to lack data")
+                format!(
+                    "Its response to write {write} has a lower id than that of {other}, so it seems to lack \
+                     data"
+                )
             }
             Reason::Ids => {
-                format!("Its answer to write {write} has another id or Location than that of {other}")
+                format!("Its response to write {write} has a different id or Location than that of {other}")
             }
             Reason::Body if self.sequence.is_none() => {
-                "It alone answers a verified read with a different body".to_owned()
+                "It alone responds to a verified read with a different body".to_owned()
             }
-            Reason::Body => format!("Its answer to write {write} has a different body than that of {other}"),
+            Reason::Body => {
+                format!("Its response to write {write} has a different body than that of {other}")
+            }
             Reason::DeadLetter => format!("Write {write} is a dead letter here, and {other} accepted it"),
             Reason::Repeated if status == theirs => {
                 format!(
-                    "It may have applied write {write} twice: its answer has another id or other content than that of {other}"
+                    "It may have applied write {write} twice: its response has a different id or different \
+                     content than that of {other}"
                 )
             }
             Reason::Repeated => format!(
-                "It may have applied write {write} twice: its answer ({status}) is not that of {other} ({theirs})"
+                "It may have applied write {write} twice: its response ({status}) differs from that of \
+                 {other} ({theirs})"
             ),
             Reason::Unproven => format!(
-                "It may have applied write {write} twice, and its answer ({status}) shows neither way"
+                "It may have applied write {write} twice, and its response ({status}) does not show whether \
+                 it did"
             ),
             Reason::BrokeOff => {
-                format!("Its answer to write {write} broke off, while that of {other} ended in order")
+                format!("Its response to write {write} broke off, while that of {other} was complete")
             }
             Reason::Rejected => format!("It may have applied write {write}, which was rejected"),
             Reason::Data if status < 300 => {
                 format!("It lacks the last version of a resource, which {other} has: it has lost data")
             }
             Reason::Data => {
-                format!("It answers a recent read with {status}, and {other} with {theirs}: it has lost data")
+                format!(
+                    "It responds to a recent read with {status}, and {other} with {theirs}: it has lost data"
+                )
             }
             Reason::State => {
-                format!("Its health-check.state-url differs from that of {other}, with the same writes")
+                format!(
+                    "Its health-check.state-url differs from that of {other}, although both have the same \
+                     writes"
+                )
             }
             Reason::Lost if self.sequence.is_none() => {
                 "It was out of sync when Redis lost the end of the log".to_owned()
             }
             Reason::Lost => format!("It lacks write {write}, which another node has and Redis has lost"),
             Reason::Missed if write == 1 => {
-                "Nothing is known of its data: it is new, was listed under another address, left before the first write, or a clone to it did not finish".to_owned()
+                "Nothing is known of its data: it is new, was listed under another address, left before the \
+                 first write, or a clone to it did not finish"
+                    .to_owned()
             }
-            Reason::Missed => format!("It was inactive or not in the list of nodes, and has missed the writes from {write} on"),
+            Reason::Missed => format!(
+                "It was inactive or not in the list of nodes, and has missed the writes from {write} on"
+            ),
             Reason::TableFull => format!("Its table of ids was full at write {write}"),
         }
     }

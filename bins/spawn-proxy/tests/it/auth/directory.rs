@@ -168,7 +168,7 @@ async fn an_unreachable_directory_is_503_and_ends_no_login() {
         );
         directory.process().kill9();
     }
-    proxy.process.logs("did not answer within 5s").await;
+    proxy.process.logs("did not respond within 5s").await;
     assert_eq!(get_with(&proxy, "/nodes", &token).await.status, 200);
     directory.restart().await;
     login(&proxy, ("alice", "wonderland")).await;

@@ -36,8 +36,8 @@ async fn node() -> SocketAddr {
 #[tokio::test]
 async fn what_cannot_be_learnt_is_said_once() {
     for (path, problem, advice) in [
-        ("/large", "answer that is too large", "standby-runner"),
-        ("/compressed", "a compressed answer", "standby-runner"),
+        ("/large", "response that is too large", "standby-runner"),
+        ("/compressed", "a compressed response", "standby-runner"),
         ("/uri", "content_uri", "translate.fields"),
         ("/unnamed", "no setting can translate", "standby-runner"),
         ("/list", "cannot be told apart", "standby-runner"),

@@ -26,7 +26,7 @@ async fn a_dead_letter_is_tried_again_by_a_click() {
     let letter = proxy.results("/dead-letters").await.remove(0);
     assert!(letter["attempts"].as_u64() >= Some(3), "{letter}");
     let row = panel.browser.sees("#letter-rows", "PUT /poison").await;
-    assert!(row.contains("answered 500") && row.contains(&sick.addr().to_string()), "{row}");
+    assert!(row.contains("responded with 500") && row.contains(&sick.addr().to_string()), "{row}");
     assert!(row.contains(&letter["attempts"].to_string()), "{row}");
     let lines = "return ['Node', 'Since'].map(label => { const text = document.createRange(); \
                  text.selectNodeContents(document.querySelector(`#letter-rows [data-label=${label}]`)); \
@@ -105,7 +105,7 @@ async fn an_overtaken_dead_letter_is_sent_only_after_a_second_confirmation_and_d
     let row = panel.browser.sees("#divergence-rows", "PUT /odd").await;
     assert!(row.contains(&format!("{} 404", sick.addr())), "{row}");
     panel.browser.click("#divergence-rows .name").await;
-    panel.browser.sees("#update .fates", "answered 404").await;
+    panel.browser.sees("#update .fates", "responded with 404").await;
     panel.assert_clean(&[409]).await;
 }
 
@@ -146,11 +146,11 @@ async fn a_path_is_compared_on_all_nodes_and_a_difference_is_listed() {
         )
     };
     panel.browser.run(&compare("/same")).await;
-    panel.browser.sees("#ask", "The answers are equal").await;
+    panel.browser.sees("#ask", "The responses are equal").await;
     panel.browser.click("#ask-no").await;
     panel.browser.sees_no("#ask").await;
     panel.browser.run(&compare("/odd")).await;
-    panel.browser.sees("#ask", "The answers differ").await;
+    panel.browser.sees("#ask", "The responses differ").await;
     panel.browser.sees("#ask", &format!("{}: 404", nodes[1].addr())).await;
     panel.browser.click("#ask-no").await;
     let row = panel.browser.sees("#read-rows", "GET /odd").await;

@@ -265,7 +265,7 @@ async fn the_panel_shows_the_primary_and_a_node_that_is_out_of_sync() {
     panel.node_shows(first, "badge", "primary").await;
     panel.node_shows(odd, "badge", "out of sync").await;
     panel.open_node(odd).await;
-    panel.browser.sees("#node [data-ref=error]", "It answered write 1 with 403").await;
+    panel.browser.sees("#node [data-ref=error]", "It responded to write 1 with 403").await;
     panel.browser.click("#node [data-ref=vouch]").await;
     panel.browser.click("#ask-yes").await;
     panel.browser.sees("#node .said", "serves clients again").await;

@@ -24,9 +24,9 @@ async fn a_single_proxy_cannot_be_lost() {
     let mut proxy = Flags::new().nodes(&nodes).and(&["--check-sec", "1"]).spawn().await;
     says(&proxy, 1, &[&nodes[2].addr().to_string(), "serving", "alone", "the only copy of the log"]).await;
     nodes.pop();
-    says(&proxy, 1, &["down", "2 node(s) serve clients and keep up, and it takes 3"]).await;
+    says(&proxy, 1, &["down", "2 node(s) serve clients and keep up, but 3 are needed"]).await;
     proxy.process.stop().await;
-    says(&proxy, 3, &["does not answer"]).await;
+    says(&proxy, 3, &["does not respond"]).await;
 }
 
 #[tokio::test]
@@ -53,7 +53,7 @@ async fn any_proxy_names_a_silent_one_and_a_redis_that_is_alone_or_gone() {
     let first = flags(&redis).nodes(&nodes).start().await;
     says(&first, 1, &["leader", "no other proxy is ready to lead"]).await;
     let mut second = flags(&redis).nodes(&nodes).spawn().await;
-    says(&second, 1, &["leader", "follower", "master", "Run three with Sentinel"]).await;
+    says(&second, 1, &["leader", "follower", "master", "Run three Redis servers with Sentinel"]).await;
     second.process.kill9();
     says(&first, 1, &[&format!(":{} ", second.api.port()), "silent", "no other proxy"]).await;
     drop(redis);

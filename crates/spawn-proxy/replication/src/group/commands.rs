@@ -21,7 +21,7 @@ impl Step<'_> {
     fn declare_in_sync(&mut self, node: usize) {
         let replica = &mut self.group.replicas[node];
         if replica.record.out_of_sync.take().is_some() {
-            tracing::warn!(node = %replica.id, "the node is in sync on the word of an operator");
+            tracing::warn!(node = %replica.id, "an operator has declared the node in sync");
             replica.record.since = replica.observed.applied_before.max(replica.writes.newest_answered + 1);
             replica.record.joined_ms = self.now.as_millis() as u64;
 

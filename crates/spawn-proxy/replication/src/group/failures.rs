@@ -127,7 +127,11 @@ impl Step<'_> {
         let replica = &mut self.group.replicas[node];
 
         if replica.writes.doubts.insert(sequence) {
-            tracing::warn!(node = %replica.id, sequence, "the node may have applied a write that it did not accept: it is judged by its next answer");
+            tracing::warn!(
+                node = %replica.id, sequence,
+                "the node may have applied a write that it did not accept: its next response will be \
+                 compared with another node's"
+            );
             self.set_evidence(sequence, outcome, Evidence { in_doubt: true, ..outcome.evidence() });
             self.effects.push(Effect::Doubt);
         }

@@ -86,7 +86,10 @@ impl Step<'_> {
     fn take_out_for_answer(&mut self, sequence: u64, reason: Reason, outcome: &Outcome, reference: &Outcome) {
         let replica = &self.group.replicas[outcome.node];
         if outcome.is_delivered() && outcome.is_told() && !replica.is_out_of_sync() {
-            tracing::error!(node = %replica.id, sequence, "a client got the answer of a node that the others have outvoted");
+            tracing::error!(
+                node = %replica.id, sequence,
+                "a client got the response of a node that the others have outvoted"
+            );
         }
 
         let finding = Finding {

@@ -161,7 +161,11 @@ impl Step<'_> {
 
         if outcome.is_pending() {
             if replica.writes.doubts.is_empty() {
-                tracing::warn!(node = %replica.id, sequence, "the node may have applied a write that it never answered: it gets it again, and is judged by its answer");
+                tracing::warn!(
+                    node = %replica.id, sequence,
+                    "the node may have applied a write that got no response: it gets the write again, and \
+                     its response will be compared with another node's"
+                );
             }
             replica.writes.doubts.insert(sequence);
 

@@ -131,7 +131,12 @@ impl Step<'_> {
         let next = self.group.next_step(id, self.ledger);
         tracing::error!(node = %id, reason = finding.message(), next, "the node is out of sync, and serves no more clients");
         if remaining == 1 && self.count_contradictions(finding.sequence) > 1 {
-            self.advise("all nodes but one differ on the same write, so a clone may not help: check that the remaining node has its data, that all have the same secrets, and the log for a setting to add; if they keep differing, run this service under standby-runner");
+            self.advise(
+                "all nodes but one differ on the same write, so a clone may not help: check that the \
+                 remaining node has its data and that all nodes have the same secrets, and look for an \
+                 earlier warning that names a setting to add. If they keep differing, run this service under \
+                 standby-runner",
+            );
         }
     }
 

@@ -56,7 +56,12 @@ impl Step<'_> {
         replica.writes.odd_path = Some(path.into());
 
         if is_news {
-            tracing::warn!(node = %replica.id, sequence, "the node alone keeps answering writes with a different body, and is unchecked until that ends: during an upgrade this is normal; otherwise compare its data, or add the field to updates.ignore-fields");
+            tracing::warn!(
+                node = %replica.id, sequence,
+                "the node alone keeps responding to writes with a different body, and is unchecked until \
+                 that ends. This is normal during an upgrade. Otherwise compare its data, or add the field \
+                 to updates.ignore-fields"
+            );
             self.effects.push(Effect::Conflict);
             self.group.audits.is_wanted = true;
         }

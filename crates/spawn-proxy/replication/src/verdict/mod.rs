@@ -83,7 +83,10 @@ pub(crate) fn rule(case: &Case, policy: &Policy) -> Ruling {
     voters.retain(|voter| all_agree && votes[*voter].is_accepted() && !votes[*voter].evidence.late);
 
     let advice = if are_ids_generated {
-        Some("every node answered a write with other ids: the service generates them, so use --mode primary")
+        Some(
+            "every node responded to a write with different ids: the service generates them, so use --mode \
+             primary",
+        )
     } else if all_agree {
         advice_on_blind_spots(votes, &voters)
     } else {
@@ -220,14 +223,16 @@ fn advice_on_blind_spots(votes: &[Vote], accepting: &[usize]) -> Option<&'static
         votes.len() > 1 && votes.iter().all(|vote| vote.is_dead_letter() || vote.is_server_error());
     if has_failed_everywhere {
         return Some(
-            "a write has failed on all nodes, and nothing shows whether it changed the same data on each: health-check.state-url would",
+            "a write has failed on all nodes, and nothing shows whether it changed the same data on each: \
+             set health-check.state-url, so that the proxy can compare them",
         );
     }
 
     let have_other_fields =
         |pair: &[usize]| votes[pair[0]].fingerprint().has_other_fields_than(votes[pair[1]].fingerprint());
     accepting.windows(2).any(have_other_fields).then_some(
-        "nodes answer a write with different fields, as they do during an upgrade: such answers are compared only in part",
+        "nodes respond to a write with different fields, as they do during an upgrade: such responses are \
+         compared only in part",
     )
 }
 

@@ -21,7 +21,9 @@ impl Step<'_> {
         } else if second.exists() {
             self.group.audits.agreed_state = Some(AgreedState { tail: audit.tail, content: second.content });
         } else {
-            self.advise("health-check.state-url is not answered with 2xx, so it shows nothing");
+            self.advise(
+                "health-check.state-url does not return 2xx, so it cannot be used to compare the nodes",
+            );
         }
     }
 
