@@ -111,10 +111,10 @@ impl<'a> Comparison<'a> {
             return None;
         }
 
-        let is_witness = |other: &usize| self.replicas[*other].is_witness(probe);
+        let has_stayed = |other: &usize| self.replicas[*other].has_been_present_since(probe);
         let others = credible.iter().filter(|other| **other != node);
         let (holders, lacking): (Vec<usize>, Vec<usize>) = others.partition(|other| row.is_held_by(**other));
-        let is_deleted = lacking.iter().any(is_witness);
+        let is_deleted = lacking.iter().any(has_stayed);
         if is_deleted {
             return None;
         }
@@ -123,8 +123,8 @@ impl<'a> Comparison<'a> {
         // and only if most have the resource, or that node looks empty.
         let is_outnumbered_or_empty =
             holders.len() > lacking.len() || !self.has_resource_from(node, probe.sequence);
-        let any_holder_counts = !is_witness(&node) && is_outnumbered_or_empty;
-        let counting = holders.into_iter().filter(|holder| any_holder_counts || is_witness(holder));
+        let any_holder_counts = !has_stayed(&node) && is_outnumbered_or_empty;
+        let counting = holders.into_iter().filter(|holder| any_holder_counts || has_stayed(holder));
         counting.min_by_key(|holder| probe.delay_at(&self.replicas[*holder].id))
     }
 

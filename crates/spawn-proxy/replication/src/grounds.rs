@@ -125,7 +125,8 @@ fn would_be_destroyed(comparison: &Comparison<'_>, row: &Row, source: usize, tar
     }
 
     // A node that was away may have got a deleted resource back from a backup.
-    let is_leftover = |node: usize| others_lack_it_too && !comparison.replicas[node].is_witness(&row.probe);
+    let is_leftover =
+        |node: usize| others_lack_it_too && !comparison.replicas[node].has_been_present_since(&row.probe);
     row.answered().any(|node| row.is_held_by(node) && !is_leftover(node))
 }
 
@@ -199,10 +200,10 @@ fn is_plainly_empty(comparison: &Comparison<'_>, node: usize, source: usize) -> 
     // The resource may have been deleted, and the source be a backup, if the source has been away since, or if a
     // third node that has not been away lacks it too.
     let is_lost = |row: &Row| {
-        let is_witness = |other: usize| replicas[other].is_witness(&row.probe);
+        let has_stayed = |other: usize| replicas[other].has_been_present_since(&row.probe);
         let is_deleted =
-            row.answered().any(|other| other != node && row.is_lacked_by(other) && is_witness(other));
-        row.is_held_by(source) && is_witness(source) && !is_deleted
+            row.answered().any(|other| other != node && row.is_lacked_by(other) && has_stayed(other));
+        row.is_held_by(source) && has_stayed(source) && !is_deleted
     };
 
     old_rows().all(|row| row.is_missing_at(node)) && old_rows().any(is_lost)

@@ -205,9 +205,9 @@ impl Replica {
         self.record.out_of_sync.as_ref().is_none_or(|out| out.first_wrong.is_none())
     }
 
-    /// Whether it has been here ever since the probe's target was known to exist, so that it cannot have got the
-    /// target back from a backup.
-    pub(crate) fn is_witness(&self, probe: &Probe) -> bool {
+    /// Whether the node has been present without a break since the probe's target was known to exist. Such a
+    /// node cannot have got the target back from a backup.
+    pub(crate) fn has_been_present_since(&self, probe: &Probe) -> bool {
         self.checks.returned.is_some_and(|returned| returned.time <= probe.confirmed)
     }
 
