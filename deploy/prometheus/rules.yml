@@ -1,6 +1,6 @@
 # Alerts for Muster, for Prometheus' rule_files. Each says what it means and where to look.
 # Scrape each daemon's /metrics with a job of the daemon's name: job "spawn-proxy", "keyrouter", and so on.
-# docs/operations/system.md has the same as a table, with what to do.
+# docs/operations/system.md lists them in a table, with what to do about each.
 groups:
   - name: muster
     rules:
@@ -9,7 +9,7 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.job }} at {{ $labels.instance }} does not answer"
+          summary: "{{ $labels.job }} at {{ $labels.instance }} does not respond"
       - alert: MusterReloadRefused
         expr: config_last_reload_ok == 0
         for: 5m
@@ -46,7 +46,7 @@ groups:
         for: 30m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.node }} is in maintenance and does not answer"
+          summary: "{{ $labels.node }} is in maintenance and does not respond"
       - alert: SpawnProxyNodeBehind
         expr: spawn_proxy_queue_oldest_seconds > 60
         for: 2m
@@ -63,7 +63,7 @@ groups:
         expr: spawn_proxy_queue_parked == 1
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.node }} blocked the full log and lacks writes: sync it"
+          summary: "{{ $labels.node }} is parked because its queue filled the log, and lacks writes: sync it, or clone another node to it"
       - alert: SpawnProxyDeadLetters
         expr: spawn_proxy_log_dead_letters > 0
         labels: {severity: page}
@@ -73,7 +73,7 @@ groups:
         expr: spawn_proxy_node_out_of_sync == 1
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.node }} has other data than the rest and serves no clients: /nodes says why; clone another node to it"
+          summary: "{{ $labels.node }} is out of sync and serves no clients: see /nodes for the reason, and clone another node to it"
       - alert: SpawnProxyNodeNotLetIn
         expr: spawn_proxy_node_trusted == 0 and spawn_proxy_node_up == 1 and spawn_proxy_node_maintenance == 0 and spawn_proxy_node_out_of_sync == 0
         for: 15m
@@ -81,11 +81,11 @@ groups:
         annotations:
           summary: "{{ $labels.node }} is healthy, but still in doubt or on probation: see sync in /queues"
       - alert: SpawnProxyDivergence
-        # Times in answers are no conflicts.
+        # Count conflicts, not divergences, because responses that differ only in a timestamp do no harm.
         expr: increase(spawn_proxy_conflicts_total[10m]) > 0
         labels: {severity: ticket}
         annotations:
-          summary: "nodes answered the same write differently: /divergences"
+          summary: "nodes responded differently to the same write: see /divergences"
       - alert: SpawnProxyTranslationsFilling
         expr: spawn_proxy_node_translations{kind="id"} > on (instance) group_left 0.8 * spawn_proxy_translations_max_ids
         labels: {severity: ticket}
@@ -95,14 +95,14 @@ groups:
         expr: increase(spawn_proxy_read_divergences_total[10m]) > 0
         labels: {severity: ticket}
         annotations:
-          summary: "nodes with the same writes answer reads differently: /divergences/reads"
+          summary: "nodes with the same writes respond differently to reads: see /divergences/reads"
       - alert: SpawnProxyUpdatesRefused
         expr: increase(spawn_proxy_log_refused_total[5m]) > 0
         labels: {severity: page}
         annotations:
           summary: "writes are refused: the log or the disk is full"
       - alert: SpawnProxyNoLeader
-        # Only proxies with a log in Redis export this. Those of one log have the same nodes.
+        # Only proxies with a log in Redis export this metric. Proxies that share a log have the same nodes.
         expr: max by (job, node) (spawn_proxy_queue_held) == 0
         for: 1m
         labels: {severity: page}
@@ -142,7 +142,7 @@ groups:
         expr: increase(gone_runner_losses_total[15m]) > 1
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }} renews too late: the lock or the network is slow, or the expiry too short"
+          summary: "{{ $labels.instance }} renews its lease too late: the store or the network is slow, or the expiry is too short"
       - alert: GoneRunnerCommandEnds
         expr: increase(gone_runner_child_starts_total[15m]) > 5
         labels: {severity: ticket}
@@ -161,12 +161,12 @@ groups:
         expr: increase(reception_agent_unanswered_total[5m]) > 0
         labels: {severity: ticket}
         annotations:
-          summary: "callers of {{ $labels.instance }} get 503"
+          summary: "callers of {{ $labels.instance }} get 503, because its store does not respond in time"
       - alert: ReceptionBound
         expr: increase(reception_agent_refused_total[5m]) > 0
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }} has reached a limit; its error responses name it"
+          summary: "{{ $labels.instance }} rejects requests because it has reached a limit: its error responses say which"
 
   - name: cluster-node
     rules:
@@ -191,7 +191,7 @@ groups:
         expr: increase(cluster_node_on_change_failures_total[15m]) > 0
         labels: {severity: ticket}
         annotations:
-          summary: "the on-change command of {{ $labels.instance }} failed: its log says how"
+          summary: "the on-change command of {{ $labels.instance }} failed: its log says why"
       - alert: ClusterStrangers
         expr: increase(cluster_node_denied_total[5m]) > 0
         labels: {severity: ticket}
@@ -218,25 +218,25 @@ groups:
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.job }} might not outlast the loss of a machine: standby-runner status says why"
+          summary: "{{ $labels.job }} might not survive the loss of a machine: standby-runner status says why"
       - alert: StandbyUnprotected
         expr: standby_runner_check_failed{check=~"writes_mirrored|files_equal|ports_covered|nothing_undecided"} == 1
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.job }} fails the check {{ $labels.check }}: standby-runner status names the command that settles it"
+          summary: "{{ $labels.job }} fails the check {{ $labels.check }}: standby-runner status names the command that fixes it"
       - alert: StandbyServiceHangs
         expr: standby_runner_check_failed{check="service_reads"} == 1
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "the service of {{ $labels.job }} does not read its clients"
+          summary: "the service of {{ $labels.job }} does not read its clients' requests"
       - alert: StandbyTooFewCopies
         expr: standby_runner_standbys_in_sync + 1 < standby_runner_min_copies and standby_runner_primary == 1
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.instance }} has too few standbys, so its clients get no answers"
+          summary: "{{ $labels.instance }} has too few standbys, so its clients get no responses"
       - alert: StandbyNoSpareCopy
         # A group of `setup --alone` is not meant to have one, and so passes that check.
         expr: >-
@@ -274,7 +274,7 @@ groups:
         expr: increase(standby_runner_differences_total[1h]) > 0
         labels: {severity: ticket}
         annotations:
-          summary: "a standby of {{ $labels.instance }} had other files: the log names them"
+          summary: "a standby of {{ $labels.instance }} had files that differed: the log names them"
       - alert: StandbyServiceFails
         expr: sum by (job) (increase(standby_runner_service_failures_total[15m])) > 2
         labels: {severity: ticket}
