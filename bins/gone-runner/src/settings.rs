@@ -47,7 +47,7 @@ pub static PROGRAM: Program = Program {
 };
 
 const LEASE: &str = "Lease";
-const CHILD: &str = "Child";
+const COMMAND_GROUP: &str = "Command";
 const MESSAGES: &str = "Messages";
 
 static SETTINGS: &[Setting] = &[
@@ -68,7 +68,7 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "compat",
         Kind::Choice(&["go-one"]),
-        "Share lock and messages with go-one nodes; weakens guarantees",
+        "Share the lease and messages with go-one nodes; this weakens the guarantees",
     )
     .flag("compat")
     .group(LEASE)
@@ -76,7 +76,7 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "key-file",
         Kind::Path,
-        "Encrypt messages with this key from keygen; the same file on all nodes and senders",
+        "File with the key from `keygen` that encrypts messages; the same on all runners and senders",
     )
     .flag("key-file")
     .group(MESSAGES)
@@ -84,7 +84,7 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "timeout",
         Kind::WAIT,
-        "How long send and step-down wait for the holder, and status, list and once for the lock store",
+        "How long to wait for the lease's holder (send, step-down) or for the store (status, list, once)",
     )
     .flag("timeout")
     .group(MESSAGES)
@@ -98,7 +98,7 @@ static SETTINGS: &[Setting] = &[
 ];
 
 const EXPIRY: Setting =
-    Setting::new("expiry", Kind::WAIT, "How long the lease lasts without a renewal; the same on all nodes")
+    Setting::new("expiry", Kind::WAIT, "How long the lease lasts without a renewal; the same on all runners")
         .flag("expiry")
         .group(LEASE)
         .default("30s")
@@ -106,7 +106,8 @@ const EXPIRY: Setting =
 const FRESH: Setting = Setting::new(
     "fresh",
     Kind::Switch,
-    "Acquire an empty lock immediately, even if the store may have lost a lease; for demos",
+    "Take the lease at once if the store has no record of it, although the store may have lost one that is \
+     still held; for demos",
 )
 .flag("fresh")
 .group(LEASE)
@@ -114,11 +115,11 @@ const FRESH: Setting = Setting::new(
 const WAIT: Setting = Setting::new(
     "wait",
     Kind::Switch,
-    "send: the timeout counts only while no host takes messages; once: wait for the other host's run, and fail \
-     if it fails",
+    "With send, keep waiting while the holder is busy: --timeout counts only while it is missing, \
+     unreachable or refusing. With once, wait for the other host's run, and fail if it fails",
 )
 .flag("wait")
-.group(CHILD)
+.group(COMMAND_GROUP)
 .flag_only();
 const JSON: Setting = Setting::new("json", Kind::Switch, "Print JSON").flag("json").group(LEASE).flag_only();
 const WORDS: &[Argument] = &[Argument::command("command", "The command to run, with its arguments")];
@@ -128,7 +129,7 @@ const MESSAGE_FLAGS: &[&str] = &["key-file", "max-message"];
 
 const RUN: Subcommand = Subcommand {
     name: "run",
-    about: "Contend for the lease, and run the command while it is held",
+    about: "Compete for the lease, and run the command while this host holds it",
     uses: Uses::only(&[LEASE_FLAGS, MESSAGE_FLAGS, runner::api::FLAGS, &["drain-timeout", "drain-delay"]]),
     settings: &[
         EXPIRY,
@@ -137,7 +138,8 @@ const RUN: Subcommand = Subcommand {
         Setting::new(
             "stop-grace",
             Kind::DURATION,
-            "Grace period for a planned stop; may exceed the expiry, because the lease is renewed meanwhile",
+            "Time between SIGTERM and SIGKILL in a planned stop; may exceed the expiry, because the lease \
+             is renewed meanwhile",
         )
         .flag("stop-grace")
         .group(LEASE)
@@ -150,11 +152,11 @@ const RUN: Subcommand = Subcommand {
         Setting::new(
             "on-exit",
             Kind::Choice(&["release", "restart", "exit"]),
-            "When the child exits: release the lease and contend again, keep it and restart, or exit \
-             with its code",
+            "What to do when the command exits: release the lease and compete again, keep the lease and \
+             restart the command, or exit with the command's code",
         )
         .flag("on-exit")
-        .group(CHILD)
+        .group(COMMAND_GROUP)
         .default("release"),
         CHECK_CMD,
         CHECK_URL,
@@ -165,7 +167,7 @@ const RUN: Subcommand = Subcommand {
             .flag("listen")
             .value_name("ENDPOINT")
             .group(MESSAGES)
-            .default_note("a free port on the address that reaches the lock")
+            .default_note("a free port on the address from which this host reaches the store")
             .at_start(),
         Setting::new("advertise", Kind::Text, "Address advertised to senders: tcp://HOST:PORT")
             .flag("advertise")
@@ -176,7 +178,7 @@ const RUN: Subcommand = Subcommand {
         Setting::new(
             "stdin",
             Kind::Choice(&["lines", "frames", "json", "none"]),
-            "Format of messages on the child's stdin; none: stdin is empty, and messages are refused",
+            "Format of messages on the command's stdin. With `none`, stdin is empty and messages are refused",
         )
         .flag("stdin")
         .group(MESSAGES)
@@ -185,8 +187,8 @@ const RUN: Subcommand = Subcommand {
         Setting::new(
             "ack",
             Kind::Choice(&["stdin", "child"]),
-            "Acknowledge a message once it is in the child's stdin, or when the child writes `ack N` to \
-             descriptor 3",
+            "When a message is acknowledged: once it is in the command's stdin, or with `child`, once the \
+             command writes `ack N` to descriptor 3",
         )
         .flag("ack")
         .group(MESSAGES)
@@ -232,26 +234,30 @@ const ONCE: Subcommand = Subcommand {
              between runs",
         )
         .flag("at-least")
-        .group(CHILD)
+        .group(COMMAND_GROUP)
         .default("30s")
         .at_start(),
         Setting::new("at-most", Kind::WAIT, "Stop the command after this time, and exit with 124")
             .flag("at-most")
-            .group(CHILD)
+            .group(COMMAND_GROUP)
             .default_note("no limit")
             .at_start(),
         WAIT,
-        Setting::new("every", Kind::WAIT, "Skip if a successful run started within 90% of this interval")
-            .flag("every")
-            .group(CHILD)
-            .at_start(),
+        Setting::new(
+            "every",
+            Kind::WAIT,
+            "Skip the command if a successful run started less than 90% of this interval ago",
+        )
+        .flag("every")
+        .group(COMMAND_GROUP)
+        .at_start(),
     ],
     arguments: WORDS,
 };
 
 const SEND: Subcommand = Subcommand {
     name: "send",
-    about: "Send a message to the child, wherever it runs; `-` sends standard input",
+    about: "Send a message to the command, wherever it runs; `-` sends standard input",
     uses: Uses::only(&[LEASE_FLAGS, MESSAGE_FLAGS, &["timeout"]]),
     settings: &[
         WAIT,
@@ -268,7 +274,7 @@ const SEND: Subcommand = Subcommand {
 
 const STATUS: Subcommand = Subcommand {
     name: "status",
-    about: "Print who holds the lease, and how the last run of once ended",
+    about: "Print who holds the lease, and how the last run of `once` ended",
     uses: Uses::only(&[LEASE_FLAGS, &["timeout"]]),
     settings: &[JSON, COMMAND],
     arguments: &[],
@@ -289,7 +295,7 @@ const STEP_DOWN: Subcommand = Subcommand {
     settings: &[Setting::new(
         "from",
         Kind::Text,
-        "Move the job only if this host holds it, as status names it",
+        "Move the job only if it runs on HOST, written as `status` shows it",
     )
     .flag("from")
     .value_name("HOST")
@@ -300,7 +306,7 @@ const STEP_DOWN: Subcommand = Subcommand {
 
 const KEYGEN: Subcommand = Subcommand {
     name: "keygen",
-    about: "Print a new key file: `(umask 077; gone-runner keygen > gone.key)`, the same file on all nodes",
+    about: "Print a new key for --key-file; save it with `(umask 077; gone-runner keygen > gone.key)`",
     uses: Uses::NONE.refusing(&[("key-file", "it prints the key, so write `> FILE`")]),
     settings: &[],
     arguments: &[],

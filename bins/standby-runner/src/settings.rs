@@ -66,7 +66,7 @@ pub static PROGRAM: Program = Program {
     },
     ..Program::new(
         "standby-runner",
-        "Runs one copy of any service, and keeps its files on several machines",
+        "Runs a service on one machine at a time, and mirrors its files to standbys that can take over",
         env!("CARGO_PKG_VERSION"),
     )
 };
@@ -74,7 +74,7 @@ pub static PROGRAM: Program = Program {
 const GROUP: &str = "Group";
 const MACHINE: &str = "This machine";
 const LEASE: &str = "Lease";
-const CHILD: &str = "Child";
+const SERVICE: &str = "Service";
 const CLIENTS: &str = "Clients";
 const OPTIONS: &str = "Options of this command";
 
@@ -106,7 +106,8 @@ static SETTINGS: &[Setting] = &[
         "lock",
         Kind::Url,
         GROUP,
-        "The store: etcd://H1,H2,H3, consul://H, kubernetes://NAMESPACE, postgres://USER@H/DB, file:DIR",
+        "The store that decides which machine is the primary: etcd://H1,H2,H3, consul://H, \
+         kubernetes://NAMESPACE, postgres://USER@H/DB, file:DIR",
     )
     .at_start(),
     setting("secret-file", Kind::Path, GROUP, "File with the secret that all machines share, mode 0600")
@@ -115,7 +116,7 @@ static SETTINGS: &[Setting] = &[
         "state-dir",
         Kind::Path,
         MACHINE,
-        "Directory of this machine's copy; the files are in its `data`",
+        "Directory for this machine's copy, which has the service's files in the subdirectory `data`",
     )
     .at_start(),
     setting("advertise", Kind::Address, MACHINE, "Address at which the other machines reach this one")
@@ -125,23 +126,28 @@ static SETTINGS: &[Setting] = &[
 const DIRECTORIES: Setting = Setting::new(
     "directories",
     Kind::Texts,
-    "The directories of the service, in place of one --mount; `setup` adds those that it finds",
+    "A directory to mirror; can be repeated, and replaces --mount. `setup` adds those that it finds",
 )
 .flag("dir")
 .value_name("DIR")
 .group(GROUP)
 .at_start();
 
-const USER: Setting = setting("user", Kind::Text, CHILD, "Run the command as this user, without privileges")
-    .value_name("USER[:GROUP]")
-    .default_note("the runner's")
-    .at_start();
+const UNIT: Setting = service::UNIT.group(SERVICE);
+const COMPOSE: Setting = service::COMPOSE.group(SERVICE);
+const COMPOSE_WITH: Setting = service::COMPOSE_WITH.group(SERVICE);
+
+const USER: Setting =
+    setting("user", Kind::Text, SERVICE, "Run the command as this user, without the runner's privileges")
+        .value_name("USER[:GROUP]")
+        .default_note("the runner's")
+        .at_start();
 
 const FLOATING_ADDRESS: Setting = setting(
     "floating-address",
     Kind::Texts,
     CLIENTS,
-    "A free address of the machines' subnet, which the primary takes and announces",
+    "An unused IP address in the machines' subnet, which moves to whichever machine is the primary",
 )
 .value_name("IP")
 .at_start();
@@ -150,7 +156,7 @@ const ON_TAKEOVER: Setting = setting(
     "on-takeover",
     Kind::Text,
     CLIENTS,
-    "A line for `sh -c`, which each new primary repeats until it succeeds",
+    "Shell command that each new primary runs with `sh -c`, and retries until it succeeds",
 )
 .value_name("LINE")
 .at_start();
@@ -158,39 +164,47 @@ const ON_TAKEOVER: Setting = setting(
 const YES: Setting = option(
     "yes",
     Kind::Switch,
-    "Do not ask before changing anything; `setup` mirrors what is in doubt, if that is safe",
+    "Do not ask for confirmation. `setup` then mirrors what it would have asked about, where that is safe",
 );
 
-const AT: Setting =
-    option("at", Kind::Text, "The time in a backup, such as '2027-01-05 14:03:20' or '10 minutes ago'")
-        .value_name("TIME")
-        .default_note("its newest");
+const AT: Setting = option(
+    "at",
+    Kind::Text,
+    "The time to restore from the backup, such as '2027-01-05 14:03:20' or '10 minutes ago'",
+)
+.value_name("TIME")
+.default_note("the latest time in the backup");
 
 const RUN: Subcommand = Subcommand {
     uses: Uses::ALL,
     settings: &[
         setting("listen", Kind::Address, MACHINE, "Address to listen on for the other machines")
-            .default_note("ADVERTISE; all addresses if that is a name")
+            .default_note("ADVERTISE, or all addresses if that is a host name")
             .at_start(),
-        setting("mount", Kind::Path, MACHINE, "Empty directory in which the service sees its files")
-            .at_start(),
+        setting(
+            "mount",
+            Kind::Path,
+            MACHINE,
+            "Empty directory at which the runner mounts the mirrored files for the service",
+        )
+        .at_start(),
         DIRECTORIES,
         Setting::new(
             "ports",
             Kind::Texts,
-            "Accept clients at PUBLIC, and pass them to SERVICE on the primary; a unit or a compose project can keep \
-             its port, and needs no SERVICE",
+            "Accept clients at the address PUBLIC, and forward them to the address SERVICE on the primary. \
+             With --unit or --compose, give PUBLIC alone to let the service keep its port",
         )
         .flag("port")
         .value_name("PUBLIC[=SERVICE]")
-        .default_note("none, as for a worker")
+        .default_note("none, for a service without clients")
         .group(CLIENTS)
         .at_start(),
         setting(
             "client-address",
             Kind::Choice(&["real", "loopback"]),
             CLIENTS,
-            "Whether the service sees each client's own address, or sees all as local",
+            "Whether the service sees each client's real address, or a loopback address for all clients",
         )
         .default_note("real for units and compose projects, loopback for a command")
         .at_start(),
@@ -204,7 +218,7 @@ const RUN: Subcommand = Subcommand {
             "max-connections",
             Kind::Integer { min: 1, max: 1_000_000 },
             CLIENTS,
-            "Maximum number of clients at each port of this machine; more wait",
+            "Maximum number of client connections at each port of this machine; further clients wait",
         )
         .default("4096")
         .at_start(),
@@ -212,7 +226,8 @@ const RUN: Subcommand = Subcommand {
             "client-wait",
             Kind::WAIT,
             CLIENTS,
-            "How long a connection waits for the service, or an answer for the standbys",
+            "How long a client may wait for the service to become available, or for the standbys to have \
+             the changes behind a response",
         )
         .default("2m"),
         FLOATING_ADDRESS,
@@ -227,28 +242,39 @@ const RUN: Subcommand = Subcommand {
         .at_start(),
         lease::EXTEND_EVERY,
         lease::GRACE,
-        setting("stop-grace", Kind::DURATION, LEASE, "Time between SIGTERM and SIGKILL in a switchover")
-            .default("10s")
-            .at_start(),
-        command::COMMAND,
-        service::UNIT,
-        service::COMPOSE,
-        service::COMPOSE_WITH,
+        setting(
+            "stop-grace",
+            Kind::DURATION,
+            LEASE,
+            "Time between SIGTERM and SIGKILL when the service is stopped for a switchover or a pause",
+        )
+        .default("10s")
+        .at_start(),
+        command::COMMAND.group(SERVICE),
+        UNIT,
+        COMPOSE,
+        COMPOSE_WITH,
         USER,
         setting(
             "ignore-unprotected",
             Kind::Texts,
-            CHILD,
-            "Accept that this path, with all below it, this port or this unit stays with each machine",
+            SERVICE,
+            "A path, port or unit that does not move in a failover, and that `status` should accept. A path \
+             includes everything below it",
         )
         .value_name("PATH|PORT|NAME"),
-        setting("equal-files", Kind::Texts, CHILD, "A file that is not mirrored, and must be equal on all machines")
-            .value_name("FILE"),
+        setting(
+            "equal-files",
+            Kind::Texts,
+            SERVICE,
+            "A file that is not mirrored, and must be equal on all machines",
+        )
+        .value_name("FILE"),
         setting(
             "undecided",
             Kind::Texts,
-            CHILD,
-            "A path or a unit for which `status` fails until it is protected or ignored",
+            SERVICE,
+            "A path or unit that may belong to the service; `status` fails until it is protected or ignored",
         )
         .value_name("PATH|NAME"),
         health::CHECK_CMD,
@@ -261,39 +287,47 @@ const RUN: Subcommand = Subcommand {
             "fsync-waits-for",
             Kind::Choice(&["standbys", "disk"]),
             GROUP,
-            "Whether the service's fsync also waits until the standbys have its changes, or only for the local disk",
+            "Whether the service's fsync waits until the standbys have its changes too, or only for the \
+             local disk",
         )
         .default("standbys"),
         setting(
             "standbys-sync",
             Kind::Choice(&["before-response", "background"]),
             GROUP,
-            "Whether a response waits until the standbys' disks have what the service has synced",
+            "Whether the standbys write synced changes to their disks before a response leaves, or in the \
+             background",
         )
         .default("before-response"),
         setting(
             "failover-keeps",
             Kind::Choice(&["all", "synced"]),
             GROUP,
-            "Whether a failover keeps all writes that a client was told of, or only those that the service has synced",
+            "Whether a failover keeps every write that was confirmed to a client, or only those that the \
+             service has synced",
         )
         .default("all")
         // A write under way during a reload could miss the wait of both modes.
         .at_start(),
-        setting("verify-every", Kind::WAIT, GROUP, "Pause between two comparisons of the copies")
-            .default("1h"),
+        setting(
+            "verify-every",
+            Kind::WAIT,
+            GROUP,
+            "Pause between the background comparisons of the standbys' copies with the primary's",
+        )
+        .default("1h"),
         setting(
             "verify-rate",
             Kind::Size { min: 64 << 10, max: 1 << 40 },
             GROUP,
-            "How much such a comparison reads in a second",
+            "How much data a background comparison reads per second",
         )
         .default("16MiB"),
     ],
-    arguments: &[Argument::command("command", "The service, with its arguments")],
+    arguments: &[Argument::command("command", "The command that runs the service, with its arguments")],
     ..subcommand(
         "run",
-        "Keep a copy of the files, accept clients, and run the service while this is the primary",
+        "Run the daemon: keep a copy, accept clients, and run the service while this machine is the primary",
     )
 };
 
@@ -303,36 +337,39 @@ const INIT: Subcommand = Subcommand {
         option(
             "from",
             Kind::Path,
-            "Begin with a copy of this directory: a stopped service's data, or a backup",
+            "Copy the initial data from this directory, which is a backup or the data of a stopped service",
         ),
         AT,
         option(
             "min-copies",
             Kind::Integer { min: 1, max: 9 },
-            "Machines that must have a change before a client sees it",
+            "How many machines must have a change before a client sees it",
         )
         .default("2"),
         option(
             "live",
             Kind::Switch,
-            "Copy the directories while the units or containers run, stop them, and copy the rest",
+            "Copy the data while the units or containers still run, then stop them and copy what has changed",
         ),
         DIRECTORIES,
-        service::UNIT,
-        service::COMPOSE,
-        service::COMPOSE_WITH,
+        UNIT,
+        COMPOSE,
+        COMPOSE_WITH,
     ],
-    ..subcommand("init", "Create the group, once and on one machine")
+    ..subcommand(
+        "init",
+        "Create a group by hand, without `setup`; run it once, on the machine that has the data",
+    )
 };
 
 const STATUS: Subcommand = Subcommand {
     settings: &[
         option("json", Kind::Switch, "Print JSON"),
-        option("watch", Kind::Switch, "Go on, and show each change as it happens"),
+        option("watch", Kind::Switch, "Keep running, and print the status again whenever it changes"),
     ],
     ..subcommand(
         "status",
-        "Show all machines, and exit with 0 only if the service works and any one can be lost",
+        "Show the group's state; exit with 0 only if the service works and could lose any one machine",
     )
 };
 
@@ -346,7 +383,8 @@ const fn protected(
     Setting::new(key, Kind::Texts, help).flag(flag).env(variable).group(OPTIONS).flag_only()
 }
 
-const UNDO: Setting = option("undo", Kind::Switch, "Take back what an earlier call has added");
+const UNDO: Setting =
+    option("undo", Kind::Switch, "Undo an earlier call of this command with the same arguments");
 
 const PROTECT: Subcommand = Subcommand {
     settings: &[
@@ -354,14 +392,14 @@ const PROTECT: Subcommand = Subcommand {
             "protected-directories",
             "dir",
             "STANDBY_RUNNER_PROTECT_DIR",
-            "Mirror this directory, as the primary has it",
+            "Mirror this directory, starting from its content on the primary",
         )
         .value_name("DIR"),
         protected(
             "protected-files",
             "file",
             "STANDBY_RUNNER_PROTECT_FILE",
-            "Copy this file from the primary to all machines, and keep comparing it",
+            "Copy this file from the primary to all machines; `status` fails if it differs later",
         )
         .value_name("FILE"),
         protected(
@@ -375,51 +413,66 @@ const PROTECT: Subcommand = Subcommand {
             "protected-units",
             "unit",
             "STANDBY_RUNNER_PROTECT_UNIT",
-            "Run this unit only with the service",
+            "Start and stop this unit with the service, so that it runs only on the primary",
         )
         .value_name("UNIT"),
         UNDO,
         YES,
     ],
-    ..subcommand("protect", "Make a directory, a file, a port or a unit follow the service, on all machines")
+    ..subcommand(
+        "protect",
+        "Add a directory, file, port or unit to the service, so that a failover includes it",
+    )
 };
 
 const IGNORE: Subcommand = Subcommand {
     settings: &[UNDO],
     arguments: &[Argument::required(
         "name",
-        "A path, with all below it; a port such as 8080 or 53/udp; or a unit",
+        "A path (with everything below it), a port such as 8080 or 53/udp, or a unit",
     )],
-    ..subcommand("ignore", "Accept, for all machines, that something does not follow the service")
+    ..subcommand("ignore", "Tell `status` to accept that a path, port or unit is left behind in a failover")
 };
 
 const SWITCHOVER: Subcommand = Subcommand {
-    settings: &[
-        option("to", Kind::Address, "The machine that takes over").default_note("any that is in sync")
-    ],
-    ..subcommand("switchover", "Move the service to another machine, while new connections wait")
+    settings: &[option("to", Kind::Address, "Address of the machine that should become the primary")
+        .default_note("any standby that is in sync")],
+    ..subcommand("switchover", "Move the service to another machine; new connections wait meanwhile")
 };
 
-const PAUSE: Subcommand =
-    subcommand("pause", "Stop the service, and keep its files mounted and mirrored for exec");
+const PAUSE: Subcommand = subcommand(
+    "pause",
+    "Stop the service, but keep its files mounted and mirrored, so that `exec` can work on them",
+);
 
 const RESUME: Subcommand = subcommand("resume", "Start the service again after a pause");
 
 const EXEC: Subcommand = Subcommand {
     uses: Uses::only(&[GROUP_FLAGS, &["advertise"]]),
     settings: &[
-        USER,
-        option("if-primary", Kind::Switch, "Exit with 0 on a standby, so that one crontab fits all machines"),
+        USER.group(OPTIONS),
+        option(
+            "if-primary",
+            Kind::Switch,
+            "On a standby, skip the command and exit with 0, so that all machines can have the same crontab",
+        ),
     ],
-    arguments: &[Argument::command("job", "A migration or a cron job, with its arguments")],
-    ..subcommand("exec", "On the primary: run a command, and return once the standbys have its changes")
+    arguments: &[Argument::command(
+        "job",
+        "The command to run, such as a migration or a cron job, with its arguments",
+    )],
+    ..subcommand(
+        "exec",
+        "Run a command on this machine, which must be the primary, and wait until the standbys have its \
+         changes",
+    )
 };
 
 const RELOAD: Subcommand = Subcommand {
     settings: &[option(
         "signal",
         Kind::Choice(&["HUP", "USR1", "USR2"]),
-        "The signal at which the service reloads",
+        "The signal that makes the service reload",
     )
     .default("HUP")],
     ..subcommand("reload", "Send the service its reload signal, wherever it runs")
@@ -427,20 +480,23 @@ const RELOAD: Subcommand = Subcommand {
 
 const VERIFY: Subcommand = Subcommand {
     uses: USES_GROUP_AND_COPY,
-    ..subcommand("verify", "Compare all copies now, and refill one that differs")
+    ..subcommand("verify", "Compare all copies now, and repair a copy that differs from the others")
 };
 
 const REMOVE: Subcommand = Subcommand {
-    arguments: &[Argument::required("address", "Its address, or a backup's name, as status shows it")],
+    arguments: &[Argument::required(
+        "address",
+        "The machine's address or the backup's name, as `status` shows it",
+    )],
     ..subcommand(
         "remove",
-        "Forget a backup or a machine that is gone for good, and its member of the group's etcd",
+        "Remove a lost machine from the group and from its etcd, or remove a backup from the group",
     )
 };
 
 const MIN_COPIES: Subcommand = Subcommand {
     uses: Uses::only(&[STORE_FLAGS]),
-    arguments: &[Argument::required("number", "From 1 to 9")],
+    arguments: &[Argument::required("number", "The number of machines, from 1 to 9")],
     ..subcommand("min-copies", "Change how many machines must have a change before a client sees it")
 };
 
@@ -449,10 +505,10 @@ const PROMOTE: Subcommand = Subcommand {
     settings: &[option(
         "accept-loss",
         Kind::Switch,
-        "Agree that all other copies are overwritten with this one",
+        "Confirm that this copy overwrites all others, and that changes which only they have are lost",
     )],
     ..subcommand(
         "promote",
-        "Let this machine's copy lead when no machine can, or the store has lost the group",
+        "Force this machine to become the primary, when no machine can or the store has lost the group",
     )
 };

@@ -48,11 +48,11 @@ impl RunnerMetrics {
         let metrics = [
             ("renewals", "Lease renewals", &self.renewals),
             ("acquisitions", "Leases acquired", &self.acquisitions),
-            ("losses", "Leases lost while the child was healthy", &self.losses),
-            ("child_starts", "Child processes started", &self.starts),
-            ("child_restarts", "Child restarts under the same lease", &self.restarts),
+            ("losses", "Leases lost while the command was healthy", &self.losses),
+            ("child_starts", "Times the command was started", &self.starts),
+            ("child_restarts", "Restarts of the command under the same lease", &self.restarts),
             ("child_unwell", "Leases released after failed health checks", &self.unhealthy),
-            ("messages_delivered", "Messages passed to the child's stdin", &self.delivered),
+            ("messages_delivered", "Messages passed to the command's stdin", &self.delivered),
             ("lock_outages", "Times the lock store became unreachable", &self.outages),
         ];
         for (name, help, counter) in metrics {

@@ -54,7 +54,7 @@ pub(super) fn register(node: &Arc<Node>, metrics: &daemon::metrics::Metrics) {
                 &all.service_failures,
             ),
             ("refills", "Refills of a standby that this machine began", &all.refills),
-            ("differences", "Comparisons that found a standby to differ", &all.differences),
+            ("differences", "Comparisons in which a standby differed from the primary", &all.differences),
             ("connections", "Clients accepted", &all.connections),
             ("client_timeouts", "Connections reset after waiting for client-wait", &all.timeouts),
         ] {
@@ -90,7 +90,7 @@ impl Collector for Gauges {
             ("epoch", "The epoch of the last primary.", report.epoch),
             (
                 "min_copies",
-                "Copies that an answer needs.",
+                "Machines that must have a change before a client sees it.",
                 node.record().map_or(0, |record| record.min_copies as u64),
             ),
             ("store_reachable", "Whether the group's record can be read.", reaches_store.into()),
@@ -103,7 +103,7 @@ impl Collector for Gauges {
             ),
             (
                 "standbys_differing",
-                "On the primary: standbys that differ.",
+                "On the primary: standbys whose copy differs from the primary's.",
                 count(|standby| standby.differs_at().is_some()),
             ),
             ("can_lose_machine", "On the primary: whether status exits with 0.", can_lose_machine.into()),

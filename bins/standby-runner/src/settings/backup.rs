@@ -14,18 +14,24 @@ pub(super) const BACKUP: Subcommand = Subcommand {
         option(
             "share-with",
             Kind::Path,
-            "An earlier backup on the same file system: link to its unchanged files, and fetch only what differs",
+            "An earlier backup on the same file system. Unchanged files become hard links to it, and only \
+             the differences are fetched",
         ),
         option(
             "follow",
             Kind::Switch,
-            "Go on for good, and keep every second; `join --backup` starts this as a unit",
+            "Keep running and record every change, so that any second can be restored. `join --backup` runs \
+             this as a unit",
         ),
-        Setting::new("machines", Kind::Texts, "A machine of the group, which tells the backup of the others")
-            .flag("machine")
-            .value_name("HOST:PORT")
-            .group(FOLLOWING)
-            .at_start(),
+        Setting::new(
+            "machines",
+            Kind::Texts,
+            "Address of any machine of the group; the backup learns the other addresses from it",
+        )
+        .flag("machine")
+        .value_name("HOST:PORT")
+        .group(FOLLOWING)
+        .at_start(),
         setting("keep-changes", Kind::DURATION, FOLLOWING, "How far back every second can be restored")
             .default("48h")
             .at_start(),
@@ -33,7 +39,7 @@ pub(super) const BACKUP: Subcommand = Subcommand {
             "keep-days",
             Kind::Integer { min: 0, max: 36_500 },
             FOLLOWING,
-            "For how many days one copy a day is kept",
+            "Number of days for which a daily copy is kept",
         )
         .default("30")
         .at_start(),
@@ -41,30 +47,34 @@ pub(super) const BACKUP: Subcommand = Subcommand {
             "copy-every",
             Kind::Duration { min: Duration::from_secs(1), max: Duration::from_secs(86_400) },
             FOLLOWING,
-            "Time between two plain copies, each of which is compared with the primary",
+            "How often the backup makes a plain copy of the files, and compares it with the primary",
         )
         .default("24h")
         .at_start(),
     ],
     arguments: &[Argument::required(
         "dir",
-        "A new or empty directory; with --follow, also that of the backup so far",
+        "A new or empty directory for the backup. With --follow, it may hold a backup to continue",
     )],
-    ..subcommand("backup", "Copy the files as they are at one moment, or follow them, while clients work")
+    ..subcommand("backup", "Back up the files while the service runs: once, or continuously with --follow")
 };
 
 pub(super) const RESTORE: Subcommand = Subcommand {
     uses: Uses::only(&[&["id"]]),
     settings: &[
-        option("list", Kind::Switch, "Show which times can be restored, as without any flag"),
+        option(
+            "list",
+            Kind::Switch,
+            "List the times that can be restored; this is also what `restore` does without flags",
+        ),
         AT,
-        option("into", Kind::Path, "A new or empty directory for the files").value_name("DIR"),
+        option("into", Kind::Path, "A new or empty directory for the restored files").value_name("DIR"),
         Setting::new("backup-dir", Kind::Path, "The backup's directory")
             .flag("from")
             .env("STANDBY_RUNNER_BACKUP_DIR")
             .value_name("DIR")
-            .default_note("that of join --backup")
+            .default_note("the directory given to join --backup")
             .group(OPTIONS),
     ],
-    ..subcommand("restore", "Write the files of any second in a backup into a directory")
+    ..subcommand("restore", "Restore the files from a backup into a directory, as they were at a given time")
 };

@@ -1,9 +1,10 @@
 //! The subcommands of the installer.
 
 use daemon::settings::{Argument, Kind, Setting, Subcommand, Uses};
-use runner::service;
 
-use super::{AT, DIRECTORIES, FLOATING_ADDRESS, GROUP_FLAGS, ON_TAKEOVER, YES, option, subcommand};
+use super::{
+    AT, COMPOSE, DIRECTORIES, FLOATING_ADDRESS, GROUP_FLAGS, ON_TAKEOVER, UNIT, YES, option, subcommand,
+};
 
 const USES_INSTALLED_GROUP: Uses =
     Uses::only(&[&["id"]]).refusing_the_rest("it follows the settings of the group that --id names");
@@ -14,23 +15,33 @@ const COMES_FROM_GROUP: &str = "leave that out, since it comes from the group";
 const ADDRESS: Setting =
     option("address", Kind::Text, "The IP address at which the other machines reach this one")
         .value_name("IP")
-        .default_note("that of its route to them");
+        .default_note("the source address of this machine's route to the others");
 
 pub(super) const SETUP: Subcommand = Subcommand {
     uses: Uses::only(&[GROUP_FLAGS, &["state-dir", "advertise"], runner::api::FLAGS])
         .refusing_the_rest(EDIT_AFTERWARDS),
     settings: &[
-        service::UNIT,
-        service::COMPOSE,
+        UNIT,
+        COMPOSE,
         DIRECTORIES,
-        option("ignore", Kind::Texts, "Leave this path with each machine, or let a container lose it")
-            .value_name("PATH"),
+        option(
+            "ignore",
+            Kind::Texts,
+            "Do not mirror this path. For a path inside a container, accept that its data is lost at each \
+             start",
+        )
+        .value_name("PATH"),
         option(
             "alone",
             Kind::Switch,
-            "Protect this one machine with a backup, without etcd and without a failover",
+            "Set up a single machine that a backup can follow, without etcd and without automatic failover",
         ),
-        option("from", Kind::Path, "Run the service of this backup here, alone").value_name("DIR"),
+        option(
+            "from",
+            Kind::Path,
+            "Restore the service from the backup in this directory, and run it on this machine alone",
+        )
+        .value_name("DIR"),
         AT,
         FLOATING_ADDRESS,
         ON_TAKEOVER,
@@ -39,7 +50,7 @@ pub(super) const SETUP: Subcommand = Subcommand {
     ],
     ..subcommand(
         "setup",
-        "Begin a group on the machine on which the service runs, and print the line to join with",
+        "Create a group for a service that runs on this machine, and print the `join` command for the others",
     )
 };
 
@@ -56,30 +67,31 @@ pub(super) const JOIN: Subcommand = Subcommand {
         option(
             "replace",
             Kind::Text,
-            "Take the place of this machine: a lost one, or this one as it was before",
+            "Replace the machine that had this address in the group: a lost machine, or this one if it \
+             rejoins",
         )
         .value_name("IP"),
         option(
             "witness",
             Kind::Switch,
-            "Run only a member of etcd, as the third beside two machines with the data",
+            "Join as a witness, which runs only a member of etcd and has no copy of the data",
         ),
         option(
             "backup",
             Kind::Path,
-            "Become no member, and keep a backup in this directory that follows the service",
+            "Keep a backup that follows the service in this directory, instead of becoming a member",
         )
         .value_name("DIR"),
         ADDRESS,
         YES,
     ],
-    arguments: &[Argument::required("token", "As `setup` or `token` has printed it")],
+    arguments: &[Argument::required("token", "The token that `setup` or `token` has printed")],
     ..subcommand("join", "Add this machine to a group")
 };
 
 pub(super) const TOKEN: Subcommand = Subcommand {
     uses: USES_INSTALLED_GROUP,
-    ..subcommand("token", "Print a new line with which a machine can join")
+    ..subcommand("token", "Print a `join` command with a new token, to add a machine or a backup")
 };
 
 pub(super) const LEAVE: Subcommand = Subcommand {
@@ -88,29 +100,43 @@ pub(super) const LEAVE: Subcommand = Subcommand {
         option(
             "force",
             Kind::Switch,
-            "Ask neither the store nor another machine, and keep this machine's copy",
+            "Leave without contacting the store or the other machines, and keep this machine's copy",
         ),
-        option("only-backup", Kind::Switch, "Stop this machine's backup, and stay in the group"),
+        option(
+            "only-backup",
+            Kind::Switch,
+            "Only stop the backup that this machine keeps, and stay in the group",
+        ),
         YES,
     ],
-    ..subcommand("leave", "Take this machine out of its group; the last one runs the service as before")
+    ..subcommand(
+        "leave",
+        "Take this machine out of its group. The last machine to leave runs the service on its own again",
+    )
 };
 
 pub(super) const INVITE: Subcommand = Subcommand {
     uses: USES_INSTALLED_GROUP,
-    ..subcommand("invite", "Serve the machines that join; `setup` and `token` start it as a unit")
+    ..subcommand(
+        "invite",
+        "Admit the machines that join. You do not run this: `setup` and `token` start it as a unit",
+    )
 };
 
 pub(super) const RECOVER: Subcommand = Subcommand {
     uses: USES_INSTALLED_GROUP,
-    settings: &[ADDRESS.default_note("its address so far, if it still has that"), YES],
-    ..subcommand("recover", "Go on with this machine alone, from its copy, with a new store and new secrets")
+    settings: &[ADDRESS.default_note("its address in the group, if the machine still has it"), YES],
+    ..subcommand(
+        "recover",
+        "Rebuild the group on this machine alone, from its copy, with a new store and new secrets",
+    )
 };
 
 pub(super) const DISMISS: Subcommand = Subcommand {
     uses: USES_INSTALLED_GROUP,
     ..subcommand(
         "dismiss",
-        "Stop the machines that were left behind, if they return; `recover` starts it as a unit",
+        "Stop the runners of the former group if they return. You do not run this: `recover` starts it as a \
+         unit",
     )
 };

@@ -25,8 +25,8 @@ pub(crate) static PROGRAM: Program = Program {
 };
 
 const LEASE: &str = "Lease";
-const CHILD: &str = "Child";
-const HEALTH: &str = "Health of the child";
+const COMMAND_GROUP: &str = "Command";
+const HEALTH: &str = "Health check";
 const API: &str = "API";
 
 /// The setting `extend-every`.
@@ -36,47 +36,60 @@ pub const EXTEND_EVERY: Setting = Setting::new("extend-every", Kind::WAIT, "Inte
     .default_note("EXPIRY/3")
     .at_start();
 /// The setting `grace`.
-pub const GRACE: Setting =
-    Setting::new("grace", Kind::DURATION, "Time between SIGTERM and SIGKILL for the child")
-        .flag("grace")
-        .group(LEASE)
-        .default_note("min(5s, EXPIRY/4)")
-        .at_start();
+pub const GRACE: Setting = Setting::new(
+    "grace",
+    Kind::DURATION,
+    "Time between SIGTERM and SIGKILL, for example when the lease cannot be renewed",
+)
+.flag("grace")
+.group(LEASE)
+.default_note("min(5s, EXPIRY/4)")
+.at_start();
 /// The setting `command`.
 pub const COMMAND: Setting =
     Setting::new("command", Kind::Texts, "The command with its arguments, if none follows `--`")
-        .group(CHILD)
+        .group(COMMAND_GROUP)
         .at_start();
 /// The setting `unit`.
-pub const UNIT: Setting = Setting::new("unit", Kind::Texts, "Run these systemd units in place of a command")
-    .flag("unit")
-    .value_name("UNIT")
-    .group(CHILD)
-    .at_start();
+pub const UNIT: Setting = Setting::new(
+    "unit",
+    Kind::Texts,
+    "The service's systemd unit, if it is not a plain command; can be repeated",
+)
+.flag("unit")
+.value_name("UNIT")
+.group(COMMAND_GROUP)
+.at_start();
 /// The setting `compose`.
 pub const COMPOSE: Setting =
-    Setting::new("compose", Kind::Path, "Run the project of this compose file in place of a command")
+    Setting::new("compose", Kind::Path, "The service's compose file, if it runs in containers")
         .flag("compose")
         .value_name("FILE")
-        .group(CHILD)
+        .group(COMMAND_GROUP)
         .at_start();
 /// The setting `compose-with`. Its variables may be passwords.
-pub const COMPOSE_WITH: Setting =
-    Setting::new("compose-with", Kind::Texts, "What else selects the compose project, each as KEY=VALUE")
-        .secret()
-        .group(CHILD)
-        .at_start();
+pub const COMPOSE_WITH: Setting = Setting::new(
+    "compose-with",
+    Kind::Texts,
+    "Further options of the compose project, such as its name or a profile, each as KEY=VALUE",
+)
+.secret()
+.group(COMMAND_GROUP)
+.at_start();
 /// The setting `check.cmd`.
-pub const CHECK_CMD: Setting =
-    Setting::new("check.cmd", Kind::Text, "The child is healthy when `sh -c LINE` exits with 0")
-        .flag("check-cmd")
-        .value_name("LINE")
-        .group(HEALTH);
+pub const CHECK_CMD: Setting = Setting::new(
+    "check.cmd",
+    Kind::Text,
+    "Shell command for the health check, which passes if `sh -c LINE` exits with 0",
+)
+.flag("check-cmd")
+.value_name("LINE")
+.group(HEALTH);
 /// The setting `check.url`.
 pub const CHECK_URL: Setting = Setting::new(
     "check.url",
     Kind::Url,
-    "The child is healthy when this http:// or https:// URL answers 2xx",
+    "An http:// or https:// URL for the health check, which passes if the response is 2xx",
 )
 .flag("check-url")
 .group(HEALTH);
@@ -99,7 +112,7 @@ pub const CHECK_FAILURES: Setting = Setting::new(
 pub const CHECK_START: Setting = Setting::new(
     "check.start",
     Kind::DURATION,
-    "Startup period in which failed checks are ignored, until one succeeds",
+    "How long failed checks are ignored after a start; the first successful check ends this period",
 )
 .flag("check-start")
 .group(HEALTH)
@@ -107,7 +120,7 @@ pub const CHECK_START: Setting = Setting::new(
 
 /// The settings of the API, for `Program::shared`.
 pub const SETTINGS: &[Setting] = &[
-    Setting::new("api.address", Kind::Address, "Address where run serves /status and the admin routes")
+    Setting::new("api.address", Kind::Address, "Address at which `run` serves /status and the admin routes")
         .flag("api")
         .group(API)
         .default_note("no API")
