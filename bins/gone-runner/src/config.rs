@@ -209,7 +209,7 @@ fn id(values: &Values, problems: &mut Problems) -> Option<Option<Id>> {
             None
         }
         None if needed => {
-            problems.report(values, key!("id"), "is required: give the job a name, the same on all nodes");
+            problems.report(values, key!("id"), "is required: give the job a name, the same on all hosts");
             None
         }
         None => Some(None),

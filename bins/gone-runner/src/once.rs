@@ -272,7 +272,7 @@ async fn give_up_when_unreachable(
     if tokio::time::timeout_at(deadline, answered).await.is_err() {
         drain.begin();
         let why = outages.borrow().clone();
-        return why.unwrap_or_else(|| format!("{lock}: no answer within {timeout:?}"));
+        return why.unwrap_or_else(|| format!("{lock}: no response within {timeout:?}"));
     }
     loop {
         let Ok(why) = outages.wait_for(Option::is_some).await.map(|why| why.clone().unwrap_or_default())

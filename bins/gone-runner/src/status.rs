@@ -42,7 +42,7 @@ fn as_text(id: &Id, view: &View) -> String {
             format!("{id}: held by the go-one node {}, for {seconds:.1}s\n", view.address)
         }
         Standing::Quarantine => format!(
-            "{id}: free, but not to be taken for {seconds:.1}s: the lock does not know who held it before\n"
+            "{id}: free, but not to be taken for {seconds:.1}s: the store does not know who held it before\n"
         ),
         Standing::Free => format!("{id}: free, last token {}\n", view.token),
         Standing::Unknown => format!("{id}: free, never held\n"),

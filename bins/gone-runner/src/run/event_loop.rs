@@ -110,14 +110,14 @@ impl EventLoop {
                 }
                 WakeReason::By(event) => event,
                 WakeReason::Spawned(Ok(child)) => {
-                    tracing::info!(pid = child.pid(), guard = child.guard_pid(), "the child is running");
+                    tracing::info!(pid = child.pid(), guard = child.guard_pid(), "the command is running");
                     self.runner_status.started(child.pid());
                     current.child = Some(child);
                     current.run_until = self.at_most.map(|at_most| Instant::now() + at_most);
                     Event::Started
                 }
                 WakeReason::Spawned(Err(error)) => {
-                    tracing::error!(%error, "the child was not started");
+                    tracing::error!(%error, "the command was not started");
                     let event = child::start_error_event(&error);
                     if let Event::NotStarted { code } = event {
                         self.record_ending(current.token, code, Cause::NotStarted).await;
@@ -126,7 +126,7 @@ impl EventLoop {
                 }
                 WakeReason::Ended(exit) => {
                     let Exit { status, why, orphans } = exit;
-                    tracing::info!(?status, ?why, strays = orphans, "the child has ended");
+                    tracing::info!(?status, ?why, strays = orphans, "the command has ended");
                     self.runner_status.ended(status);
                     if let Some(delivery) = &current.delivery {
                         delivery.read_remaining_acks().await;
@@ -242,8 +242,8 @@ impl EventLoop {
             Action::Rearm { kill_at } => {
                 current.command_guard("the deadline", |child| child.rearm(Boottime::BOOT + kill_at))
             }
-            Action::Stop => current.command_guard("the stop command", Child::stop),
-            Action::Kill => current.command_guard("the kill command", Child::kill),
+            Action::Stop => current.command_guard("the stop request", Child::stop),
+            Action::Kill => current.command_guard("the kill request", Child::kill),
             Action::ChildDead => {
                 current.pause_until = None;
                 (current.delivery, current.refusing) = (None, None);
@@ -260,7 +260,7 @@ impl EventLoop {
                 self.handle.stop();
             }
             Action::RestartAfter { pause } => {
-                tracing::info!(pause_ms = millis(pause), "restarting the child");
+                tracing::info!(pause_ms = millis(pause), "restarting the command");
                 self.runner_status.metrics.restarts.inc();
                 (current.delivery, current.refusing) = (None, None);
                 current.pause_until = Some(Instant::now() + pause);
@@ -279,11 +279,11 @@ impl EventLoop {
             }
             Action::ReportStepDown => tracing::info!("stepping down on request"),
             Action::CountLoss => {
-                tracing::warn!("lost the lease: the child must not run");
+                tracing::warn!("lost the lease: the command must not run");
                 self.runner_status.metrics.losses.inc();
             }
             Action::CountUnhealthy => {
-                tracing::warn!("the child is unhealthy: releasing the lease");
+                tracing::warn!("the command is unhealthy: releasing the lease");
                 self.runner_status.metrics.unhealthy.inc();
             }
             Action::Finish { .. } => {}
@@ -345,7 +345,7 @@ impl CurrentChild {
         tracing::debug!(
             number,
             child = self.child.as_ref().map(Child::pid),
-            "forwarding a signal to the child"
+            "forwarding a signal to the command"
         );
         self.command_guard("a signal", |child| child.signal(number));
     }

@@ -162,13 +162,13 @@ impl DeliveryTask {
                     }
                 }
                 DeliveryEvent::Wrote(Err(error)) => {
-                    tracing::warn!(%error, "the child closed its stdin: rejecting further messages");
+                    tracing::warn!(%error, "the command closed its stdin: rejecting further messages");
                     break Refusal::StdinClosed;
                 }
                 DeliveryEvent::Read(Ok(0) | Err(_)) => {
                     acks = None;
                     // Nothing can be acknowledged any more, so refuse instead of letting senders wait.
-                    tracing::info!("the child closed file descriptor 3: rejecting further messages");
+                    tracing::info!("the command closed file descriptor 3: rejecting further messages");
                     break Refusal::AcksClosed;
                 }
                 DeliveryEvent::Read(Ok(_)) => {

@@ -85,7 +85,7 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
     runtime.shutdown_background();
     match ended? {
         None | Some(0) => Ok(()),
-        Some(code) => Err(Failure::code(code, format!("the child exited with code {code}")).into()),
+        Some(code) => Err(Failure::code(code, format!("the command exited with code {code}")).into()),
     }
 }
 
@@ -249,7 +249,7 @@ async fn another_signal(mut signals: Signals) {
 
 /// Leaves the lease to the guard, which kills the child only after this process is gone.
 fn end_at_once() -> ! {
-    tracing::warn!("second signal: exiting immediately, the child will be killed");
+    tracing::warn!("second signal: exiting immediately, the command will be killed");
     daemon::log::flush();
     std::process::exit(daemon::error::exit::FAILED.into())
 }

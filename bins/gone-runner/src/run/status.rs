@@ -124,7 +124,7 @@ impl RunnerStatus {
                 let holder = Some(holder.clone()).filter(|holder| !holder.is_empty());
                 ("waiting", None, None, holder, Some(waiting_reason(*standing)))
             }
-            State::Away { .. } => ("away", None, None, None, Some("pausing after the child ended")),
+            State::Away { .. } => ("away", None, None, None, Some("pausing after the command ended")),
             State::Held { token, deadline, .. } => {
                 ("held", Some(*token), Some(until(*deadline)), Some(self.address.to_string()), None)
             }
@@ -206,10 +206,10 @@ pub async fn watch_outages(metrics: RunnerMetrics, mut outages: watch::Receiver<
 
 fn waiting_reason(standing: Option<Standing>) -> &'static str {
     match standing {
-        None => "the lock has not answered",
+        None => "the lock store has not responded",
         Some(Standing::Held) => "another runner holds the lease",
         Some(Standing::Foreign) => "a legacy (go-one) node holds its key",
-        Some(Standing::Quarantine) => "the lock does not know who held the lease: waiting one expiry",
+        Some(Standing::Quarantine) => "the store does not know who held the lease: waiting one expiry",
         Some(Standing::Free | Standing::Unknown) => "about to ask for the lease",
     }
 }
@@ -220,9 +220,9 @@ fn detail(state: &State) -> String {
             format!("standby: {}", waiting_reason(*standing))
         }
         State::Waiting { standing, holder } => format!("standby: {} at {holder}", waiting_reason(*standing)),
-        State::Away { .. } => "standby: pausing after the child ended".to_owned(),
+        State::Away { .. } => "standby: pausing after the command ended".to_owned(),
         State::Held { token, .. } => format!("held, token {token}"),
-        State::Stopping { token, .. } => format!("the child of token {token} is being stopped"),
+        State::Stopping { token, .. } => format!("the command is being stopped, token {token}"),
         State::Releasing => "the lease is being released".to_owned(),
         State::Ended(_) => "contending has ended".to_owned(),
     }

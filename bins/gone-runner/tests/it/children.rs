@@ -48,8 +48,9 @@ async fn a_restart_keeps_the_lease_and_its_token() {
     let runs =
         eventually("three runs", SOON, async || Some(lines(&file)).filter(|runs| runs.len() >= 3)).await;
     assert!(runs.iter().all(|token| *token == runs[0]), "{runs:?}");
-    let holders = [&mut first].map(|runner| runner.log().join("\n").matches("the child is running").count());
-    let standby = second.log().join("\n").matches("the child is running").count();
+    let holders =
+        [&mut first].map(|runner| runner.log().join("\n").matches("the command is running").count());
+    let standby = second.log().join("\n").matches("the command is running").count();
     assert!(holders[0] == 0 || standby == 0, "one runner ran them all: {holders:?} {standby}");
 }
 
@@ -60,7 +61,7 @@ async fn the_childs_code_can_be_the_runners() {
     for (script, code) in [("exit 7", 7), ("kill -9 $$", 137)] {
         let call = ["run", "--id", "job", "--lock", &lock, "--on-exit", "exit", "--", "sh", "-c", script];
         let said = fails(code, &call, "").await;
-        assert!(said.contains(&format!("the child exited with code {code}")), "{said}");
+        assert!(said.contains(&format!("the command exited with code {code}")), "{said}");
     }
     let missing = ["run", "--id", "job", "--lock", &lock, "--on-exit", "exit", "--", "/nonexistent/job"];
     let said = fails(127, &missing, "").await;
@@ -137,7 +138,7 @@ async fn drained_is_logged_once_the_child_is_dead_and_the_lease_free() {
     assert!(runner.stop().await.success());
     let log = runner.log();
     let at = |text: &str| log.iter().position(|line| line.contains(text));
-    let (draining, ended, drained) = (at("\"draining\""), at("the child has ended"), at("\"drained\""));
+    let (draining, ended, drained) = (at("\"draining\""), at("the command has ended"), at("\"drained\""));
     assert!(draining.is_some() && draining < ended && ended < drained, "{log:?}");
     assert_eq!(at("drain timed out"), None, "{log:?}");
 }

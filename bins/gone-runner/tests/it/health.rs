@@ -89,7 +89,7 @@ async fn an_https_check_trusts_the_cas_of_the_system_and_connects_anew_each_time
     assert_eq!(service.reads(), 0);
 
     std::fs::copy(&pki.authority, &trusted).unwrap();
-    runner.logs("the child is healthy again").await;
+    runner.logs("the health check passes again").await;
 
     let before = service.connections();
     eventually("more connections", SOON, async || (service.connections() >= before + 3).then_some(())).await;
@@ -105,5 +105,5 @@ async fn a_reload_that_shortens_the_interval_counts_at_once() {
     holds(&mut runner).await;
     dir.write("r.toml", text("50ms"));
     runner.hup();
-    runner.logs("the child is unhealthy").await;
+    runner.logs("the command is unhealthy").await;
 }

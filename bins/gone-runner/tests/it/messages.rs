@@ -148,7 +148,7 @@ async fn a_child_that_closes_its_stdin_takes_no_messages() {
     let said = fails(1, &send(&lock, &["--timeout", "600s", "x"]), "").await;
     assert!(said.contains("is not accepting messages: the child has closed its stdin"), "{said}");
     assert!(begun.elapsed() < SOON, "it fails at once");
-    runner.logs("the child closed its stdin").await;
+    runner.logs("the command closed its stdin").await;
     let said = fails(1, &send(&lock, &["--timeout", "600s", "--each-line"]), "y\n").await;
     assert!(said.contains("line 1 was not delivered: ") && said.contains("closed its stdin"), "{said}");
     let said = fails(1, &send(&lock, &["--wait", "--timeout", "3s", "z"]), "").await;

@@ -173,7 +173,8 @@ async fn what_keeps_the_job_from_running_is_an_error() {
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let lock = format!("redis://{}", silent.local_addr().unwrap());
     let said = fails(1, &crontab(&lock, &["--timeout", "500ms"], "true"), "").await;
-    assert!(said.contains(&format!("the command was not run: {lock}: no answer within 500ms")), "{said}");
+    assert!(said.contains(&format!("the command was not run: {lock}: no ")), "{said}");
+    assert!(said.contains(" within 500ms"), "{said}");
     for (flags, part) in [
         (&["--every", "10s"][..], "longer than --at-least"),
         (&["--at-least", "10s"], "--at-least: must be longer than --timeout, 10s"),

@@ -148,6 +148,6 @@ async fn until_silent(pings: Option<h2::PingPong>) {
 }
 
 pub(crate) async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    let late = |_| io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {limit:?}"));
+    let late = |_| io::Error::new(io::ErrorKind::TimedOut, format!("no response within {limit:?}"));
     timeout(limit, work).await.map_err(late)?
 }

@@ -21,7 +21,7 @@ pub enum Error {
         source: io::Error,
     },
     /// The program's `main` does not call [`crate::enter`] first.
-    #[error("cannot start a child: this program's main does not begin with supervise::enter()")]
+    #[error("cannot start a command: this program's main does not begin with supervise::enter()")]
     NotEntered,
     /// The specification of the child is invalid.
     #[error("{program} cannot be started: {what}")]
@@ -91,10 +91,10 @@ pub enum Error {
         program: String,
     },
     /// The guard is gone, and the child is dead or about to be; `wait` returns when it is.
-    #[error("the child's guard has exited")]
+    #[error("the command's guard has exited")]
     Gone,
     /// The guard is not reading commands. Earlier ones still apply, including the deadline.
-    #[error("the child's guard is not reading commands; the last deadline that it received still applies")]
+    #[error("the command's guard is not reading requests; the last deadline that it received still applies")]
     Unresponsive,
     /// Not a signal that can be forwarded.
     #[error("{0} is not a supported signal number")]

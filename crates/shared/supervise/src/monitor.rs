@@ -225,7 +225,7 @@ impl GuardMonitor {
         if !self.has_begun_killing() && Boottime::now() >= self.guard_times_out_at() {
             tracing::error!(
                 child = self.pid,
-                "the guard did not respond by its deadline: killing it and the child"
+                "the guard did not respond by its deadline: killing it and the command"
             );
             self.connection.kill_guard();
         }
@@ -245,7 +245,7 @@ impl GuardMonitor {
         if self.pid == 0 && orphans == 0 {
             return ChildState::Lost;
         }
-        tracing::error!(child = self.pid, strays = orphans, "the guard was killed; the child is dead too");
+        tracing::error!(child = self.pid, strays = orphans, "the guard was killed; the command is dead too");
         ChildState::Ended(Exit { status: Status::Unknown, why: Why::GuardLost, orphans })
     }
 }

@@ -89,9 +89,9 @@ async fn run_checks(
         let Some((check, check_interval)) = next_check(&mut reloadable).await else { return };
         let problem = problem(&check, check_interval, &shell).await;
         if let Some(problem) = &problem {
-            tracing::warn!(problem, "the child's health check failed");
+            tracing::warn!(problem, "the health check failed");
         } else if failing {
-            tracing::info!("the child is healthy again");
+            tracing::info!("the health check passes again");
         }
         failing = problem.is_some();
         if results.send(problem.is_none()).await.is_err() {
@@ -132,7 +132,7 @@ async fn get(url: &HttpUrl, limit: Duration) -> Result<(), String> {
 
     let client = client_for(url, limit).await.map_err(|error| failed(&error))?;
     let status = client.probe(request, limit).await.map_err(|error| failed(&error))?;
-    if status.is_success() { Ok(()) } else { Err(format!("{url} answered {status}")) }
+    if status.is_success() { Ok(()) } else { Err(format!("{url} responded with {status}")) }
 }
 
 async fn client_for(url: &HttpUrl, limit: Duration) -> Result<Fetch, FetchError> {

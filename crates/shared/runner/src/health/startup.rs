@@ -35,12 +35,12 @@ pub(super) async fn until_first_pass(config: &watch::Receiver<HealthConfig>, she
         if age >= time_to_start(&config) {
             tracing::warn!(
                 problem,
-                "the child's health check never passed: if it needs longer, raise --check-start"
+                "the health check never passed: if the start needs longer, raise --check-start"
             );
             return Startup::Failed;
         }
         if age >= config.interval && logged.as_ref() != Some(&problem) {
-            tracing::info!(problem, "the child has not passed its health check yet");
+            tracing::info!(problem, "the health check has not passed yet");
             logged = Some(problem);
         }
 
