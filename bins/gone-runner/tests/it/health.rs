@@ -62,7 +62,7 @@ async fn a_url_has_to_answer_2xx() {
     let mut server = Setup::in_folder(&dir.join("server")).shell("exec sleep 100").start("server");
     let url = format!("http://{}/nothing", server.listening("api").await);
     let mut unwell = setup.flags(&["--check-url", &url]).shell("exec sleep 100").start("unwell");
-    unwell.logs("answered 404").await;
+    unwell.logs("responded with 404").await;
     eventually("the runner to rest", SOON, async || {
         (status(&mut unwell).await["state"] == "away").then_some(())
     })
