@@ -98,8 +98,9 @@ impl LocalCopy {
         position.map_or(Ok(()), |position| trail.begin(position)).with_context(cannot_write)?;
 
         let reached = dir.file(reached::FILE_NAME);
-        let reached = Reached::open(&reached)
-            .with_context(|| format!("cannot use {}: check the disk and the rights", reached.display()))?;
+        let reached = Reached::open(&reached).with_context(|| {
+            format!("cannot use {}: check the disk and the permissions", reached.display())
+        })?;
         let copy = Self {
             id: stored.marks.copy,
             tree: Tree::open(&data)?,
@@ -276,7 +277,7 @@ impl LocalCopy {
     pub(crate) fn doubt(&self) {
         self.forget_history();
         if let Err(error) = self.mark(Marks::doubt) {
-            tracing::error!(%error, "cannot note that this copy is damaged: empty it before the runner starts again");
+            tracing::error!(%error, "cannot record that this copy is damaged: empty it before the runner starts again");
         }
     }
 

@@ -181,8 +181,8 @@ fn setup_from_backup(
     let directory = real_path(&values.path(key!("from")))?;
     let chosen = Chosen::find(&directory, values)?;
     let description = chosen.state.description().ok_or(Failure::running(
-        "the backup does not say how to run its service, as if that was set up by hand: create a new group from it with \
-         `standby-runner init --from`",
+        "the backup does not say how to run its service, probably because the group was set up by hand: \
+         create a new group from it with `standby-runner init --from`",
     ))?;
 
     let backup = Backup {
@@ -208,7 +208,8 @@ fn backup_directory(config: &Config, values: &Values) -> anyhow::Result<PathBuf>
     ensure!(
         !is_for_member && choices_of_machine(values)?.is_empty(),
         Failure::usage(
-            "a backup is no member of the group, and listens nowhere: leave out all flags but --backup and --yes"
+            "a backup is not a member of the group, and listens on no port: leave out all flags but \
+             --backup and --yes"
         )
     );
     Ok(real_path(&values.path(key!("backup")))?)

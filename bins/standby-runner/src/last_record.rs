@@ -16,7 +16,7 @@ pub(crate) fn write(state_dir: &Path, record: &Record) -> io::Result<()> {
 /// `None` in a directory of version 0.4, which has no such file.
 pub(crate) fn read(state_dir: &Path) -> anyhow::Result<Option<Record>> {
     let path = state_dir.join(FILE_NAME);
-    let failed = || format!("cannot read {}: delete it to go on without", path.display());
+    let failed = || format!("cannot read {}: delete that file to continue without it", path.display());
 
     match fs::read(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

@@ -50,9 +50,9 @@ pub(crate) fn peek(state_dir: &Path) -> anyhow::Result<Option<Position>> {
     match std::fs::read(&path) {
         Ok(bytes) => Ok(parse(&String::from_utf8_lossy(&bytes))),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => {
-            Err(error).with_context(|| format!("cannot read {}: delete it to go on without", path.display()))
-        }
+        Err(error) => Err(error).with_context(|| {
+            format!("cannot read {}: delete that file to continue without it", path.display())
+        }),
     }
 }
 

@@ -148,7 +148,7 @@ impl Contact {
             }
             // On a full disk, it must still be able to say so.
             if let Some(Err(error)) = news.map(|known| known.write(&shared.directory)) {
-                tracing::warn!(%error, "cannot note the group's machines");
+                tracing::warn!(%error, "cannot save the list of the group's machines");
             }
         })
         .await;

@@ -19,7 +19,7 @@ impl Known {
     /// `None` until the first primary has answered. The backup then follows whichever group has its name and secret.
     pub(super) fn read(directory: &Path) -> anyhow::Result<Option<Self>> {
         let path = directory.join(FILE_NAME);
-        let failed = || format!("cannot read {}: delete it to go on without", path.display());
+        let failed = || format!("cannot read {}: delete that file to continue without it", path.display());
 
         match fs::read(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

@@ -42,7 +42,7 @@ pub(super) fn keep_up(shared: &Following) -> Infallible {
             tidied = Some((Instant::now(), newest_copy));
             match shared.follower.tidy(&shared.retention) {
                 Err(error) => {
-                    shared.problem(Topic::Upkeep, format!("it cannot look after its copies: {error:#}"))
+                    shared.problem(Topic::Upkeep, format!("it cannot maintain its copies: {error:#}"))
                 }
                 Ok(()) if failed.is_none() => _ = shared.solved(Topic::Upkeep),
                 Ok(()) => {}
@@ -63,7 +63,7 @@ fn check(shared: &Following, copy: &Copy) {
         Ok(None) => {}
         Ok(Some(path)) => {
             if let Err(error) = copy.condemn(&path) {
-                tracing::error!(%error, "cannot note that the new copy is damaged");
+                tracing::error!(%error, "cannot record that the new copy is damaged");
             }
             shared.follower.give_chain_up(format_args!(
                 "{path} in {} differs from the primary's, although the service has not changed it",

@@ -65,7 +65,7 @@ pub(crate) async fn run(config: &Config, values: &Values, dir: &Path) -> anyhow:
 
         // Without it, the next backup only takes longer.
         if let Err(error) = backup_index::add(&dir, &tree, entry) {
-            tracing::warn!(%error, "cannot note this backup's position, so the next one compares all files");
+            tracing::warn!(%error, "cannot save this backup's position, so the next one compares all files");
         }
         anyhow::Ok(received)
     };

@@ -154,8 +154,9 @@ impl Plan {
             for path in examine(standby, resolved.clone(), bytes).await?.written {
                 ensure!(
                     written.contains(&path),
-                    "the service has written to {} on {standby}, and not on the primary, whose version would become the \
-                     group's: run `standby-runner switchover --to {standby}` first, or delete it there if it is outdated",
+                    "the service has written to {} on {standby}, and not on the primary, so the primary's \
+                     version would hide that data: run `standby-runner switchover --to {standby}` first, or \
+                     delete it on that machine if it is outdated",
                     path.display()
                 );
                 left_behind.push((standby.clone(), path));
@@ -178,7 +179,8 @@ impl Plan {
         }
         if !resolved.files.is_empty() {
             say(format!(
-                "These files of {primary} will be copied to the other machines, which keep their own aside:"
+                "These files of {primary} will be copied to the other machines, whose own versions are \
+                 moved aside:"
             ))?;
             resolved.files.iter().try_for_each(|file| say(format!("  {}", file.display())))?;
         }
@@ -211,7 +213,7 @@ impl Plan {
                 if let Some(kept) =
                     fetched.with_context(|| format!("cannot copy {} to {standby}", file.display()))?
                 {
-                    say(format!("{standby} has kept its own as {}.", kept.display()))?;
+                    say(format!("{standby} has kept its own version as {}.", kept.display()))?;
                 }
             }
         }

@@ -18,8 +18,8 @@ use crate::last_record;
 use crate::protocol::unix_time;
 use crate::store::{COMMAND_TIMEOUT, NoGroup, Store};
 
-pub(super) const RISK_OF_ONE_COPY: &str =
-    "With min-copies 1, a primary without a standby answers alone, and those writes are lost with its disk.";
+pub(super) const RISK_OF_ONE_COPY: &str = "With min-copies 1, a primary without a standby responds alone, \
+    and those writes can be lost with its disk.";
 
 async fn write(store: &mut Store, record: &Record) -> anyhow::Result<()> {
     ensure!(store.change(record).await?, "the group has changed just now, and nothing was done: try again");
@@ -132,7 +132,7 @@ pub(crate) async fn set_min_copies(config: &Config, number: &str) -> anyhow::Res
     if min_copies == 1 {
         say(RISK_OF_ONE_COPY)
     } else {
-        say(format!("Answers now wait for {min_copies} copies."))
+        say(format!("Responses now wait for {min_copies} copies."))
     }
 }
 

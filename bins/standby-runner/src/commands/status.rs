@@ -156,7 +156,7 @@ fn further_failures(status: &Status) -> String {
     if lines.is_empty() {
         lines
     } else {
-        format!("Beside what the last line says, these checks fail:\n{lines}\n")
+        format!("Besides the problem in the last line, these checks fail:\n{lines}\n")
     }
 }
 

@@ -37,7 +37,7 @@ impl Keys {
         self.0.connect(socket).await.map_err(|error| match error {
             ConnectError::OtherSecret => io::Error::other(Self::OTHER_SECRET),
             ConnectError::OtherProtocol(how) => {
-                io::Error::other(format!("it is no standby-runner ({how}): check --advertise"))
+                io::Error::other(format!("it is not a standby-runner ({how}): check --advertise"))
             }
             ConnectError::Io(error) => error,
         })

@@ -106,7 +106,8 @@ fn report_stale_copy(node: &Node) {
 
     if let Some(original) = node.ask(|machine| machine.original().map(str::to_owned)) {
         let advice = format!(
-            "to add this machine, empty {dir}; to move {original} here, stop it for good; then start this runner again"
+            "either empty {dir} to add this machine, or stop {original} for good to move it here. Then \
+             start this runner again"
         );
         node.problem(
             Topic::Copy,

@@ -64,7 +64,10 @@ fn listen_for_clients(port: &Port) -> anyhow::Result<TcpListener> {
     let absent = port.kept().and(port.public.to_string().parse().ok()).filter(is_absent);
     let Some(address) = absent else { return listen("clients", &port.public) };
 
-    tracing::warn!("this machine lacks the address of {address}, so no client comes in there until it has");
+    tracing::warn!(
+        "this machine lacks the address of {address}, so clients cannot connect there until the address is \
+         added"
+    );
     listen_ahead(address).with_context(|| format!("cannot listen on {address}"))
 }
 

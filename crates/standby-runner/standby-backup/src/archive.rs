@@ -126,7 +126,8 @@ impl Archive {
         let has_copy = !copies.usable.is_empty() || !copies.unreadable.is_empty();
         ensure!(
             has_copy || archive.changes().is_dir(),
-            "{shown} is no backup that follows a service: name the directory that has `latest` and `changes`"
+            "{shown} is not a backup that follows a service: name the directory that has `latest` and \
+             `changes`"
         );
         ensure!(
             has_copy,

@@ -32,7 +32,10 @@ impl Arrival<'_> {
     pub(crate) fn follow(&self) -> anyhow::Result<()> {
         let host = &self.home.host;
         if !self.until_switched()? {
-            host.say("This machine has joined. The group takes the service over when one more has run the same line.");
+            host.say(
+                "This machine has joined. The group takes the service over when one more machine has run \
+                 the same command.",
+            );
             return Ok(());
         }
 
@@ -43,12 +46,13 @@ impl Arrival<'_> {
         }
         if status.min_copies == Some(1) {
             host.say(
-                "With two copies, the primary responds alone while the other is away. What it writes then is lost with its disk.",
+                "With two copies, the primary responds alone while the other machine is unavailable. What \
+                 it writes in that time can be lost with its disk.",
             );
         }
         ensure!(
             status.is_whole(),
-            "this machine has joined, but the group is not whole yet: {}",
+            "this machine has joined, but the group is not healthy yet: {}",
             status.advice
         );
         host.say(format!("This machine has joined. {}", status.advice));

@@ -80,7 +80,7 @@ fn check(home: &Home, settings: &Settings, directory: &Path, needed_bytes: u64) 
     let shown = directory.display();
     ensure!(
         directory.to_str().is_some_and(|text| !text.contains(char::is_control)),
-        "{shown} cannot stand in a unit: name a directory without control characters"
+        "{shown} cannot be written in a systemd unit: name a directory without control characters"
     );
     home.host.runner.check_backup_directory(&home.name, directory)?;
 
@@ -111,9 +111,9 @@ fn check(home: &Home, settings: &Settings, directory: &Path, needed_bytes: u64) 
 fn show_plan(home: &Home, inviter: &Inviter<'_>, directory: &Path, has_history: bool) -> anyhow::Result<()> {
     let host = &home.host;
     host.say(format!(
-        "This machine keeps a backup of {} in {}, which follows the service.\n\
-         It has no vote, and the service never waits for it.\n\
-         The files are not encrypted, and this machine gets the group's secret, so it must be one that you trust.\n",
+        "This machine keeps a backup of {} in {}, which follows the service.\nIt cannot become the primary, \
+         and the service never waits for it.\nThe files are not encrypted, and this machine gets the \
+         group's secret, so it must be one that you trust.\n",
         home.name,
         directory.display()
     ));
@@ -219,7 +219,10 @@ pub fn leave_as_backup(host: &Host, name: &str) -> anyhow::Result<()> {
         "The backup no longer follows. `standby-runner restore --from {directory}` still reads it."
     ));
     if !has_told_group {
-        host.say("No machine of the group has responded. If that goes on, `standby-runner remove` this backup there.");
+        host.say(
+            "No machine of the group has responded. If the group still exists, run `standby-runner remove` \
+             for this backup on one of its machines.",
+        );
     }
     Ok(())
 }

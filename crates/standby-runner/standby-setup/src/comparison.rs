@@ -14,7 +14,8 @@ impl Comparison {
             files.iter().map(|file| file.display()),
         );
         host.say_list(
-            "These directories are in their way, and get `.replaced` and a number added to their names:",
+            "These directories are in the way of those files, and are renamed to end in `.replaced` and a \
+             number:",
             renamed.iter().map(|directory| directory.display()),
         );
         host.say_list(&format!("The owners of the service's files must be as on {inviter}, so:"), accounts);

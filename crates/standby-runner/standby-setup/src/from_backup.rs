@@ -58,7 +58,10 @@ pub fn setup_from(host: &Host, backup: &Backup<'_>) -> anyhow::Result<()> {
     let earlier = earlier_attempt(&home)?;
     check_old_group_is_gone(&home, &description)?;
     if let (Some(settings), Some(Attempt { restored: Some(time) })) = (&earlier, home.read_json(RESTORING)?) {
-        host.say("An earlier attempt has restored the files, and those stay. For another time, `leave` afterwards.");
+        host.say(
+            "An earlier attempt has restored the files, and those stay. To restore another time, run \
+             `standby-runner leave` afterwards, and start again.",
+        );
         return start_service(&home, settings, &time);
     }
 

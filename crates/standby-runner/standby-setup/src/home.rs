@@ -121,7 +121,12 @@ impl Home {
             self.name
         );
 
-        let advice = || format!("cannot use {}: correct it by that of another machine", path.display());
+        let advice = || {
+            format!(
+                "cannot use {}: compare it with the same file on another machine, and correct it",
+                path.display()
+            )
+        };
         let own = Settings::parse(&text).with_context(advice)?;
         amended::as_applied(&self.host, own).map(Some)
     }

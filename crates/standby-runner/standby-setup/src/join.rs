@@ -140,10 +140,7 @@ impl Joining<'_> {
                     "the group had another machine at {ip}: add `--replace {ip}` if that is lost for good"
                 );
             }
-            None => ensure!(
-                !options.is_witness,
-                "this group has a store of its own choice, so it needs no witness"
-            ),
+            None => ensure!(!options.is_witness, "this group uses an external store, so it needs no witness"),
         }
         if let Some(replaced) = self.replaced().filter(|replaced| *replaced != ip) {
             ensure!(
@@ -203,7 +200,8 @@ impl Joining<'_> {
             host.say("Its earlier membership ends. A copy of this same group catches up, and any other is kept aside.");
         }
         host.say(
-            "The service is stopped here, and from then on runs only on the group's data. This machine's own data is kept.\n",
+            "The service is stopped on this machine, and from then on runs only on the group's data. This \
+             machine's own data is kept.\n",
         );
         comparison.show(host, &self.inviter.ip().to_string());
     }

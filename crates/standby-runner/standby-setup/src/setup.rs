@@ -94,7 +94,8 @@ pub fn setup(host: &Host, options: &SetupOptions) -> anyhow::Result<()> {
     }
 
     host.say(
-        "The service runs as before until two more machines have joined. Install it on them, and run this there within an hour:\n",
+        "The service runs as before until two more machines have joined. Install the service on them, and \
+         run this command on each within an hour:\n",
     );
     host.say(line);
     Ok(())
@@ -208,7 +209,7 @@ fn check(
 fn show_plan(home: &Home, settings: &Settings, survey: &Survey) -> anyhow::Result<()> {
     let host = &home.host;
     let addresses = settings.addresses();
-    host.say(format!("The group {} begins on this machine, {}.\n", home.name, addresses.ip()));
+    host.say(format!("The group {} is created on this machine, {}.\n", home.name, addresses.ip()));
 
     plan::paragraphs(survey, settings, home.is_alone(settings))
         .into_iter()
@@ -230,10 +231,10 @@ fn show_plan(home: &Home, settings: &Settings, survey: &Survey) -> anyhow::Resul
     let store =
         if Member::of(home, settings).is_some() { ", where each also runs a member of etcd" } else { "" };
     host.say(format!(
-        "Each machine keeps its copy in {}.\n\
-         The machines reach each other at TCP ports {}{store}.\n\
-         When the last has joined, the service is restarted once. Its original files stay where they are.\n\
-         Databases on other hosts are not moved, so let them accept all machines.\n",
+        "Each machine keeps its copy in {}.\nThe machines reach each other at TCP ports {}{store}.\nWhen \
+         the last machine has joined, the service is restarted once. Its original files stay where they \
+         are.\nIf the service uses a database on another host, let it accept connections from all \
+         machines.\n",
         settings.state_dir().display(),
         addresses.port_range()
     ));

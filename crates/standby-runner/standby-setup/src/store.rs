@@ -170,7 +170,9 @@ impl<'a> Member<'a> {
 
         let promote = || match seat_of(&self.etcd().seats(&url)?, ip) {
             Some(seat) if seat.is_learner => self.etcd().promote(&url, seat.id),
-            seat => seat.map(drop).context("another machine has removed its seat: run this again"),
+            seat => seat
+                .map(drop)
+                .context("another machine has removed this machine's member of etcd: run this again"),
         };
         let ports = self.addresses.port_range();
         let unit = self.home.store_unit();

@@ -183,7 +183,7 @@ impl Destination {
             let repair =
                 move || repaired.routed.iter().try_for_each(|family| repaired.open_return_path(*family));
             if let Err(error) = threads::blocking(repair).await {
-                tracing::warn!(%error, "cannot restore the route for the service's replies");
+                tracing::warn!(%error, "cannot restore the route for the service's responses");
             }
 
             sleep(CONNECT_TIMEOUT).await;

@@ -34,9 +34,7 @@ pub(super) fn are_current(&Facts { survey, primary, .. }: &Facts<'_>) -> Vec<Str
 pub(super) fn are_well(facts: &Facts<'_>) -> Vec<String> {
     let is_troubled = |backup: &&Backup| backup.problem.is_some() || backup.age_seconds > Some(USUAL_SECONDS);
     let troubled = facts.primary.backups.iter().filter(|backup| is_current(backup)).filter(is_troubled);
-    troubled
-        .map(|backup| format!("look after the backup {}, because {}", backup.name, reason(backup)))
-        .collect()
+    troubled.map(|backup| format!("check the backup {}, because {}", backup.name, reason(backup))).collect()
 }
 
 fn is_current(backup: &Backup) -> bool {

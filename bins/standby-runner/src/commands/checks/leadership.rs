@@ -17,7 +17,7 @@ pub(super) fn without_primary(survey: &Survey) -> String {
     if record.primary_address().is_none() {
         "No machine leads yet: start `standby-runner run` on the one that has the data.".to_owned()
     } else if survey.answering().next().is_none() {
-        "No machine answers: start the runners, or correct what is named above.".to_owned()
+        "No machine responds: start the runners, or correct what is named above.".to_owned()
     } else if let Some(machine) = candidate(survey) {
         format!(
             "No machine leads, but {} can: wait for the failover, and read its log if none comes.",

@@ -57,7 +57,7 @@ fn show(node: &Node, topic: Topic, name: &str, about: &str) {
         Ok(true) => node.problem(topic, format!("{shown} {about}")),
         Ok(false) => _ = node.solved(topic),
         Err(error) => {
-            node.problem(topic, format!("cannot read {shown} ({error}): check the disk and the rights"))
+            node.problem(topic, format!("cannot read {shown} ({error}): check the disk and the permissions"))
         }
     }
 }

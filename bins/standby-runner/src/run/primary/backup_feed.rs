@@ -46,7 +46,7 @@ impl Recipient for Backup {
     }
 
     fn falls_behind(&self) -> io::Result<()> {
-        tracing::warn!("gave up a backup, because {BACKUP_TOO_SLOW}");
+        tracing::warn!("aborted a backup, because {BACKUP_TOO_SLOW}");
         Err(io::Error::other(BACKUP_TOO_SLOW))
     }
 

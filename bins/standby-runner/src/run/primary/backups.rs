@@ -30,7 +30,7 @@ pub(crate) async fn hear(node: &Node, report: BackupReport) -> Answer<Heard> {
     let is_new = !record.backups.contains_key(&report.name);
     if is_new && record.backups.len() >= MOST_BACKUPS {
         return Err(format!(
-            "the group has {MOST_BACKUPS} backups already: forget one with `standby-runner remove`"
+            "the group has {MOST_BACKUPS} backups already: remove one with `standby-runner remove`"
         ));
     }
 
@@ -38,7 +38,7 @@ pub(crate) async fn hear(node: &Node, report: BackupReport) -> Answer<Heard> {
     if is_worth_recording(&report, &record) && node.reaches_store() {
         let note = |record: &mut Record| _ = record.backups.insert(report.name.clone(), seconds_of(&report));
         if let Err(error) = change_record(node, note).await {
-            tracing::debug!(%error, "cannot note a backup in the record");
+            tracing::debug!(%error, "cannot add a backup to the group's record");
         }
     }
 

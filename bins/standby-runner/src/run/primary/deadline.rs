@@ -114,7 +114,7 @@ async fn collect_promises(node: &Node, epoch: u64, states: watch::Receiver<State
         let promised = ask_members(node, epoch, limit, &mut connections).await;
         match &promised {
             Ok(()) if limit.is_some() => {}
-            Ok(()) => report("the service runs on as long as all machines that are in sync respond"),
+            Ok(()) => report("the service keeps running as long as all machines that are in sync respond"),
             Err(why) => report(&format!("the service stops soon, because {why}")),
         }
         sleep(if promised.is_ok() { patience } else { LOOK_EVERY }).await;

@@ -53,10 +53,12 @@ pub(crate) async fn standby(node: &Arc<Node>, mut hello: Hello, mut stream: Stre
     if node.plan().lead == Some(term.epoch) {
         let why = match ended {
             Some(Err(error)) => error.to_string(),
-            _ if was_refilling => "it is silent, or its refill gives way to a shorter one".to_owned(),
+            _ if was_refilling => {
+                "it does not respond, or its refill was interrupted for a shorter one".to_owned()
+            }
             _ => {
                 tokio::spawn(store_leader::move_away_from(node.clone(), hello.address.clone()));
-                "it is silent or too slow".to_owned()
+                "it does not respond, or is too slow".to_owned()
             }
         };
         tracing::warn!(standby = hello.address, "lost a standby: {why}");

@@ -162,8 +162,9 @@ impl<R: Recipient> Target for Remote<R> {
     fn rescue(&mut self, scope: &Scope, is_last: bool) -> io::Result<()> {
         if self.recipient.revision() < 3 {
             return Err(io::Error::other(
-                "more of its files differ than it can keep in `outvoted`, and no third copy can tell which are \
-                 right: upgrade that runner, or stop it, move its state directory away, and start it again",
+                "more of its files differ than it can keep in the directory `outvoted`, and no third copy \
+                 can tell which are right: upgrade that runner, or stop it, move its state directory away, \
+                 and start it again",
             ));
         }
 

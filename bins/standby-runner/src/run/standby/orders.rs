@@ -267,7 +267,7 @@ impl<'a> Standby<'a> {
             let advice = if mirror::is_full(error) {
                 "make room on the disk"
             } else {
-                "check the disk and the rights"
+                "check the disk and the permissions"
             };
             let dir = self.node.copy.path().display();
             self.node.problem(

@@ -91,7 +91,9 @@ fn execute_for_unit(path: &Path) {
     let _ = match released {
         Ok(true) => writeln!(io::stderr(), "released the lease of {}, whose runner has died", terms.id),
         Ok(false) => Ok(()),
-        Err(why) => writeln!(io::stderr(), "the lease of {} is left to run out: {why:#}", terms.id),
+        Err(why) => {
+            writeln!(io::stderr(), "cannot release the lease of {}, so it has to expire: {why:#}", terms.id)
+        }
     };
 }
 
