@@ -1,4 +1,4 @@
-# The API of spawn-proxy. A test compares its routes with the program's own, both ways, and its answers with what is said here.
+# The API of spawn-proxy. A test compares its routes with the program's own, both ways, and its responses with what is said here.
 openapi: 3.0.3
 info:
   title: 'spawn-proxy: the API'
@@ -241,7 +241,7 @@ paths:
                           type: object
     put:
       operationId: putNodes
-      summary: Adds or updates the listed nodes; others are unchanged
+      summary: Adds or changes the listed nodes; others are unchanged
       parameters:
         - name: discard
           in: query
@@ -607,7 +607,7 @@ paths:
                 $ref: '#/components/schemas/Failure'
     put:
       operationId: putNode
-      summary: Adds a node, or updates the fields given in the body
+      summary: Adds a node, or changes the fields given in the body
       parameters:
         - name: host
           in: path
@@ -675,7 +675,7 @@ paths:
                         items:
                           type: object
         '202':
-          description: Updated
+          description: Changed
           content:
             application/json:
               schema:
@@ -839,7 +839,7 @@ paths:
   /nodes/{host}/{port}/sync:
     post:
       operationId: sync
-      summary: Replays writes from the log to a node
+      summary: Resends writes from the log to a node
       parameters:
         - name: host
           in: path
@@ -2316,7 +2316,7 @@ paths:
   /divergences:
     get:
       operationId: divergences
-      summary: Writes that nodes answered differently
+      summary: Writes to which nodes responded differently
       responses:
         '200':
           description: The divergences, by sequence
@@ -2357,7 +2357,7 @@ paths:
   /divergences/reads:
     get:
       operationId: readDivergences
-      summary: Reads that nodes with the same writes answered differently
+      summary: Reads to which nodes with the same writes responded differently
       responses:
         '200':
           description: The divergences, newest last
@@ -2415,7 +2415,7 @@ paths:
         - {}
       responses:
         '200':
-          description: What each node answered
+          description: The response of each node
           content:
             application/json:
               schema:
