@@ -277,7 +277,10 @@ impl LocalCopy {
     pub(crate) fn doubt(&self) {
         self.forget_history();
         if let Err(error) = self.mark(Marks::doubt) {
-            tracing::error!(%error, "cannot record that this copy is damaged: empty it before the runner starts again");
+            tracing::error!(
+                %error,
+                "cannot record that this copy is damaged: empty it before the runner starts again"
+            );
         }
     }
 

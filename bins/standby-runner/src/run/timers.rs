@@ -67,7 +67,10 @@ async fn copy_from(node: &Arc<Node>, address: &str, limit: Duration) {
         for timer in node.installation.managed.timers() {
             let Some(time) = theirs.get(&timer).filter(|time| own.get(&timer) != Some(time)) else { continue };
             if let Err(error) = set_last_run(&timer, *time) {
-                tracing::warn!(%error, "cannot record the last run of {timer} in {STAMPS}: it may run again after a failover");
+                tracing::warn!(
+                    %error,
+                    "cannot record the last run of {timer} in {STAMPS}: it may run again after a failover"
+                );
             }
         }
     })
