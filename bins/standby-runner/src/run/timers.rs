@@ -65,7 +65,9 @@ async fn copy_from(node: &Arc<Node>, address: &str, limit: Duration) {
     threads::blocking(move || {
         let own = last_runs(&node);
         for timer in node.installation.managed.timers() {
-            let Some(time) = theirs.get(&timer).filter(|time| own.get(&timer) != Some(time)) else { continue };
+            let Some(time) = theirs.get(&timer).filter(|time| own.get(&timer) != Some(time)) else {
+                continue;
+            };
             if let Err(error) = set_last_run(&timer, *time) {
                 tracing::warn!(
                     %error,
