@@ -1,4 +1,4 @@
-# The API of cluster-node. A test compares its routes with the program's own, both ways, and its answers with what is said here.
+# The API of cluster-node. A test compares its routes with the program's own, in both directions, and checks its responses against this file.
 openapi: 3.0.3
 info:
   title: cluster-node
@@ -190,7 +190,7 @@ paths:
   /api/v1/cluster/{name}/events:
     get:
       operationId: events
-      summary: 'Streams server-sent events: message, join, leave, quorum, undelivered, api, log, gap'
+      summary: 'Streams server-sent events: message, join, leave, quorum, undelivered, api, query, log, gap'
       parameters:
         - name: name
           in: path
@@ -603,7 +603,7 @@ paths:
   /api/v1/cluster/{name}/admin/{node}/{action}:
     post:
       operationId: admin
-      summary: reconnect, admindown, adminup on the link to a node; shutdown, reload on its process; any other action is an `api` event
+      summary: Acts on the link to a node (reconnect, admindown, adminup) or on its process (shutdown, reload). Any other action becomes an `api` event there
         there
       parameters:
         - name: name

@@ -1,4 +1,4 @@
-# The API of gone-runner. A test compares its routes with the program's own, both ways, and its answers with what is said here.
+# The API of gone-runner. A test compares its routes with the program's own, in both directions, and checks its responses against this file.
 openapi: 3.0.3
 info:
   title: gone-runner
@@ -8,7 +8,7 @@ info:
     name: MIT
 servers:
   - url: http://127.0.0.1:7140
-    description: The default address.
+    description: An example. The runner has no API unless you set --api.
 paths:
   /status:
     get:

@@ -1,4 +1,4 @@
-# The API of keyrouter. A test compares its routes with the program's own, both ways, and its answers with what is said here.
+# The API of keyrouter. A test compares its routes with the program's own, in both directions, and checks its responses against this file.
 openapi: 3.0.3
 info:
   title: keyrouter

@@ -1,4 +1,4 @@
-# The API of reception-agent. A test compares its routes with the program's own, both ways, and its answers with what is said here.
+# The API of reception-agent. A test compares its routes with the program's own, in both directions, and checks its responses against this file.
 openapi: 3.0.3
 info:
   title: reception-agent serve
@@ -34,7 +34,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Names'
         '503':
-          description: The store has not answered yet, or a limit was reached; Retry-After says when to retry
+          description: The store has not responded yet, or a limit was reached; Retry-After says when to retry
           content:
             application/json:
               schema:
@@ -82,7 +82,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/List'
         '503':
-          description: The store has not answered yet, or a limit was reached; Retry-After says when to retry
+          description: The store has not responded yet, or a limit was reached; Retry-After says when to retry
           content:
             application/json:
               schema:
@@ -96,7 +96,7 @@ paths:
   /v1/services/{name}/{id}:
     put:
       operationId: putInstance
-      summary: Registers, renews or updates an instance
+      summary: Registers, renews or changes an instance
       parameters:
         - name: name
           in: path
@@ -133,7 +133,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Registered'
         '503':
-          description: The store has not answered yet, or a limit was reached; Retry-After says when to retry
+          description: The store has not responded yet, or a limit was reached; Retry-After says when to retry
           content:
             application/json:
               schema:
@@ -185,7 +185,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Error'
         '503':
-          description: The store has not answered yet, or a limit was reached; Retry-After says when to retry
+          description: The store has not responded yet, or a limit was reached; Retry-After says when to retry
           content:
             application/json:
               schema:
@@ -248,7 +248,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Error'
         '503':
-          description: The store has not answered yet, or a limit was reached; Retry-After says when to retry
+          description: The store has not responded yet, or a limit was reached; Retry-After says when to retry
           content:
             application/json:
               schema:
@@ -290,7 +290,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Leader'
         '503':
-          description: The store has not answered yet, or a limit was reached; Retry-After says when to retry
+          description: The store has not responded yet, or a limit was reached; Retry-After says when to retry
           content:
             application/json:
               schema:
@@ -343,7 +343,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Error'
         '503':
-          description: The store has not answered yet, or a limit was reached; Retry-After says when to retry
+          description: The store has not responded yet, or a limit was reached; Retry-After says when to retry
           content:
             application/json:
               schema:
@@ -396,7 +396,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Error'
         '503':
-          description: The store has not answered yet, or a limit was reached; Retry-After says when to retry
+          description: The store has not responded yet, or a limit was reached; Retry-After says when to retry
           content:
             application/json:
               schema:
