@@ -18,7 +18,7 @@ tests:
         eval_time: 5m
         exp_alerts:
           - exp_labels: {severity: page, job: gone-runner-mailer, instance: "a:7140"}
-            exp_annotations: {summary: "gone-runner-mailer at a:7140 does not answer"}
+            exp_annotations: {summary: "gone-runner-mailer at a:7140 does not respond"}
   - name: a node is down, and another one is in maintenance
     interval: 1m
     input_series:
@@ -36,7 +36,7 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: {severity: ticket, node: "n2:80"}
-            exp_annotations: {summary: "n2:80 is in maintenance and does not answer"}
+            exp_annotations: {summary: "n2:80 is in maintenance and does not respond"}
   - name: one service puts times into its answers, and another has a node that differs
     interval: 1m
     input_series:
@@ -48,7 +48,7 @@ tests:
         eval_time: 5m
         exp_alerts:
           - exp_labels: {severity: ticket, instance: "b:7118"}
-            exp_annotations: {summary: "nodes answered the same write differently: /divergences"}
+            exp_annotations: {summary: "nodes responded differently to the same write: see /divergences"}
   - name: the proxies of one log have a leader, and those of another have none
     interval: 1m
     input_series:
@@ -102,7 +102,7 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: {severity: page, job: mail, instance: d}
-            exp_annotations: {summary: "d has too few standbys, so its clients get no answers"}
+            exp_annotations: {summary: "d has too few standbys, so its clients get no responses"}
       - alertname: StandbyNoSpareCopy
         eval_time: 35m
         exp_alerts:
@@ -151,12 +151,12 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: {severity: ticket, job: mail, check: writes_mirrored}
-            exp_annotations: {summary: "mail fails the check writes_mirrored: standby-runner status names the command that settles it"}
+            exp_annotations: {summary: "mail fails the check writes_mirrored: standby-runner status names the command that fixes it"}
       - alertname: StandbyServiceHangs
         eval_time: 35m
         exp_alerts:
           - exp_labels: {severity: page, job: mail, check: service_reads}
-            exp_annotations: {summary: "the service of mail does not read its clients"}
+            exp_annotations: {summary: "the service of mail does not read its clients' requests"}
       - alertname: StandbyNoService
         eval_time: 35m
         exp_alerts: []
@@ -169,7 +169,7 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: {severity: ticket, job: mail, instance: d}
-            exp_annotations: {summary: "mail might not outlast the loss of a machine: standby-runner status says why"}
+            exp_annotations: {summary: "mail might not survive the loss of a machine: standby-runner status says why"}
   - name: one group of standby-runners is well, and another has every fault
     interval: 1m
     input_series:
@@ -211,7 +211,7 @@ tests:
         eval_time: 35m
         exp_alerts:
           - exp_labels: {severity: ticket, job: git, instance: c}
-            exp_annotations: {summary: "a standby of c had other files: the log names them"}
+            exp_annotations: {summary: "a standby of c had files that differed: the log names them"}
       - alertname: StandbyServiceFails
         eval_time: 35m
         exp_alerts:
