@@ -115,7 +115,7 @@ const FRESH: Setting = Setting::new(
 const WAIT: Setting = Setting::new(
     "wait",
     Kind::Switch,
-    "With send, keep waiting while the holder is busy: --timeout counts only while it is missing, \
+    "With send, keep retrying through a failover; --timeout then counts only while the holder is missing, \
      unreachable or refusing. With once, wait for the other host's run, and fail if it fails",
 )
 .flag("wait")

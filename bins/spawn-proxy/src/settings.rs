@@ -5,9 +5,13 @@ use std::time::Duration;
 use daemon::http::LISTENER_SETTINGS;
 use daemon::settings::{Api, Argument, BareUnit, Kind, Program, Setting, Subcommand, Unit, Uses};
 
+use self::rows::{MATCH, NODE};
+
 mod logins;
 pub mod profiles;
+mod rows;
 mod sameness;
+mod writes;
 
 /// The command line, the settings and the service of spawn-proxy.
 pub static PROGRAM: Program = Program {
@@ -61,7 +65,7 @@ pub static PROGRAM: Program = Program {
         },
     ],
     profiles: profiles::FILES,
-    shared: &[sameness::SETTINGS, LISTENER_SETTINGS, logins::SETTINGS],
+    shared: &[writes::SETTINGS, sameness::SETTINGS, LISTENER_SETTINGS, logins::SETTINGS],
     api: Api::HostPort { host: "api.host", port: "api.port", certificates: &["tls.api-cert", "tls.cert"] },
     bare_service_words: true,
     lowercase_version_flag: true,
@@ -91,8 +95,6 @@ const LISTENING: &str = "Listening";
 const TLS: &str = "TLS";
 const READS: &str = "Reads";
 const HEALTH: &str = "Health checks";
-const WRITES: &str = "Writes";
-const LIMITS: &str = "Limits";
 
 const SECONDS: Kind = Kind::Duration { min: Duration::from_secs(1), max: Duration::from_secs(86_400) };
 const PORTS: Kind = Kind::PORT;
@@ -378,264 +380,4 @@ static SETTINGS: &[Setting] = &[
     .value_name("PATH")
     .group(HEALTH),
     // Writes.
-    Setting::new(
-        "updates.ack",
-        Kind::Choice(&["first", "quorum", "all", "queued"]),
-        "When the client gets the response to a write: after the first node, a majority or all nodes have \
-         responded, or as soon as the write is stored (queued, with 202)",
-    )
-    .flag("ack")
-    .group(WRITES)
-    .default("first"),
-    Setting::new(
-        "updates.ordering",
-        ORDERINGS,
-        "Which writes keep their order: all (global), those that may depend on each other (causal), or those \
-         whose paths conflict (path)",
-    )
-    .flag("ordering")
-    .group(WRITES)
-    .default("global"),
-    Setting::new(
-        "updates.order",
-        Kind::Tables(ORDER),
-        "Rules that give the writes to some paths an order of their own",
-    )
-    .group(WRITES),
-    Setting::new("updates.methods", Kind::Texts, "Methods that count as writes, and go to all nodes")
-        .group(WRITES)
-        .default(
-            "POST PUT PATCH DELETE PROPPATCH MKCOL COPY MOVE LOCK UNLOCK MKCALENDAR ACL BIND UNBIND REBIND \
-             ORDERPATCH",
-        ),
-    Setting::new(
-        "updates.match",
-        Kind::Tables(WRITE_MATCH),
-        "Rules for requests that count as writes whatever their method",
-    )
-    .group(WRITES),
-    Setting::new(
-        "updates.max-attempts",
-        Kind::Integer { min: 1, max: 1_000_000 },
-        "How many times a write may fail on a healthy node before it becomes a dead letter",
-    )
-    .flag("max-attempts")
-    .group(WRITES)
-    .default("12"),
-    Setting::new("updates.retry-max", Kind::WAIT, "Longest wait between two attempts to deliver a write")
-        .flag("retry-max")
-        .group(WRITES)
-        .default("5s"),
-    Setting::new(
-        "updates.timeout",
-        Kind::WAIT,
-        "How long a node may work on a write before the proxy checks its health. After ten times as long, \
-         the delivery is cut off",
-    )
-    .group(WRITES)
-    .default("60s"),
-    Setting::new(
-        "updates.concurrency",
-        Kind::Integer { min: 1, max: 4096 },
-        "Maximum number of writes that one node gets at a time",
-    )
-    .group(WRITES)
-    .default("64"),
-    Setting::new(
-        "updates.unanimous-5xx",
-        Kind::Choice(&["answer", "retry"]),
-        "What to do when every node refuses a write (5xx, 408, 425, 429): pass the refusal to the client \
-         (answer), or retry",
-    )
-    .group(WRITES)
-    .default("answer"),
-    Setting::new(
-        "updates.when-full",
-        Kind::Choice(&["park", "refuse"]),
-        "What to do when the log is full: park the node that is behind if others keep up, or refuse new \
-         writes with 503",
-    )
-    .flag("when-full")
-    .group(WRITES)
-    .default("park"),
-    Setting::new(
-        "updates.status-url",
-        Kind::Url,
-        "URL at which clients reach the API, for the Location header of a 202",
-    )
-    .group(WRITES)
-    .default_note("the API's address"),
-    Setting::new("updates.remember", Kind::DURATION, "How long a client's Idempotency-Key is remembered")
-        .group(WRITES)
-        .default("10m")
-        .at_start(),
-    Setting::new("updates.retain", Kind::DURATION, "How long a write is kept once every node has it")
-        .group(WRITES)
-        .default("10m")
-        .at_start(),
-    Setting::new(
-        "updates.retain-bytes",
-        Kind::SIZE,
-        "Maximum total size of the writes that are kept although every node has them",
-    )
-    .group(WRITES)
-    .default("256MiB")
-    .at_start(),
-    Setting::new(
-        "updates.durability",
-        Kind::Choice(&["strict", "relaxed"]),
-        "Whether to refuse (strict) or accept (relaxed) a Redis that may lose acknowledged writes",
-    )
-    .group(WRITES)
-    .default("strict")
-    .at_start(),
-    Setting::new(
-        "updates.takeover",
-        Kind::Duration { min: Duration::from_secs(2), max: Duration::from_secs(3600) },
-        "With a log in Redis, the longest time until another proxy takes over from a dead leader. It must be \
-         the same on all proxies",
-    )
-    .group(WRITES)
-    .default("5s")
-    .at_start(),
-    Setting::new(
-        "clone-command",
-        Kind::Text,
-        "Shell command that copies one node's data to another during a clone. Without it, you copy the data \
-         yourself",
-    )
-    .flag("clone-command")
-    .value_name("LINE")
-    .group(WRITES),
-    Setting::new(
-        "clone-timeout",
-        Kind::DURATION,
-        "How long a clone may take before it is cancelled and the source gets writes again",
-    )
-    .flag("clone-timeout")
-    .group(WRITES)
-    .default("1h"),
-    // Limits.
-    Setting::new("max-body", Kind::SIZE, "Maximum size of a request body")
-        .flag("max-body")
-        .group(LIMITS)
-        .default("64MiB"),
-    Setting::new("max-buffer", Kind::SIZE, "Total memory for request bodies being received")
-        .flag("max-buffer")
-        .group(LIMITS)
-        .default("256MiB"),
-    Setting::new(
-        "max-answer-spool",
-        Kind::SIZE,
-        "Total disk space for buffering the responses to writes while clients read them slowly",
-    )
-    .group(LIMITS)
-    .default("1GiB"),
-    Setting::new(
-        "max-pending-bytes",
-        Kind::SIZE,
-        "Maximum total size of pending writes. updates.when-full says what happens at the limit",
-    )
-    .flag("max-pending-bytes")
-    .group(LIMITS)
-    .default_note("8GiB; 1GiB in Redis")
-    .at_start(),
-    Setting::new(
-        "max-keys",
-        Kind::COUNT,
-        "Maximum number of clients' idempotency keys that the proxy remembers",
-    )
-    .group(LIMITS)
-    .default("5000000")
-    .at_start(),
-    Setting::new(
-        "body-timeout",
-        Kind::WAIT,
-        "How long a client may pause while it sends a request body. It must also average 500 bytes a second",
-    )
-    .flag("body-timeout")
-    .group(LIMITS)
-    .default("30s"),
-];
-
-static NODE: &[Setting] = &[
-    Setting::new("host", Kind::Host, "Host name or IP address of the node"),
-    Setting::new("port", Kind::Integer { min: 1, max: 65535 }, "Port of the node"),
-    Setting::new(
-        "priority",
-        Kind::Integer { min: i64::MIN, max: i64::MAX },
-        "Rank for reads by priority: 1 is best, then 2, 3, ..., then 0, then -1, -2, ...",
-    )
-    .default("0"),
-    Setting::new(
-        "active",
-        Kind::Switch,
-        "Whether the node gets reads and writes. In JSON, the default is false",
-    ),
-    Setting::new(
-        "maintenance",
-        Kind::Switch,
-        "Whether the node is in maintenance: it gets no reads, and its writes wait in its queue",
-    ),
-    Setting::new("tls", Kind::Switch, "Whether the proxy connects to the node with https"),
-];
-
-const ORDERINGS: Kind = Kind::Choice(&["global", "causal", "path"]);
-
-const METHOD: Setting = Setting::new("method", Kind::Text, "Match only requests with this method");
-const PREFIX: Setting = Setting::new("path", Kind::Text, "Match only paths that begin with this prefix");
-const PATTERN: Setting = Setting::new(
-    "pattern",
-    Kind::Regex,
-    "Regular expression that must match the whole path, after decoding and normalizing",
-);
-const QUERY: Setting = Setting::new(
-    "query",
-    Kind::Text,
-    "NAME=PATTERN: match only if PATTERN matches the whole value of the query parameter NAME",
-);
-const NOT_QUERY: Setting = Setting::new(
-    "not-query",
-    Kind::Text,
-    "NAME=PATTERN: do not match if PATTERN matches the whole value of the query parameter NAME",
-);
-
-static ORDER: &[Setting] = &[
-    Setting::new("path", Kind::Text, "Match this path and the paths below it"),
-    Setting::new(
-        "pattern",
-        Kind::Regex,
-        "Regular expression that must match the whole path. Writes with different captured values are \
-         ordered separately",
-    ),
-    QUERY,
-    NOT_QUERY,
-    Setting::new(
-        "ordering",
-        ORDERINGS,
-        "Which of the matching writes keep their order, as in updates.ordering",
-    )
-    .default("global"),
-];
-
-static MATCH: &[Setting] = &[METHOD, PREFIX, PATTERN, QUERY, NOT_QUERY];
-
-static BODY_MATCH: &[Setting] = &[
-    METHOD,
-    PREFIX,
-    PATTERN,
-    QUERY,
-    NOT_QUERY,
-    Setting::new("parts", Kind::Text, "Regular expression that selects the parts of the body to compare")
-        .default_note("all of it"),
-];
-
-static WRITE_MATCH: &[Setting] = &[
-    METHOD,
-    PREFIX,
-    PATTERN,
-    QUERY,
-    NOT_QUERY,
-    Setting::new("idempotent", Kind::Switch, "Whether it is harmless to apply a matching write twice")
-        .default_note("as for other writes"),
 ];

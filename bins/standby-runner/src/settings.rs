@@ -1,6 +1,7 @@
 //! The settings table: every flag, environment variable and file key of standby-runner.
 
 mod backup;
+mod commands;
 mod installer;
 
 use daemon::settings::{Api, Argument, Kind, Program, Setting, Subcommand, Unit, Uses};
@@ -24,22 +25,22 @@ pub static PROGRAM: Program = Program {
         installer::RECOVER,
         installer::INVITE,
         installer::DISMISS,
-        INIT,
+        commands::INIT,
         RUN,
-        STATUS,
-        PROTECT,
-        IGNORE,
-        SWITCHOVER,
-        PAUSE,
-        RESUME,
-        EXEC,
-        RELOAD,
+        commands::STATUS,
+        commands::PROTECT,
+        commands::IGNORE,
+        commands::SWITCHOVER,
+        commands::PAUSE,
+        commands::RESUME,
+        commands::EXEC,
+        commands::RELOAD,
         backup::BACKUP,
         backup::RESTORE,
-        VERIFY,
-        REMOVE,
-        MIN_COPIES,
-        PROMOTE,
+        commands::VERIFY,
+        commands::REMOVE,
+        commands::MIN_COPIES,
+        commands::PROMOTE,
     ],
     subcommand_required: true,
     find_config: Some(crate::group_file::find),
@@ -328,187 +329,5 @@ const RUN: Subcommand = Subcommand {
     ..subcommand(
         "run",
         "Run the daemon: keep a copy, accept clients, and run the service while this machine is the primary",
-    )
-};
-
-const INIT: Subcommand = Subcommand {
-    uses: Uses::only(&[STORE_FLAGS, &["state-dir"]]),
-    settings: &[
-        option(
-            "from",
-            Kind::Path,
-            "Copy the initial data from this directory, which is a backup or the data of a stopped service",
-        ),
-        AT,
-        option(
-            "min-copies",
-            Kind::Integer { min: 1, max: 9 },
-            "How many machines must have a change before a client sees it",
-        )
-        .default("2"),
-        option(
-            "live",
-            Kind::Switch,
-            "Copy the data while the units or containers still run, then stop them and copy what has changed",
-        ),
-        DIRECTORIES,
-        UNIT,
-        COMPOSE,
-        COMPOSE_WITH,
-    ],
-    ..subcommand(
-        "init",
-        "Create a group by hand, without `setup`; run it once, on the machine that has the data",
-    )
-};
-
-const STATUS: Subcommand = Subcommand {
-    settings: &[
-        option("json", Kind::Switch, "Print JSON"),
-        option("watch", Kind::Switch, "Keep running, and print the status again whenever it changes"),
-    ],
-    ..subcommand(
-        "status",
-        "Show the group's state; exit with 0 only if the service works and could lose any one machine",
-    )
-};
-
-/// Its flag may also be that of a setting of `run`, whose key and variable must not count here.
-const fn protected(
-    key: &'static str,
-    flag: &'static str,
-    variable: &'static str,
-    help: &'static str,
-) -> Setting {
-    Setting::new(key, Kind::Texts, help).flag(flag).env(variable).group(OPTIONS).flag_only()
-}
-
-const UNDO: Setting =
-    option("undo", Kind::Switch, "Undo an earlier call of this command with the same arguments");
-
-const PROTECT: Subcommand = Subcommand {
-    settings: &[
-        protected(
-            "protected-directories",
-            "dir",
-            "STANDBY_RUNNER_PROTECT_DIR",
-            "Mirror this directory, starting from its content on the primary",
-        )
-        .value_name("DIR"),
-        protected(
-            "protected-files",
-            "file",
-            "STANDBY_RUNNER_PROTECT_FILE",
-            "Copy this file from the primary to all machines; `status` fails if it differs later",
-        )
-        .value_name("FILE"),
-        protected(
-            "protected-ports",
-            "port",
-            "STANDBY_RUNNER_PROTECT_PORT",
-            "Accept clients at this port on every machine",
-        )
-        .value_name("PUBLIC[=SERVICE]"),
-        protected(
-            "protected-units",
-            "unit",
-            "STANDBY_RUNNER_PROTECT_UNIT",
-            "Start and stop this unit with the service, so that it runs only on the primary",
-        )
-        .value_name("UNIT"),
-        UNDO,
-        YES,
-    ],
-    ..subcommand(
-        "protect",
-        "Add a directory, file, port or unit to the service, so that a failover includes it",
-    )
-};
-
-const IGNORE: Subcommand = Subcommand {
-    settings: &[UNDO],
-    arguments: &[Argument::required(
-        "name",
-        "A path (with everything below it), a port such as 8080 or 53/udp, or a unit",
-    )],
-    ..subcommand("ignore", "Tell `status` to accept that a path, port or unit is left behind in a failover")
-};
-
-const SWITCHOVER: Subcommand = Subcommand {
-    settings: &[option("to", Kind::Address, "Address of the machine that should become the primary")
-        .default_note("any standby that is in sync")],
-    ..subcommand("switchover", "Move the service to another machine; new connections wait meanwhile")
-};
-
-const PAUSE: Subcommand = subcommand(
-    "pause",
-    "Stop the service, but keep its files mounted and mirrored, so that `exec` can work on them",
-);
-
-const RESUME: Subcommand = subcommand("resume", "Start the service again after a pause");
-
-const EXEC: Subcommand = Subcommand {
-    uses: Uses::only(&[GROUP_FLAGS, &["advertise"]]),
-    settings: &[
-        USER.group(OPTIONS),
-        option(
-            "if-primary",
-            Kind::Switch,
-            "On a standby, skip the command and exit with 0, so that all machines can have the same crontab",
-        ),
-    ],
-    arguments: &[Argument::command(
-        "job",
-        "The command to run, such as a migration or a cron job, with its arguments",
-    )],
-    ..subcommand(
-        "exec",
-        "Run a command on this machine, which must be the primary, and wait until the standbys have its \
-         changes",
-    )
-};
-
-const RELOAD: Subcommand = Subcommand {
-    settings: &[option(
-        "signal",
-        Kind::Choice(&["HUP", "USR1", "USR2"]),
-        "The signal that makes the service reload",
-    )
-    .default("HUP")],
-    ..subcommand("reload", "Send the service its reload signal, wherever it runs")
-};
-
-const VERIFY: Subcommand = Subcommand {
-    uses: USES_GROUP_AND_COPY,
-    ..subcommand("verify", "Compare all copies now, and repair a copy that differs from the others")
-};
-
-const REMOVE: Subcommand = Subcommand {
-    arguments: &[Argument::required(
-        "address",
-        "The machine's address or the backup's name, as `status` shows it",
-    )],
-    ..subcommand(
-        "remove",
-        "Remove a lost machine from the group and from its etcd, or remove a backup from the group",
-    )
-};
-
-const MIN_COPIES: Subcommand = Subcommand {
-    uses: Uses::only(&[STORE_FLAGS]),
-    arguments: &[Argument::required("number", "The number of machines, from 1 to 9")],
-    ..subcommand("min-copies", "Change how many machines must have a change before a client sees it")
-};
-
-const PROMOTE: Subcommand = Subcommand {
-    uses: USES_GROUP_AND_COPY,
-    settings: &[option(
-        "accept-loss",
-        Kind::Switch,
-        "Confirm that this copy overwrites all others, and that changes which only they have are lost",
-    )],
-    ..subcommand(
-        "promote",
-        "Force this machine to become the primary, when no machine can or the store has lost the group",
     )
 };

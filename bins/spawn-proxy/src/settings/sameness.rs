@@ -1,6 +1,8 @@
-//! The settings for keeping nodes equal: comparing their answers, healing, and translating their ids.
+//! The settings for keeping nodes equal: comparing their responses, healing, and translating their ids.
 
 use daemon::settings::{Kind, Setting};
+
+use super::rows::{BODY_MATCH, MATCH};
 
 const COMPARING: &str = "Comparing nodes";
 const TRANSLATING: &str = "Translation in primary mode";
@@ -36,13 +38,13 @@ pub(super) static SETTINGS: &[Setting] = &[
     .group(COMPARING),
     Setting::new(
         "updates.compare-body",
-        Kind::Tables(super::BODY_MATCH),
+        Kind::Tables(BODY_MATCH),
         "Rules for writes whose responses must have the same body on all nodes, and not only the same ids",
     )
     .group(COMPARING),
     Setting::new(
         "reads.safe",
-        Kind::Tables(super::MATCH),
+        Kind::Tables(MATCH),
         "Rules for GET requests that have no side effects. The proxy may repeat them to detect a node that \
          has lost data",
     )
@@ -69,7 +71,7 @@ pub(super) static SETTINGS: &[Setting] = &[
     .group(TRANSLATING),
     Setting::new(
         "translate.stored",
-        Kind::Tables(super::MATCH),
+        Kind::Tables(MATCH),
         "Rules for requests that upload a file, or download one with GET. The proxy translates nothing \
          inside such a file",
     )

@@ -79,7 +79,7 @@ pub(super) const JOIN: Subcommand = Subcommand {
         option(
             "backup",
             Kind::Path,
-            "Keep a backup that follows the service in this directory, instead of becoming a member",
+            "Instead of becoming a member, follow the service with a backup that is kept in this directory",
         )
         .value_name("DIR"),
         ADDRESS,

@@ -33,7 +33,7 @@ pub(super) const COMMON: &[Setting] = &[
     Setting::new(
         "drain-delay",
         Kind::DURATION,
-        "At shutdown, how long to keep accepting connections after /readyz starts to fail",
+        "At shutdown, how long to keep serving after /readyz starts to fail, or after an instance is deregistered",
     )
     .flag("drain-delay")
     .default("0s")
