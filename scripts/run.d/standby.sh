@@ -46,7 +46,7 @@ start_standby() {
     local name=standby-runner-$1
     start "$name" "$bin/standby-runner" run --config "$state/$name.toml" --log-format json
     until_true $((30 * timeout_factor)) answers_or_ended "$name" "${standby_apis[$1 - 1]}" ||
-        fail "$name does not answer" "$name"
+        fail "$name does not respond" "$name"
 }
 
 answers_or_ended() { answer "$2/livez" >/dev/null || ! runs "$1"; }

@@ -82,9 +82,9 @@ ORDERS = ("global", "causal", "path")
 
 
 def orders(bench, rounds, seconds):
-    """Writes in each of the orders, to nodes that answer at once and to nodes that take 5 ms."""
+    """Writes in each of the orders, to nodes that respond at once and to nodes that take 5 ms."""
     sections = []
-    for kind, nodes in (("answer at once", Nodes(bench)), ("take 5 ms", SlowNodes(bench, 5))):
+    for kind, nodes in (("respond at once", Nodes(bench)), ("take 5 ms", SlowNodes(bench, 5))):
         proxies = {order: nodes.spawn_proxy(f"spawn-proxy-{order}", "--ordering", order) for order in ORDERS}
         mirror = nodes.nginx_mirror()
 
@@ -107,7 +107,7 @@ def orders(bench, rounds, seconds):
         )
     return (
         "### The three orders: POST, 1 KiB, to three nodes, 256 connections, 10,000 paths\n\n"
-        "nginx `mirror` stores nothing and ignores the copies' answers."
+        "nginx `mirror` stores nothing and ignores the copies' responses."
         " `drain s`: from the end of the load until all nodes had everything.\n\n" + "\n\n".join(sections)
     )
 
