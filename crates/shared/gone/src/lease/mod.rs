@@ -5,6 +5,8 @@
 mod events;
 mod held;
 mod once;
+mod protocol;
+mod record;
 mod request_timeout;
 pub mod rules;
 mod state_machine;

@@ -17,11 +17,11 @@ impl Lease {
     /// Whether the record shows that another runner runs, or has run, the job this time.
     pub(super) fn ran_elsewhere(&self, view: &View) -> bool {
         let Some(before) = self.observed.as_ref().filter(|_| self.once) else { return false };
-        let (was, is) = (before.state.token_and_write(), view.seen.token_and_write());
+        let (was, is) = (before.state.position(), view.seen.position());
         // A later write counts even if its lease has expired: the holder may have finished, and only failed to release
         // it. An earlier one is what a store shows after it has lost writes. But a holder that has lived through a
         // restart of PostgreSQL numbers its writes anew.
-        let is_renumbered = view.standing != Standing::Quarantine && is.0 == was.0 && is != was;
+        let is_renumbered = view.standing != Standing::Quarantine && is.token == was.token && is != was;
         (is > was || is_renumbered) && self.is_owned_by_another(view)
     }
 

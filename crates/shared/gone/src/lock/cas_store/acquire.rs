@@ -183,7 +183,8 @@ mod tests {
         let lost = kept.clone().rewritten(false);
         let doubted = kept.clone().doubted(77);
         assert_ne!(state_id(&doubted), state_id(&kept));
-        assert_eq!(state_id(&doubted).token_and_write(), (5, 1));
+        let position = state_id(&doubted).position();
+        assert_eq!((position.token, position.write), (5, 1));
         let renewed = doubted.rewritten(false);
         assert_eq!(LeaseRecord::from_json("job", &renewed.to_json()).unwrap(), renewed);
         for earlier in [kept, lost] {

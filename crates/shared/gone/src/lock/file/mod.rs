@@ -25,7 +25,7 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
 use crate::error::LockError;
-use crate::lease::rules::{Contender, Kept, Record, Reply, Request, Scene, decide};
+use crate::lease::rules::{Contender, Kept, Record, Reply, Request, Scene, ViewOf, decide};
 use crate::lease::{Failover, Timing, Unsafe};
 
 use self::holder_socket::HolderSocket;
@@ -381,7 +381,7 @@ impl LeaseFiles {
         // The kernel keeps the lock until its holder is gone.
         let end_us = |record: &Record| record.end_us.max(now_us + record.expiry_ms * 1000);
         let record = record.map(|record| Record { end_us: end_us(&record), released: false, ..record });
-        Kept { record, legacy: None }.view(&scene(now_us), false)
+        Kept { record, legacy: None }.view(&scene(now_us), ViewOf::Record)
     }
 
     fn make_folder(&self) -> Result<(), LockError> {

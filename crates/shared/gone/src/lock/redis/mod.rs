@@ -170,7 +170,7 @@ impl Session for RedisSession {
             let fields = answer
                 .map_err(|_| silent(&self.url, self.timeout))?
                 .map_err(|error| unreachable(&self.url, "running a script", &error))?;
-            reply::read(&fields).ok_or_else(|| LockError::Answer {
+            reply::parse(&fields).ok_or_else(|| LockError::Answer {
                 lock: self.url.to_string(),
                 what: format!("{fields:?}").chars().take(200).collect(),
             })
