@@ -1,10 +1,10 @@
-//! Inputs, commands and public state of the lease's state machine.
+//! The interface of the lease's state machine: its inputs, the commands that it returns, and its public state.
 
 use std::time::Duration;
 
 use super::rules::{Reply, Request, Standing};
 
-/// Identifies a request; never reused.
+/// Identifies a request. A contender never uses one twice.
 pub type RequestId = u64;
 
 /// An input of the state machine.
@@ -16,11 +16,11 @@ pub enum Input {
     Connected,
     /// Connecting failed, or the session broke.
     Disconnected,
-    /// The store answered.
+    /// The store responded to a request.
     Answered {
-        /// The request's number.
+        /// The id from [`Command::Send`].
         id: RequestId,
-        /// The answer.
+        /// The response.
         reply: Reply,
     },
     /// The store reported that the record changed: renewed, released or deleted.
@@ -43,7 +43,7 @@ pub enum Command {
     Dial,
     /// Close the session, even if a request is pending.
     Hangup,
-    /// Send this request to the store. Pass the answer as [`Input::Answered`] with the same number.
+    /// Send this request to the store. Pass the response as [`Input::Answered`] with the same id.
     Send {
         /// Identifies the request.
         id: RequestId,
@@ -82,7 +82,8 @@ pub enum End {
 pub enum State {
     /// Another runner holds it, or its state is unknown.
     Waiting {
-        /// The last answer of the store; `None` before the first one, or while the store cannot be reached.
+        /// The lease's status in the store's last response. `None` before the first one, and while the store cannot
+        /// be reached.
         standing: Option<Standing>,
         /// The holder's address for messages; empty when unknown.
         holder: String,

@@ -1,4 +1,7 @@
-//! A lease that another process may release for its holder.
+//! Lets another process on the same host release the lease of a runner that has died.
+//!
+//! **It may do so only after the child is dead, and only until the lease's deadline.** The caller has to prove the
+//! first, and [`HeldLease::release`] checks the second.
 
 use std::time::Duration;
 
@@ -25,8 +28,8 @@ impl HeldLease {
         }
     }
 
-    /// The request that releases it, until the deadline. After that another runner may hold a lease which the store
-    /// has lost, and releasing this older one would let a third runner start beside it.
+    /// The request that releases it; `None` from the deadline on. By then another runner may hold a lease which the
+    /// store has lost, and releasing this older one would let a third runner start beside it.
     pub fn release(&self, now: Duration) -> Option<Request> {
         (now < self.deadline).then_some(Request::Release { token: self.token })
     }

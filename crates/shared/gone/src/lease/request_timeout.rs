@@ -1,4 +1,6 @@
-//! How long a request to the store may take.
+//! Adapts the timeout for requests to the speed of the store.
+//!
+//! It affects only whether a runner gets and keeps the lease. No deadline depends on it.
 
 use std::time::Duration;
 
@@ -11,36 +13,39 @@ pub struct RequestTimeout {
     shortest: Duration,
     longest: Duration,
     current: Duration,
-    /// When the store was last slow.
-    slow_at: Duration,
+    /// When a request last took long enough to count as slow.
+    last_slow_at: Duration,
 }
 
 impl RequestTimeout {
     /// Begins with `shortest`.
     pub fn new(shortest: Duration, longest: Duration) -> Self {
-        Self { shortest, longest: longest.max(shortest), current: shortest, slow_at: Duration::ZERO }
+        Self { shortest, longest: longest.max(shortest), current: shortest, last_slow_at: Duration::ZERO }
     }
 
-    /// For the next request.
+    /// The timeout for the next request.
     pub fn current(&self) -> Duration {
         self.current
     }
 
     /// A request that was sent at `sent` has failed. A quick failure, such as a refused connection, changes nothing.
     pub fn failed(&mut self, sent: Duration, now: Duration) {
-        if now.saturating_sub(sent) >= self.current / 2 {
+        let was_slow = now.saturating_sub(sent) >= self.current / 2;
+
+        if was_slow {
             self.current = self.longest.min(self.current * 2);
-            self.slow_at = now;
+            self.last_slow_at = now;
         }
     }
 
     /// A request that was sent at `sent` has got its response.
     pub fn succeeded(&mut self, sent: Duration, now: Duration) {
+        let was_slow = now.saturating_sub(sent) >= self.shortest / 2;
         // One quick response proves little: a store with a slow disk reads quickly, between two slow writes.
-        let has_recovered = now >= self.slow_at + self.longest * 2;
+        let has_recovered = now >= self.last_slow_at + self.longest * 2;
 
-        if now.saturating_sub(sent) >= self.shortest / 2 {
-            self.slow_at = now;
+        if was_slow {
+            self.last_slow_at = now;
         } else if has_recovered {
             self.current = self.shortest;
         }

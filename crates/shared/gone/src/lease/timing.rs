@@ -1,20 +1,34 @@
-//! Timing of a lease, derived from its expiry, and checks for unsafe combinations.
+//! Derives the times of a lease from its expiry, and rejects combinations that are not safe.
+//!
+//! ```text
+//! renewal sent     next renewal           SIGTERM     SIGKILL     others may take over
+//! ├────────────────┼──────────────────────┼───────────┼───────────┼──▶ time
+//! 0                extend_every           stop_after  kill_after  expiry
+//!                                         ╰── grace ──┴── margin ─╯
+//! ```
+//!
+//! **In a timing without [problems](Timing::problems), these come in this order, and a renewal that fails can be
+//! retried before SIGTERM.**
 
-use std::fmt;
 use std::time::Duration;
 
-/// Minimum expiry. Below it, ordinary scheduling delays are as long as the lease.
-const SHORTEST: Duration = Duration::from_secs(1);
-/// Maximum expiry. Up to it, every store can represent a lease's end in microseconds exactly.
-const LONGEST: Duration = Duration::from_secs(24 * 3600);
-/// Fixed part of the margin: the time that a killed process takes to exit.
-const MARGIN_BASE: Duration = Duration::from_millis(50);
-/// The margin also includes 1/100 of the expiry, to cover clock drift.
-const MARGIN_SHARE: u32 = 100;
-/// Without a limit, a lease of an hour would wait for a quarter of one on a connection that is dead.
-const LONGEST_REQUEST: Duration = Duration::from_secs(30);
-/// Time from the release or end of a lease to a new holder.
-const HANDOVER: Duration = Duration::from_millis(100);
+/// Below this expiry, ordinary scheduling delays are as long as the lease.
+const MIN_EXPIRY: Duration = Duration::from_secs(1);
+/// Up to this expiry, every store can represent a lease's end in microseconds exactly.
+const MAX_EXPIRY: Duration = Duration::from_secs(24 * 3600);
+const MIN_RENEWAL_INTERVAL: Duration = Duration::from_millis(10);
+const MAX_DEFAULT_GRACE: Duration = Duration::from_secs(5);
+
+/// The fixed part of the margin: the time that a killed process takes to exit.
+const EXIT_MARGIN: Duration = Duration::from_millis(50);
+/// The other part of the margin is the expiry divided by this, and covers clock drift.
+const DRIFT_MARGIN_DIVISOR: u32 = 100;
+
+const MIN_REQUEST_TIMEOUT: Duration = Duration::from_millis(100);
+/// Without a limit, a lease of an hour would wait for a quarter of an hour on a connection that is dead.
+const MAX_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// No timing has to leave more than this for one request.
+const MAX_RESERVED_REQUEST_TIME: Duration = Duration::from_secs(2);
 
 /// Timing of one lease. All durations are on the runner's own clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,7 +48,7 @@ pub struct Timing {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unsafe {
     /// The expiry is out of range.
-    #[error("expiry {0:?} is not between {SHORTEST:?} and {LONGEST:?}")]
+    #[error("expiry {0:?} is not between {MIN_EXPIRY:?} and {MAX_EXPIRY:?}")]
     Expiry(Duration),
     /// The store does not support this expiry.
     #[error("expiry {expiry:?} is not supported by this lock store: {why}")]
@@ -85,8 +99,8 @@ impl Timing {
         Self {
             expiry,
             extend_every: whole_milliseconds(expiry / 3),
-            grace: (expiry / 4).min(Duration::from_secs(5)),
-            margin: expiry / MARGIN_SHARE + MARGIN_BASE,
+            grace: (expiry / 4).min(MAX_DEFAULT_GRACE),
+            margin: expiry / DRIFT_MARGIN_DIVISOR + EXIT_MARGIN,
         }
     }
 
@@ -114,17 +128,17 @@ impl Timing {
     /// between a renewal that is due and SIGTERM, which leaves time to connect and ask again twice.
     pub fn request_timeout(&self) -> Duration {
         let spare = self.stop_after().saturating_sub(self.extend_every + self.longest_redial());
-        whole_milliseconds(spare / 4).min(LONGEST_REQUEST).max(self.least_request_timeout())
+        whole_milliseconds(spare / 4).min(MAX_REQUEST_TIMEOUT).max(self.reserved_request_time())
     }
 
     /// Timeout for a request to a slow store. A lease that is granted later would have to end at once.
     pub fn longest_request_timeout(&self) -> Duration {
-        whole_milliseconds(self.stop_after()).min(LONGEST_REQUEST)
+        whole_milliseconds(self.stop_after()).min(MAX_REQUEST_TIMEOUT)
     }
 
-    /// What a timing has to leave for a request at least.
-    fn least_request_timeout(&self) -> Duration {
-        (self.extend_every / 4).clamp(Duration::from_millis(100), Duration::from_secs(2))
+    /// The time that a timing must leave for one request.
+    fn reserved_request_time(&self) -> Duration {
+        (self.extend_every / 4).clamp(MIN_REQUEST_TIMEOUT, MAX_RESERVED_REQUEST_TIME)
     }
 
     /// The same as [`request_timeout`](Self::request_timeout).
@@ -146,101 +160,42 @@ impl Timing {
     /// All problems that make this timing unsafe; empty when it can be used.
     pub fn problems(&self) -> Vec<Unsafe> {
         let Self { expiry, extend_every, grace, margin } = *self;
-        if !(SHORTEST..=LONGEST).contains(&expiry) {
+
+        if !(MIN_EXPIRY..=MAX_EXPIRY).contains(&expiry) {
             return vec![Unsafe::Expiry(expiry)];
         }
         if grace >= self.kill_after() {
             return vec![Unsafe::Grace { grace, expiry, margin }];
         }
-        if extend_every < Duration::from_millis(10) {
+        if extend_every < MIN_RENEWAL_INTERVAL {
             return vec![Unsafe::NoPause];
         }
-        let stop_after = self.stop_after();
-        // One attempt that times out, the pause, and a second attempt.
-        let second_try = self.least_request_timeout() * 2 + self.longest_redial();
-        if extend_every + second_try <= stop_after {
-            return Vec::new();
+        if !self.can_retry_renewal() {
+            let stop_after = self.stop_after();
+            let most = self.longest_safe_renewal_interval();
+            return vec![Unsafe::ExtendEvery { extend_every, stop_after, most }];
         }
-        // That timeout is a quarter of the interval, unless it is clamped.
-        let most = [
-            (stop_after.saturating_sub(self.longest_redial())) * 2 / 3,
-            stop_after.saturating_sub(self.longest_redial() + Duration::from_millis(200)),
-        ];
-        let most = whole_milliseconds(most[0].min(most[1]));
-        vec![Unsafe::ExtendEvery { extend_every, stop_after, most }]
-    }
-}
 
-/// How long a failover takes with a kind of lock.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Failover {
-    /// The lock's URL scheme.
-    pub kind: &'static str,
-    /// After the holder was killed.
-    pub after_death: Duration,
-    /// After the holder shut down gracefully, or its child exited.
-    pub after_release: Duration,
-    /// After the store lost its data or restarted, with the holder dead.
-    pub after_store_loss: Duration,
-    /// After the start of a runner, if none was waiting when the holder died; `None` if there is no delay.
-    pub after_start: Option<Duration>,
-}
-
-impl Failover {
-    /// For a store whose leases end by its own clock. No driver is of this kind; [`Failover::observed`]
-    /// builds on it.
-    pub fn timed(kind: &'static str, timing: &Timing) -> Self {
-        let after_death = timing.expiry + HANDOVER;
-        let after_store_loss = after_death + timing.longest_redial();
-        Self { kind, after_death, after_release: HANDOVER, after_store_loss, after_start: None }
+        Vec::new()
     }
 
-    /// For a store in which a new holder first watches an unreleased lease for one expiry, on its own clock: Redis,
-    /// Consul, etcd.
-    pub fn observed(kind: &'static str, timing: &Timing) -> Self {
-        let timed = Self::timed(kind, timing);
-        Self { after_start: Some(timed.after_death), ..timed }
+    /// Whether there is time before SIGTERM for a renewal that times out, the pause before a reconnect, and a second
+    /// attempt. Otherwise a single lost packet would stop the child.
+    fn can_retry_renewal(&self) -> bool {
+        let two_attempts = self.reserved_request_time() * 2 + self.longest_redial();
+        self.extend_every + two_attempts <= self.stop_after()
     }
 
-    /// For a kernel lock, which is released when the process that holds it exits.
-    pub fn by_kernel(kind: &'static str) -> Self {
-        let (after_death, after_release, after_store_loss) = (HANDOVER, HANDOVER, HANDOVER);
-        Self { kind, after_death, after_release, after_store_loss, after_start: None }
-    }
+    /// A renewal interval for which [`Timing::can_retry_renewal`] holds, to suggest to the user.
+    fn longest_safe_renewal_interval(&self) -> Duration {
+        let available = self.stop_after().saturating_sub(self.longest_redial());
 
-    /// The table that `--check-config` prints: one line per duration, with an explanation.
-    pub fn table(&self, timing: &Timing) -> String {
-        let rows: [(&str, Duration, &str); 9] = [
-            ("expiry", timing.expiry, "the lease ends this long after a renewal reached the store"),
-            ("renewal", timing.extend_every, "interval between renewal requests"),
-            (
-                "margin",
-                timing.margin,
-                "1 % of the expiry + 50ms: clock drift, and time for killed processes to exit",
-            ),
-            (
-                "SIGTERM after",
-                timing.stop_after(),
-                "after the last successful renewal was sent: expiry - margin - grace",
-            ),
-            ("grace", timing.grace, "from SIGTERM to SIGKILL"),
-            ("deadline", timing.kill_after(), "without a renewal: SIGKILL, expiry - margin"),
-            ("failover, holder killed", self.after_death, "at most, from its death"),
-            ("failover, holder stops", self.after_release, "at most, from its child's exit"),
-            (
-                "failover, store lost",
-                self.after_store_loss,
-                "at most, from the store's return, if no holder survived",
-            ),
-        ];
-        let mut table = format!("lock: {}\n", self.kind);
-        let late = self.after_start.map(|time| {
-            ("failover, nobody waited", time, "at most, from the start of a runner after the holder's death")
-        });
-        for (name, time, how) in rows.into_iter().chain(late) {
-            table.push_str(&format!("{name:<26}{:>10}  {how}\n", Seconds(time).to_string()));
-        }
-        table
+        // Each attempt needs a quarter of the interval, so the interval can have two thirds of the time.
+        let with_proportional_attempts = available * 2 / 3;
+        // With a short interval, each attempt needs the minimum timeout instead.
+        let with_shortest_attempts = available.saturating_sub(MIN_REQUEST_TIMEOUT * 2);
+
+        whole_milliseconds(with_proportional_attempts.min(with_shortest_attempts))
     }
 }
 
@@ -249,18 +204,10 @@ fn whole_milliseconds(time: Duration) -> Duration {
     Duration::new(time.as_secs(), time.subsec_millis() * 1_000_000)
 }
 
-/// Displays a duration in seconds, to the millisecond.
-struct Seconds(Duration);
-
-impl fmt::Display for Seconds {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:.3}s", self.0.as_secs_f64())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::lease::Failover;
 
     const fn ms(ms: u64) -> Duration {
         Duration::from_millis(ms)
