@@ -1,4 +1,8 @@
 //! The clock of all deadlines: CLOCK_BOOTTIME, which never goes back and continues while the machine is suspended.
+//!
+//! The other hosts go on counting while this one sleeps. On a clock that stood still, a holder would wake up and
+//! believe in a lease that has long been taken over. On the wall clock, setting the time back would have the same
+//! effect.
 
 use std::os::fd::OwnedFd;
 use std::time::Duration;
@@ -26,25 +30,37 @@ impl Timer {
     #[expect(deprecated, reason = "an OwnedFd keeps its descriptor; the newer call needs unsafe code")]
     pub fn new() -> std::io::Result<Self> {
         let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
-        Ok(Self(AsyncFd::new(timerfd_create(TimerfdClockId::Boottime, flags)?)?))
+        let descriptor = timerfd_create(TimerfdClockId::Boottime, flags)?;
+        Ok(Self(AsyncFd::new(descriptor)?))
     }
 
     /// Resolves at `at`, or immediately if that has passed. Each call replaces the previous one.
     pub async fn until(&self, at: Duration) {
-        let zero = Timespec { tv_sec: 0, tv_nsec: 0 };
-        let at = Timespec {
+        // If the timer fails, the caller wakes early and checks the clock. That is safer than never waking.
+        if self.set(at).is_ok() {
+            self.expired().await;
+        }
+    }
+
+    fn set(&self, at: Duration) -> rustix::io::Result<()> {
+        let no_repeat = Timespec { tv_sec: 0, tv_nsec: 0 };
+        let expires_at = Timespec {
             tv_sec: i64::try_from(at.as_secs()).unwrap_or(i64::MAX),
-            // All zero would disarm it.
+            // A time of zero would disarm the timer.
             tv_nsec: i64::from(at.subsec_nanos()).max(1),
         };
-        let setting = Itimerspec { it_interval: zero, it_value: at };
-        if timerfd_settime(self.0.get_ref(), TimerfdTimerFlags::ABSTIME, &setting).is_err() {
-            return;
-        }
-        while let Ok(mut ready) = self.0.readable().await {
+
+        let setting = Itimerspec { it_interval: no_repeat, it_value: expires_at };
+        timerfd_settime(self.0.get_ref(), TimerfdTimerFlags::ABSTIME, &setting)?;
+        Ok(())
+    }
+
+    async fn expired(&self) {
+        while let Ok(mut readiness) = self.0.readable().await {
             let mut expirations = [0; 8];
             match rustix::io::read(self.0.get_ref(), &mut expirations) {
-                Err(error) if error == rustix::io::Errno::AGAIN => ready.clear_ready(),
+                // The readiness was left over from an earlier setting.
+                Err(rustix::io::Errno::AGAIN) => readiness.clear_ready(),
                 _ => return,
             }
         }

@@ -1,5 +1,9 @@
 //! Contends for one lease, and renews it while it is held.
 //!
+//! [`Keeper::start`] spawns a task that runs the [state machine](crate::lease), and returns a [`Handle`]. The task only
+//! gives orders. **Two holders never overlap as long as each caller carries them out:** it ends its work by the
+//! deadline, and reports the end only when it is true. [`Handle::run_while_held`] does that for a future.
+//!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! use gone::{Keeper, Options};
@@ -16,9 +20,13 @@
 //! # }
 //! ```
 
+mod handle;
+mod one_shot;
+mod orders;
 #[cfg(test)]
 mod paused_clock;
 mod renewer;
+mod reporting;
 mod run_while_held;
 #[cfg(test)]
 mod tests;
@@ -30,23 +38,19 @@ use tokio::sync::{mpsc, watch};
 
 #[cfg(not(test))]
 use crate::clock;
-use crate::error::LockError;
-use crate::lease::rules::{Contender, Reply, Request, View};
-use crate::lease::{HeldLease, Input, Lease, State, Terms, Timing, Unsafe};
+use crate::lease::rules::Contender;
+use crate::lease::{Lease, Terms, Timing, Unsafe};
 use crate::lock::{Id, Lock};
 
 #[cfg(test)]
 use paused_clock as clock;
-pub use run_while_held::Turn;
+use renewer::LeaseRenewer;
+use reporting::{OutageReporter, StatePublisher};
 
-/// The latest orders for the child. They overwrite undelivered ones, so nothing queues up.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct DesiredChild {
-    /// Number of starts so far.
-    starts: u64,
-    token: u64,
-    armed: Option<(Duration, Duration)>,
-}
+pub use handle::{Handle, Stopper};
+pub use one_shot::{create_released, look, release_for};
+pub use orders::Order;
+pub use run_while_held::Turn;
 
 /// Options of a contender.
 #[derive(Clone, Debug)]
@@ -85,24 +89,6 @@ pub enum KeeperError {
     Timer(std::io::Error),
 }
 
-/// Orders for the child: the process or in-process task that the lease protects.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Order {
-    /// SIGTERM at `stop_at` and SIGKILL at `kill_at` (CLOCK_BOOTTIME), until the next such order. A time in
-    /// the past means immediately.
-    Arm {
-        /// When to send SIGTERM.
-        stop_at: Duration,
-        /// When to send SIGKILL.
-        kill_at: Duration,
-    },
-    /// Start the child; the guard was armed just before.
-    Start {
-        /// The fencing token.
-        token: u64,
-    },
-}
-
 /// A contender that has not started.
 #[derive(Debug)]
 pub struct Keeper {
@@ -110,9 +96,9 @@ pub struct Keeper {
     id: Id,
     options: Options,
     owner: String,
-    once: bool,
+    runs_once: bool,
     stop_grace: Duration,
-    floor: u64,
+    token_floor: u64,
 }
 
 impl Keeper {
@@ -121,7 +107,8 @@ impl Keeper {
     /// # Errors
     /// [`KeeperError`], which lists all timing problems together.
     pub fn new(lock: Arc<dyn Lock>, id: &str, options: Options) -> Result<Self, KeeperError> {
-        let id = Id::new(id).map_err(KeeperError::Id)?;
+        let checked_id = Id::new(id).map_err(KeeperError::Id)?;
+
         let mut problems = options.timing.problems();
         problems.extend(lock.problems(&options.timing));
         if !problems.is_empty() {
@@ -130,11 +117,10 @@ impl Keeper {
         if options.compat && options.address.is_empty() {
             return Err(KeeperError::NoAddress);
         }
-        // 128 random bits, so that no other process has this owner name, not even a restarted one on the same
-        // address.
-        let owner = format!("{:032x}", rand::random::<u128>());
+
+        let owner = random_owner();
         let stop_grace = options.timing.grace;
-        Ok(Self { lock, id, options, owner, once: false, stop_grace, floor: 0 })
+        Ok(Self { lock, id: checked_id, options, owner, runs_once: false, stop_grace, token_floor: 0 })
     }
 
     /// For a job that all hosts start at the same time, but that must run only once. Contending ends
@@ -142,7 +128,7 @@ impl Keeper {
     /// it, or after this host has run it.
     #[must_use]
     pub fn once(self) -> Self {
-        Self { once: true, ..self }
+        Self { runs_once: true, ..self }
     }
 
     /// Sets a separate grace period for when the lease is given up voluntarily. It may exceed the expiry,
@@ -156,7 +142,7 @@ impl Keeper {
     /// lease may come one expiry later.
     #[must_use]
     pub fn above(self, token: u64) -> Self {
-        Self { floor: self.floor.max(token), ..self }
+        Self { token_floor: self.token_floor.max(token), ..self }
     }
 
     /// Starts contending, in a task on the current tokio runtime.
@@ -165,204 +151,57 @@ impl Keeper {
     /// [`KeeperError::Timer`].
     pub fn start(self) -> Result<Handle, KeeperError> {
         let timer = clock::Timer::new().map_err(KeeperError::Timer)?;
-        let Self { lock, id, options, owner, once, stop_grace, floor } = self;
-        let from = Contender {
-            owner: owner.clone(),
-            address: options.address,
-            expiry_ms: u64::try_from(options.timing.expiry.as_millis()).unwrap_or(u64::MAX),
-            compat: options.compat,
-        };
-        let terms = Terms {
-            timing: options.timing,
-            owner: owner.clone(),
-            fresh: options.fresh,
-            look_every: lock.look_every(),
-        };
+        let contender = self.contender();
+        let terms = self.terms();
+
         let now = clock::now();
-        let lease = Lease::new(terms, now).stop_within(stop_grace).above(floor);
-        let lease = if once { lease.once() } else { lease };
-        let (state, states) = watch::channel(lease.state(now));
-        let (inputs, received) = mpsc::unbounded_channel();
-        let (child_sender, desired_child) = watch::channel(DesiredChild::default());
-        let (outage, outages) = watch::channel(None);
-        let task = renewer::LeaseRenewer::new(lock.clone(), id.clone(), from.clone(), lease, state, outage);
-        tokio::spawn(task.run(timer, received, child_sender));
-        Ok(Handle {
-            lock,
-            id,
-            from,
-            states,
-            outages,
-            inputs,
-            desired_child,
-            delivered: DesiredChild::default(),
-        })
-    }
-}
+        let lease = self.state_machine(terms, now);
 
-/// A running contender. When dropped, it stops contending and releases the lease: the child must be dead by then.
-#[derive(Debug)]
-pub struct Handle {
-    lock: Arc<dyn Lock>,
-    id: Id,
-    from: Contender,
-    states: watch::Receiver<State>,
-    outages: watch::Receiver<Option<String>>,
-    /// Unbounded: each lease has two or three inputs, and none may be lost.
-    inputs: mpsc::UnboundedSender<Input>,
-    desired_child: watch::Receiver<DesiredChild>,
-    /// The orders that were delivered so far.
-    delivered: DesiredChild,
-}
+        let (state_sender, states) = watch::channel(lease.state(now));
+        let (inputs, input_receiver) = mpsc::unbounded_channel();
+        let (order_sender, orders) = orders::channel();
+        let (outage_sender, outages) = watch::channel(None);
 
-impl Handle {
-    /// The state of the lease. Each renewal updates [`State::Held`] with a later deadline.
-    pub fn watch(&self) -> watch::Receiver<State> {
-        self.states.clone()
+        let renewer = LeaseRenewer::new(
+            self.lock.clone(),
+            self.id.clone(),
+            contender.clone(),
+            lease,
+            StatePublisher::new(state_sender),
+            OutageReporter::new(outage_sender),
+        );
+        tokio::spawn(renewer.run(timer, input_receiver, order_sender));
+
+        Ok(Handle { lock: self.lock, id: self.id, contender, states, outages, inputs, orders })
     }
 
-    /// This contender's name in the record. It is random, so only those who can read the store know it.
-    pub fn owner(&self) -> &str {
-        &self.from.owner
-    }
-
-    /// The id for which it contends.
-    pub fn id(&self) -> &Id {
-        &self.id
-    }
-
-    /// How the store knows it, for [`release_for`].
-    pub fn contender(&self) -> &Contender {
-        &self.from
-    }
-
-    /// Why the store cannot be reached; `None` while it is reachable. During an outage, the lease is held
-    /// until its deadline.
-    pub fn outages(&self) -> watch::Receiver<Option<String>> {
-        self.outages.clone()
-    }
-
-    /// The token and the deadline, if the lease is held at this moment. Check it before each acknowledgement.
-    pub fn held(&self) -> Option<(u64, Duration)> {
-        match *self.states.borrow() {
-            State::Held { token, stop_at, deadline } if clock::now() < stop_at => Some((token, deadline)),
-            _ => None,
+    /// How the store knows this contender.
+    fn contender(&self) -> Contender {
+        Contender {
+            owner: self.owner.clone(),
+            address: self.options.address.clone(),
+            expiry_ms: u64::try_from(self.options.timing.expiry.as_millis()).unwrap_or(u64::MAX),
+            compat: self.options.compat,
         }
     }
 
-    /// The next order for the child; `None` when contending has ended. After a start, call [`Handle::child_dead`] when
-    /// the child and its descendants are dead.
-    ///
-    /// A later [`Order::Arm`] replaces an undelivered one. Cancel-safe.
-    pub async fn order(&mut self) -> Option<Order> {
-        loop {
-            let now = *self.desired_child.borrow_and_update();
-            if let Some((stop_at, kill_at)) = now.armed.filter(|_| now.armed != self.delivered.armed) {
-                self.delivered.armed = now.armed;
-                return Some(Order::Arm { stop_at, kill_at });
-            }
-            if now.starts != self.delivered.starts {
-                self.delivered.starts = now.starts;
-                return Some(Order::Start { token: now.token });
-            }
-            self.desired_child.changed().await.ok()?;
+    fn terms(&self) -> Terms {
+        Terms {
+            timing: self.options.timing,
+            owner: self.owner.clone(),
+            fresh: self.options.fresh,
+            look_every: self.lock.look_every(),
         }
     }
 
-    /// Releases the lease as soon as the child is dead, and contends again after `pause`. For a child that
-    /// exited or is unhealthy.
-    pub fn give_up(&self, pause: Duration) {
-        let _ = self.inputs.send(Input::GiveUp { pause });
-    }
-
-    /// Stops contending: first the child is stopped, then the lease released.
-    pub fn stop(&self) {
-        let _ = self.inputs.send(Input::Stop);
-    }
-
-    /// Returns a way to call [`Handle::stop`] from another task.
-    pub fn stopper(&self) -> Stopper {
-        Stopper(self.inputs.clone())
-    }
-
-    /// Reports that the child and its descendants are dead.
-    pub fn child_dead(&self) {
-        let _ = self.inputs.send(Input::ChildDead);
-    }
-
-    /// The descriptor to pass to the guard if the lease is a kernel lock; see [`Lock::descriptor`].
-    pub fn descriptor(&self) -> Option<std::os::fd::OwnedFd> {
-        self.lock.descriptor(&self.id)
+    fn state_machine(&self, terms: Terms, now: Duration) -> Lease {
+        let lease = Lease::new(terms, now).stop_within(self.stop_grace).above(self.token_floor);
+        if self.runs_once { lease.once() } else { lease }
     }
 }
 
-/// Stops contending, while the handle is in use elsewhere.
-#[derive(Clone, Debug)]
-pub struct Stopper(mpsc::UnboundedSender<Input>);
-
-impl Stopper {
-    /// Same as [`Handle::stop`].
-    pub fn stop(&self) {
-        let _ = self.0.send(Input::Stop);
-    }
-}
-
-impl Drop for Handle {
-    fn drop(&mut self) {
-        self.stop();
-        // Nothing else can report this later.
-        self.child_dead();
-    }
-}
-
-/// Reads an id's lease once, without contending.
-///
-/// # Errors
-/// [`LockError`] when the store does not answer within `timeout`.
-pub async fn look(lock: &dyn Lock, id: &Id, compat: bool, timeout: Duration) -> Result<View, LockError> {
-    let from = Contender { owner: String::new(), address: String::new(), expiry_ms: 0, compat };
-    let mut session = lock.open(id, &from, timeout, Arc::new(|_| {})).await?;
-    match session.ask(&Request::Read).await? {
-        Reply::Shown(view) => Ok(view),
-        other => Err(LockError::Answer { lock: lock.address(), what: format!("{other:?}") }),
-    }
-}
-
-/// Releases the lease of a runner on this host that has died, and returns whether it still held it. Call it only with
-/// proof that the runner's child and all its descendants are dead, because a successor starts at once.
-///
-/// # Errors
-/// [`LockError`] when the store does not answer before the lease's deadline.
-pub async fn release_for(
-    lock: &dyn Lock,
-    id: &Id,
-    runner: &Contender,
-    lease: HeldLease,
-) -> Result<bool, LockError> {
-    let time_left = lease.deadline.saturating_sub(clock::now());
-    if time_left.is_zero() {
-        return Ok(false);
-    }
-
-    let release = async {
-        let mut session = lock.open(id, runner, time_left, Arc::new(|_| {})).await?;
-        let Some(request) = lease.release(clock::now()) else { return Ok(false) };
-        Ok(session.ask(&request).await? == Reply::Released)
-    };
-    let released = tokio::time::timeout(time_left, release).await;
-    released.map_err(|_| LockError::Silent { lock: lock.address(), within: time_left })?
-}
-
-/// Leaves a released lease if the store has no record of the id, so that the first contender acquires it at once.
-/// Only for a new id: in a store that has lost its data, this skips the wait for the last holder.
-///
-/// # Errors
-/// [`LockError`] when the store does not answer within `timeout`.
-pub async fn create_released(lock: &dyn Lock, id: &Id, timeout: Duration) -> Result<(), LockError> {
-    let owner = format!("{:032x}", rand::random::<u128>());
-    // The shortest expiry, because a contender that doubts the record waits for the longer of this and its own.
-    let from = Contender { owner, address: String::new(), expiry_ms: 1000, compat: false };
-    let create = async { lock.open(id, &from, timeout, Arc::new(|_| {})).await?.create_released().await };
-    let done = tokio::time::timeout(timeout, create).await;
-    done.map_err(|_| LockError::Silent { lock: lock.address(), within: timeout })?
+/// A name for the record with 128 random bits, so that no other process has it, not even a restarted one on the same
+/// address. A runner takes a record with its own name for its own lease, and does not wait it out.
+fn random_owner() -> String {
+    format!("{:032x}", rand::random::<u128>())
 }

@@ -1,251 +1,245 @@
-//! The task that contends for the lease and renews it: runs the state machine with a real clock and a real store.
+//! The lease renewer: the task that runs the state machine with a real clock and a real store.
+//!
+//! It decides nothing itself. It turns events into inputs, and performs the commands that come back.
+//!
+//! **It never waits for the store alone.** A connection attempt or a request is polled beside the timer, so a store
+//! that hangs cannot delay a deadline.
 
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 
 use crate::error::LockError;
-use crate::lease::rules::{Contender, Reply, Request, Standing};
-use crate::lease::{Command, End, Input, Lease, RequestId, State};
+use crate::lease::rules::{Contender, Reply, Request};
+use crate::lease::{Command, Input, Lease, RequestId};
 use crate::lock::{Id, Listener, Lock, News, Session};
 
-use super::DesiredChild;
 use super::clock::{self, Timer};
+use super::orders::{Deadlines, OrderSender};
+use super::reporting::{OutageReporter, StatePublisher};
 
-/// Minimum interval between log lines about one outage.
-const LOG_INTERVAL: Duration = Duration::from_secs(10);
-/// Capacity of the queue of store notifications.
+/// Capacity of the queue of notifications from the store.
 const MAX_NOTIFICATIONS: usize = 16;
 
-type Opened = Result<Box<dyn Session>, LockError>;
-type Answered = (Box<dyn Session>, RequestId, Result<Reply, LockError>);
+/// The operation on the store that is in progress, if any. Dropping it cancels it.
+struct StoreOperation(Option<Pin<Box<dyn Future<Output = StoreResult> + Send>>>);
 
-/// The operation on the store that is in progress. Dropping it cancels it.
-enum StoreOperation {
-    Idle,
-    Open(Pin<Box<dyn Future<Output = Opened> + Send>>),
-    Ask(Pin<Box<dyn Future<Output = Answered> + Send>>),
+/// The outcome of a [`StoreOperation`].
+enum StoreResult {
+    Opened(Result<Box<dyn Session>, LockError>),
+    /// A request owns the session while it is pending, and returns it here.
+    Responded {
+        session: Box<dyn Session>,
+        id: RequestId,
+        reply: Result<Reply, LockError>,
+    },
 }
 
-enum StoreResult {
-    Opened(Opened),
-    Answered(Answered),
+impl StoreOperation {
+    const IDLE: Self = Self(None);
+
+    fn start(operation: impl Future<Output = StoreResult> + Send + 'static) -> Self {
+        Self(Some(Box::pin(operation)))
+    }
+
+    fn is_in_progress(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// Never resolves while idle. Cancelling this call leaves the operation in progress.
+    async fn result(&mut self) -> StoreResult {
+        match &mut self.0 {
+            Some(operation) => operation.await,
+            None => std::future::pending().await,
+        }
+    }
+}
+
+/// A notification from the store, and the session that it came from.
+struct Notification {
+    session_number: u64,
+    event: News,
 }
 
 pub(super) struct LeaseRenewer {
     lock: Arc<dyn Lock>,
     id: Id,
-    from: Contender,
+    contender: Contender,
     lease: Lease,
-    /// That of the operation in progress.
-    timeout: Duration,
-    state: watch::Sender<State>,
+    state: StatePublisher,
+
+    /// `None` without a connection, and while a request has the session.
     session: Option<Box<dyn Session>>,
     operation: StoreOperation,
-    /// Incremented for each session. Notifications from earlier sessions are ignored.
+    /// The timeout that the operation began with, for the error message. When it runs out, the state machine has
+    /// already lengthened its own.
+    operation_timeout: Duration,
+
+    /// Counts the sessions, so that a late notification from an old one cannot close the current one.
     session_number: u64,
-    notify: mpsc::Sender<(u64, News)>,
-    notifications: mpsc::Receiver<(u64, News)>,
-    /// Why the last attempt to reach the store failed.
-    outage: watch::Sender<Option<String>>,
-    /// When the outage was last logged.
-    last_logged: Duration,
-    /// The current quarantine was logged. Each reconnection shows it anew.
-    quarantine_logged: bool,
+    notification_sender: mpsc::Sender<Notification>,
+    notifications: mpsc::Receiver<Notification>,
+
+    outage: OutageReporter,
 }
 
 impl LeaseRenewer {
     pub(super) fn new(
         lock: Arc<dyn Lock>,
         id: Id,
-        from: Contender,
+        contender: Contender,
         lease: Lease,
-        state: watch::Sender<State>,
-        outage: watch::Sender<Option<String>>,
+        state: StatePublisher,
+        outage: OutageReporter,
     ) -> Self {
-        let (notify, notifications) = mpsc::channel(MAX_NOTIFICATIONS);
+        let (notification_sender, notifications) = mpsc::channel(MAX_NOTIFICATIONS);
+        let operation_timeout = lease.request_timeout();
+
         Self {
             lock,
             id,
-            from,
-            timeout: lease.request_timeout(),
+            contender,
             lease,
             state,
             session: None,
-            operation: StoreOperation::Idle,
+            operation: StoreOperation::IDLE,
+            operation_timeout,
             session_number: 0,
-            notify,
+            notification_sender,
             notifications,
             outage,
-            last_logged: Duration::ZERO,
-            quarantine_logged: false,
         }
     }
 
+    /// Runs until contending has ended. `inputs` come from the handle, and `orders` go to it.
     pub(super) async fn run(
         mut self,
         timer: Timer,
         mut inputs: mpsc::UnboundedReceiver<Input>,
-        desired_child: watch::Sender<DesiredChild>,
+        orders: OrderSender,
     ) {
         let mut input = Input::Tick;
         loop {
             let commands = self.lease.handle(clock::now(), input, rand::random());
-            // Before the orders, so that a child that must stop never sees the lease as held.
-            self.publish();
+
+            // The state goes out before the orders, so that a child that must stop never sees the lease as held.
+            let state = self.lease.state(clock::now());
+            self.state.publish(&self.id, state, &self.outage);
             for command in commands {
-                self.perform(command, &desired_child);
+                self.perform(command, &orders);
             }
+
             let Some(wake_at) = self.lease.wake_at() else { return };
             input = tokio::select! {
+                // In this order, so that a busy store cannot starve the handle or the timer.
                 biased;
-                // `None` (a dropped handle) disables this branch; the others still run.
-                Some(given) = inputs.recv() => given,
+                // A dropped handle disables only this branch. The lease must still be released.
+                Some(from_handle) = inputs.recv() => from_handle,
                 () = timer.until(wake_at) => Input::Tick,
-                done = self.operation.done() => self.done(done),
-                Some((session_number, notification)) = self.notifications.recv() => match notification {
-                    _ if session_number != self.session_number => Input::Tick,
-                    News::Changed => Input::Changed,
-                    News::Broken => {
-                        self.close_session();
-                        Input::Disconnected
-                    }
-                },
+                result = self.operation.result() => self.on_store_result(result),
+                Some(notification) = self.notifications.recv() => self.on_notification(notification),
             };
         }
     }
 
-    fn publish(&mut self) {
-        let now = self.lease.state(clock::now());
-        let id = &self.id;
-        let was_logged = self.quarantine_logged;
-        match now {
-            State::Waiting { standing: None, .. } => {}
-            // Right after a reconnection the standing is the old one, and the outage may be its cause.
-            State::Waiting { standing: Some(Standing::Quarantine), .. } if self.outage.borrow().is_some() => {
-            }
-            State::Waiting { standing: Some(Standing::Quarantine), .. } => self.quarantine_logged = true,
-            _ => self.quarantine_logged = false,
-        }
-        if self.quarantine_logged && !was_logged {
-            tracing::info!(%id, "the store does not know who held the lease: waiting one expiry");
-        }
-        self.state.send_if_modified(|state| {
-            if *state == now {
-                return false;
-            }
-            match &now {
-                State::Held { token, .. } if !matches!(state, State::Held { .. }) => {
-                    tracing::info!(%id, token, "acquired the lease");
-                }
-                State::Stopping { token, .. } if !matches!(state, State::Stopping { .. }) => {
-                    tracing::info!(%id, token, "the lease is ending");
-                }
-                State::Ended(End::OtherExpiry { recorded }) => {
-                    tracing::error!(%id, ?recorded, "other nodes use this id with a different expiry");
-                }
-                _ => tracing::debug!(%id, state = ?now, "lease"),
-            }
-            *state = now;
-            true
-        });
-    }
-
-    fn perform(&mut self, command: Command, desired_child: &watch::Sender<DesiredChild>) {
+    fn perform(&mut self, command: Command, orders: &OrderSender) {
         match command {
-            Command::Dial => self.open(),
-            Command::Hangup => {
-                if !matches!(self.operation, StoreOperation::Idle) && self.lease.wake_at().is_some() {
-                    let silent = LockError::Silent { lock: self.lock.address(), within: self.timeout };
-                    self.report_outage(&silent);
-                }
-                self.close_session();
-            }
-            Command::Send { id, request } => self.ask(id, request),
-            Command::Arm { stop_at, kill_at } => {
-                desired_child.send_modify(|desired| desired.armed = Some((stop_at, kill_at)));
-            }
-            Command::Start { token } => desired_child.send_modify(|desired| {
-                (desired.starts, desired.token) = (desired.starts + 1, token);
-            }),
+            Command::Dial => self.open_session(),
+            Command::Hangup => self.hang_up(),
+            Command::Send { id, request } => self.send_request(id, request),
+            Command::Arm { stop_at, kill_at } => orders.arm(Deadlines { stop_at, kill_at }),
+            Command::Start { token } => orders.start(token),
         }
     }
 
-    fn open(&mut self) {
+    fn open_session(&mut self) {
         self.session_number += 1;
-        let (notify, session_number) = (self.notify.clone(), self.session_number);
-        let listener: Listener = Arc::new(move |what| {
-            // If the queue is full, the waiting notifications already cause a new read.
-            let _ = notify.try_send((session_number, what));
-        });
-        let (lock, id, from) = (self.lock.clone(), self.id.clone(), self.from.clone());
+        let listener = self.listener();
+
+        let lock = self.lock.clone();
+        let id = self.id.clone();
+        let contender = self.contender.clone();
         let timeout = self.lease.request_timeout();
-        self.timeout = timeout;
-        self.operation =
-            StoreOperation::Open(Box::pin(async move { lock.open(&id, &from, timeout, listener).await }));
+
+        self.operation_timeout = timeout;
+        self.operation = StoreOperation::start(async move {
+            StoreResult::Opened(lock.open(&id, &contender, timeout, listener).await)
+        });
+    }
+
+    /// A listener that queues the notifications of the current session.
+    fn listener(&self) -> Listener {
+        let sender = self.notification_sender.clone();
+        let session_number = self.session_number;
+
+        Arc::new(move |event| {
+            // If the queue is full, the notifications in it already cause a new read.
+            let _ = sender.try_send(Notification { session_number, event });
+        })
+    }
+
+    fn send_request(&mut self, id: RequestId, request: Request) {
+        let Some(mut session) = self.session.take() else { return };
+
+        self.operation_timeout = self.lease.request_timeout();
+        self.operation = StoreOperation::start(async move {
+            let reply = session.ask(&request).await;
+            StoreResult::Responded { session, id, reply }
+        });
+    }
+
+    /// The state machine hangs up when an operation has timed out, and when it ends. Only the first is an outage.
+    fn hang_up(&mut self) {
+        let has_timed_out = self.operation.is_in_progress() && self.lease.wake_at().is_some();
+        if has_timed_out {
+            let error = LockError::Silent { lock: self.lock.address(), within: self.operation_timeout };
+            self.outage.report_failure(&self.id, &error);
+        }
+
+        self.close_session();
     }
 
     fn close_session(&mut self) {
-        (self.session, self.operation) = (None, StoreOperation::Idle);
+        self.session = None;
+        self.operation = StoreOperation::IDLE;
     }
 
-    /// Logs an outage immediately, and a changed reason after [`LOG_INTERVAL`].
-    fn report_outage(&mut self, error: &LockError) {
-        let (why, now) = (error.to_string(), clock::now());
-        let before = self.outage.send_replace(Some(why.clone()));
-        let should_log = before.is_none() || before != Some(why) && now >= self.last_logged + LOG_INTERVAL;
-        if should_log {
-            self.last_logged = now;
-            tracing::warn!(id = %self.id, %error, "cannot reach the lock store, retrying");
-        }
-    }
+    fn on_store_result(&mut self, result: StoreResult) -> Input {
+        self.operation = StoreOperation::IDLE;
 
-    fn ask(&mut self, number: RequestId, request: Request) {
-        let Some(mut session) = self.session.take() else { return };
-        self.timeout = self.lease.request_timeout();
-        self.operation = StoreOperation::Ask(Box::pin(async move {
-            let reply = session.ask(&request).await;
-            (session, number, reply)
-        }));
-    }
-
-    fn done(&mut self, done: StoreResult) -> Input {
-        self.operation = StoreOperation::Idle;
-        match done {
+        match result {
+            // This does not end an outage yet: a store may accept connections and still fail every request.
             StoreResult::Opened(Ok(session)) => {
                 self.session = Some(session);
                 Input::Connected
             }
-            StoreResult::Answered((session, id, Ok(reply))) => {
+            StoreResult::Responded { session, id, reply: Ok(reply) } => {
                 self.session = Some(session);
-                if self.outage.borrow().is_some() {
-                    self.outage.send_replace(None);
-                    tracing::info!(
-                        id = %self.id,
-                        lock = self.lock.address(),
-                        "the lock store is reachable again"
-                    );
-                }
+                self.outage.report_success(&self.id, self.lock.as_ref());
                 Input::Answered { id, reply }
             }
-            StoreResult::Opened(Err(error)) | StoreResult::Answered((_, _, Err(error))) => {
-                self.report_outage(&error);
+            StoreResult::Opened(Err(error)) | StoreResult::Responded { reply: Err(error), .. } => {
+                self.outage.report_failure(&self.id, &error);
                 self.close_session();
                 Input::Disconnected
             }
         }
     }
-}
 
-impl StoreOperation {
-    async fn done(&mut self) -> StoreResult {
-        match self {
-            Self::Idle => std::future::pending().await,
-            Self::Open(open) => StoreResult::Opened(open.await),
-            Self::Ask(ask) => StoreResult::Answered(ask.await),
+    fn on_notification(&mut self, notification: Notification) -> Input {
+        if notification.session_number != self.session_number {
+            return Input::Tick;
+        }
+
+        match notification.event {
+            News::Changed => Input::Changed,
+            News::Broken => {
+                self.close_session();
+                Input::Disconnected
+            }
         }
     }
 }

@@ -1,4 +1,7 @@
 //! Runs work inside this process while the lease is held, for programs without a child process.
+//!
+//! It does the job of a guard for a future: [`Turn::stopping`] takes the place of SIGTERM, and dropping the future that
+//! of SIGKILL. **The future is dropped before the lease is released.**
 
 use std::future::Future;
 use std::time::Duration;
@@ -8,6 +11,7 @@ use tokio::sync::watch;
 use crate::lease::State;
 
 use super::clock::{self, Timer};
+use super::orders::Deadlines;
 use super::{Handle, Order};
 
 /// One lease term: from acquisition until release or loss.
@@ -28,9 +32,21 @@ impl Turn {
 
     /// Whether this lease is held at this moment.
     pub fn is_held(&self) -> bool {
-        matches!(*self.states.borrow(), State::Held { token, stop_at, .. }
-            if token == self.token && clock::now() < stop_at)
+        match *self.states.borrow() {
+            // A state with another token belongs to a later term.
+            State::Held { token, stop_at, .. } => token == self.token && clock::now() < stop_at,
+            _ => false,
+        }
     }
+}
+
+/// Why the work of one lease term has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum WorkEnd {
+    /// It completed on its own, while the lease was still held.
+    Completed,
+    /// It completed after it was told to stop, or it was dropped at the deadline.
+    Stopped,
 }
 
 impl Handle {
@@ -46,14 +62,18 @@ impl Handle {
         W: Future<Output = ()>,
     {
         let Ok(timer) = Timer::new() else { return };
-        let mut armed = (Duration::MAX, Duration::MAX);
+        let mut deadlines = Deadlines { stop_at: Duration::MAX, kill_at: Duration::MAX };
+
         while let Some(order) = self.order().await {
             match order {
-                Order::Arm { stop_at, kill_at } => armed = (stop_at, kill_at),
+                Order::Arm { stop_at, kill_at } => deadlines = Deadlines { stop_at, kill_at },
                 Order::Start { token } => {
-                    let (stop, stopping) = watch::channel(false);
-                    let lease = Turn { token, stopping, states: self.watch() };
-                    if self.run_work(work(lease), &timer, &stop, armed).await {
+                    let (stop_signal, stopping) = watch::channel(false);
+                    let term = Turn { token, stopping, states: self.watch() };
+                    let end = self.run_work(work(term), &timer, &stop_signal, deadlines).await;
+
+                    // The state machine accepts a child's death only while it is stopping that child.
+                    if end == WorkEnd::Completed {
                         self.give_up(Duration::ZERO);
                     }
                     self.child_dead();
@@ -62,36 +82,43 @@ impl Handle {
         }
     }
 
-    /// Runs the work for one lease. Returns true if it completed on its own.
+    /// Runs the work of one lease term. The work has been dropped when this returns.
     async fn run_work(
         &mut self,
         work: impl Future<Output = ()>,
         timer: &Timer,
-        stop: &watch::Sender<bool>,
-        mut armed: (Duration, Duration),
-    ) -> bool {
+        stop_signal: &watch::Sender<bool>,
+        mut deadlines: Deadlines,
+    ) -> WorkEnd {
         tokio::pin!(work);
-        let mut open = true;
+        let mut is_renewer_alive = true;
+
         loop {
-            let (stop_at, kill_at) = armed;
             let now = clock::now();
-            if now >= kill_at {
-                return false;
+            if now >= deadlines.kill_at {
+                return WorkEnd::Stopped;
             }
-            if now >= stop_at {
-                stop.send_replace(true);
+
+            let must_stop = now >= deadlines.stop_at;
+            if must_stop {
+                stop_signal.send_replace(true);
             }
-            let next = if now >= stop_at { kill_at } else { stop_at };
+
+            let wake_at = if must_stop { deadlines.kill_at } else { deadlines.stop_at };
             tokio::select! {
+                // The work comes last, so that it is not polled while an order or a deadline is waiting.
                 biased;
-                order = self.order(), if open => match order {
-                    Some(Order::Arm { stop_at, kill_at }) => armed = (stop_at, kill_at),
+                order = self.order(), if is_renewer_alive => match order {
+                    Some(Order::Arm { stop_at, kill_at }) => deadlines = Deadlines { stop_at, kill_at },
                     Some(Order::Start { .. }) => {}
-                    // The renewer is gone; the last deadlines still apply.
-                    None => open = false,
+                    // The last deadlines still apply.
+                    None => is_renewer_alive = false,
                 },
-                () = timer.until(next) => {}
-                () = &mut work => return !*stop.borrow(),
+                () = timer.until(wake_at) => {}
+                () = &mut work => {
+                    let was_told_to_stop = *stop_signal.borrow();
+                    return if was_told_to_stop { WorkEnd::Stopped } else { WorkEnd::Completed };
+                }
             }
         }
     }

@@ -5,8 +5,8 @@ use std::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
 use super::*;
-use crate::lease::End;
 use crate::lease::rules::Standing;
+use crate::lease::{End, State};
 use crate::lock::memory::{Kind, Link, Memory};
 
 const KINDS: [Kind; 2] = [Kind::Rules, Kind::Cas];
