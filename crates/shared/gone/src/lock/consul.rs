@@ -5,9 +5,12 @@
 //! | `PREFIX/ID` | the record as JSON; locked by the holder's session. The id is percent-encoded, the prefix `gone` |
 //! | `PREFIX/ID-register` | the text of the register, if it is used. No encoded id has a hyphen |
 //!
-//! The session has the expiry as its TTL (Consul's shortest is 10 s, and it takes up to twice as long to end one),
-//! releases its key when it ends, and has no lock delay: a runner that takes over an unreleased lease has already
-//! waited longer than any delay, on its own clock.
+//! The rules of the lease are in [`cas_store`](super::cas_store), where Consul's session is called a TTL session.
+//! **Every write is conditional on the key's index, and Consul's lock on the key alone grants nothing.**
+//!
+//! The session has the expiry as its TTL. Consul accepts none below 10 s, and may take twice the TTL to end a session.
+//! The key is then unlocked, but not deleted. There is no lock delay, because a runner that takes over an unreleased
+//! lease has already waited for a whole expiry on its own clock.
 
 use std::fmt;
 use std::time::Duration;
@@ -27,12 +30,12 @@ use super::register::{Reconnecting, Register, RegisterStore, Versioned};
 use super::{Id, Listener, Lock, LockFuture, Session};
 
 /// Consul's minimum session TTL.
-const SHORTEST: Duration = Duration::from_secs(10);
+const MIN_SESSION_TTL: Duration = Duration::from_secs(10);
 /// Wait time of a blocking query. The server keeps an abandoned query open for this long, and counts it
 /// against its limit of 200 connections per address.
-const WAIT: Duration = Duration::from_secs(10);
+const BLOCKING_QUERY_WAIT: Duration = Duration::from_secs(10);
 /// Maximum response size. A record is far smaller, but a list has all keys.
-const LONGEST_ANSWER: usize = 8 << 20;
+const MAX_RESPONSE_BYTES: usize = 8 << 20;
 
 /// Leases in Consul, over TCP or TLS.
 #[derive(Clone)]
@@ -47,7 +50,7 @@ impl ConsulLock {
     /// When the token or a certificate cannot be used.
     pub fn new(url: ConsulUrl) -> Result<Self, UrlError> {
         let lock = Self { url };
-        lock.client(SHORTEST)
+        lock.client(MIN_SESSION_TTL)
             .map_err(|error| url::UrlError { url: lock.address(), what: error.to_string() })?;
         Ok(lock)
     }
@@ -57,14 +60,15 @@ impl ConsulLock {
         let consul = self
             .client(timeout)
             .map_err(|error| LockError::Unreachable { lock: lock.clone(), what: error.to_string() })?;
-        let id = id.encoded();
-        let key = format!("{}/{id}", self.url.prefix);
-        Ok(ConsulStore { consul, name: format!("gone {id}"), key, lock })
+
+        let encoded_id = id.encoded();
+        let key = format!("{}/{encoded_id}", self.url.prefix);
+        Ok(ConsulStore { consul, session_name: format!("gone {encoded_id}"), key, lock })
     }
 
     /// A client with its own connections, which close with the session.
     fn client(&self, timeout: Duration) -> Result<Consul, ConsulError> {
-        Consul::new(self.url.config(timeout, Limits { connect: timeout, body: LONGEST_ANSWER }))
+        Consul::new(self.url.config(timeout, Limits { connect: timeout, body: MAX_RESPONSE_BYTES }))
     }
 }
 
@@ -86,19 +90,22 @@ impl Lock for ConsulLock {
     fn problems(&self, timing: &Timing) -> Vec<Unsafe> {
         let expiry = timing.expiry;
         let mut problems = Vec::new();
+
         if self.url.datacenter.is_some() {
             let why = "Consul creates sessions only in the agent's own datacenter: remove dc= and use \
                 an agent in that datacenter";
             problems.push(Unsafe::Place { why });
         }
-        let why = match expiry {
-            _ if expiry < SHORTEST => Some("Consul's minimum session TTL is 10s"),
+
+        let expiry_problem = match expiry {
+            _ if expiry < MIN_SESSION_TTL => Some("Consul's minimum session TTL is 10s"),
             _ if !expiry.subsec_nanos().is_multiple_of(1_000_000) => {
                 Some("it must be a whole number of milliseconds")
             }
             _ => None,
         };
-        problems.extend(why.map(|why| Unsafe::Store { expiry, why }));
+        problems.extend(expiry_problem.map(|why| Unsafe::Store { expiry, why }));
+
         problems
     }
 
@@ -120,7 +127,8 @@ impl Lock for ConsulLock {
     }
 
     fn register(&self, id: &Id, timeout: Duration) -> Option<Box<dyn Register>> {
-        let (lock, id) = (self.clone(), id.clone());
+        let lock = self.clone();
+        let id = id.clone();
         Some(Reconnecting::boxed(self.address(), timeout, move || {
             std::future::ready(lock.store(&id, timeout))
         }))
@@ -142,11 +150,12 @@ impl Lock for ConsulLock {
     }
 }
 
+/// The keys of one id.
 struct ConsulStore {
     consul: Consul,
     key: String,
-    /// The session's name, shown to operators.
-    name: String,
+    /// Shown to operators.
+    session_name: String,
     /// The lock's address, for errors.
     lock: String,
 }
@@ -159,8 +168,22 @@ impl ConsulStore {
     fn failed(&self, error: &ConsulError) -> LockError {
         failed(&self.lock, &self.consul, error)
     }
+
+    /// Writes a record that no session locks.
+    async fn write_unowned(&self, version: u64, record: &LeaseRecord) -> Result<Option<u64>, LockError> {
+        let outcome = self.consul.kv_put(&self.key, record.to_json(), Put::Cas(version)).await;
+        let is_written = outcome.map_err(|error| self.failed(&error))?;
+        if !is_written {
+            return Ok(None);
+        }
+
+        // Consul does not return the index of such a write, so it is read. It counts only if nobody has written since.
+        let current = self.read().await?;
+        Ok((current.record.as_ref() == Some(record)).then_some(current.version))
+    }
 }
 
+/// Converts an error of the client. The server's address is left out, because the lock's address names it already.
 fn failed(lock: &str, consul: &Consul, error: &ConsulError) -> LockError {
     let what = match error {
         ConsulError::NoAnswer { source, .. } => source.to_string(),
@@ -171,46 +194,54 @@ fn failed(lock: &str, consul: &Consul, error: &ConsulError) -> LockError {
 
 impl CasStore for ConsulStore {
     async fn read(&self) -> Result<StoredState, LockError> {
-        let read = self.consul.kv_get(&self.key, Query::consistent()).await;
-        let reply = read.map_err(|error| self.failed(&error))?;
-        let (index, clock_ms) = (reply.index, millis(reply.date));
-        let Some(entry) = reply.value else {
+        let outcome = self.consul.kv_get(&self.key, Query::consistent()).await;
+        let response = outcome.map_err(|error| self.failed(&error))?;
+
+        let index = response.index;
+        let clock_ms = millis(response.date);
+        let Some(entry) = response.value else {
             return Ok(StoredState { index, clock_ms, ..StoredState::default() });
         };
+
         let record = LeaseRecord::from_json(&self.key, &entry.value)
             .map_err(|what| LockError::Answer { lock: self.lock.clone(), what })?;
-        // Consul removes an ended session from the key.
-        let (version, ttl_session) = (entry.modify_index, entry.session);
-        Ok(StoredState { record: Some(record), version, ttl_session, index, clock_ms })
+        Ok(StoredState {
+            record: Some(record),
+            version: entry.modify_index,
+            // Consul removes an ended session from the key, so this one is alive.
+            ttl_session: entry.session,
+            index,
+            clock_ms,
+        })
     }
 
     async fn write(
         &self,
         version: u64,
         record: &LeaseRecord,
-        hold: WriteMode<'_>,
+        mode: WriteMode<'_>,
     ) -> Result<Option<u64>, LockError> {
-        let (key, value) = (self.key.clone(), record.to_json());
-        let change = match hold {
-            WriteMode::Held(session) => Change::Lock { key, value, session: session.to_owned() },
-            WriteMode::Released(session) => Change::Unlock { key, value, session: session.to_owned() },
-            WriteMode::Unowned => {
-                let put = self.consul.kv_put(&self.key, value, Put::Cas(version)).await;
-                let done = put.map_err(|error| self.failed(&error))?;
-                // Consul does not return the index of such a write.
-                let now = if done { self.read().await? } else { return Ok(None) };
-                return Ok((now.record.as_ref() == Some(record)).then_some(now.version));
+        let key = self.key.clone();
+        let change = match mode {
+            WriteMode::Held(session) => {
+                Change::Lock { key, value: record.to_json(), session: session.to_owned() }
             }
+            WriteMode::Released(session) => {
+                Change::Unlock { key, value: record.to_json(), session: session.to_owned() }
+            }
+            WriteMode::Unowned => return self.write_unowned(version, record).await,
         };
-        let changes = [Change::CheckIndex { key: self.key.clone(), index: version }, change];
-        let made = self.consul.change(&changes).await.map_err(|error| self.failed(&error))?;
-        Ok(made.and_then(|entries| entries.last().map(|entry| entry.modify_index)))
+
+        // Locking and unlocking take no index of their own, so the check goes into the same transaction.
+        let transaction = [Change::CheckIndex { key: self.key.clone(), index: version }, change];
+        let written = self.consul.change(&transaction).await.map_err(|error| self.failed(&error))?;
+        Ok(written.and_then(|entries| entries.last().map(|entry| entry.modify_index)))
     }
 
     async fn create_ttl_session(&self, expiry: Duration) -> Result<String, LockError> {
         let session = NewSession {
-            name: self.name.clone(),
-            ttl: expiry.max(SHORTEST),
+            name: self.session_name.clone(),
+            ttl: expiry.max(MIN_SESSION_TTL),
             lock_delay: Duration::ZERO,
             behavior: Behavior::Release,
         };
@@ -226,11 +257,11 @@ impl CasStore for ConsulStore {
     }
 
     async fn follow(&self, index: u64, notify: &(dyn Fn() + Send + Sync)) -> LockError {
-        let mut cursor = Cursor::new(WAIT).after(index);
+        let mut cursor = Cursor::new(BLOCKING_QUERY_WAIT).after(index);
         loop {
             match self.consul.kv_get(&self.key, cursor.query(rand::random())).await {
-                Ok(reply) => {
-                    if cursor.update(reply.index) == IndexChange::Changed {
+                Ok(response) => {
+                    if cursor.update(response.index) == IndexChange::Changed {
                         notify();
                     }
                 }
@@ -248,9 +279,9 @@ impl CasStore for ConsulStore {
 impl RegisterStore for ConsulStore {
     async fn get(&self) -> Result<Option<Versioned>, LockError> {
         let key = self.register_key();
-        let reply =
+        let response =
             self.consul.kv_get(&key, Query::consistent()).await.map_err(|error| self.failed(&error))?;
-        reply
+        response
             .value
             .map(|entry| Versioned::decode(&self.lock, &key, entry.value, entry.modify_index))
             .transpose()
@@ -258,8 +289,9 @@ impl RegisterStore for ConsulStore {
 
     async fn set(&self, version: u64, text: &str) -> Result<Option<u64>, LockError> {
         let change = Change::Cas { key: self.register_key(), value: text.into(), index: version };
-        let made = self.consul.change(&[change]).await.map_err(|error| self.failed(&error))?;
+        let written = self.consul.change(&[change]).await.map_err(|error| self.failed(&error))?;
+
         // Consul skips a write of the same value, and may then report the index as zero.
-        Ok(made.and_then(|entries| entries.last().map(|entry| entry.modify_index.max(version))))
+        Ok(written.and_then(|entries| entries.last().map(|entry| entry.modify_index.max(version))))
     }
 }

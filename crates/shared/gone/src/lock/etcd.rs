@@ -5,6 +5,9 @@
 //! | `PREFIX/ID/record` | the record as JSON, without a time to live. The id is percent-encoded, the prefix `gone` |
 //! | `PREFIX/ID/holder` | the holder's address; it is attached to an etcd lease with the expiry as TTL, and ends with it |
 //! | `PREFIX/ID/register` | the text of the register, if it is used |
+//!
+//! The rules of the lease are in [`cas_store`](super::cas_store), where an etcd lease is called a TTL session. **A write
+//! changes both keys in one transaction, on the condition that the record's revision is still the same.**
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -22,14 +25,14 @@ use super::register::{Reconnecting, Register, RegisterStore, Versioned};
 use super::{Id, Listener, Lock, LockFuture, Member, Session};
 
 /// etcd's minimum lease TTL with its default election timeout.
-const SHORTEST: Duration = Duration::from_secs(2);
+const MIN_LEASE_TTL: Duration = Duration::from_secs(2);
 /// Maximum response size. A record is far smaller, but a list has all keys.
-const LONGEST_ANSWER: usize = 8 << 20;
+const MAX_RESPONSE_BYTES: usize = 8 << 20;
 /// Interval at which a watch checks that requests still go to its member.
-const MEMBER_CHECK: Duration = Duration::from_millis(250);
+const MEMBER_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long contenders leave a full etcd alone: it stays full until an operator acts.
 const FULL_PAUSE: Duration = Duration::from_secs(5);
-const FULL: &str = "etcd is full (database space exceeded) and refuses writes: compact and defragment it, run \
+const FULL_MESSAGE: &str = "etcd is full (database space exceeded) and refuses writes: compact and defragment it, run \
     `etcdctl alarm disarm`, and start it with --auto-compaction-retention=1h";
 
 /// When etcd last refused a write for lack of space.
@@ -50,8 +53,8 @@ impl EtcdLock {
     /// # Errors
     /// When a certificate cannot be used.
     pub fn new(url: EtcdUrl) -> Result<Self, UrlError> {
-        let limits = Limits { connect: SHORTEST, body: LONGEST_ANSWER };
-        let etcd = Etcd::new(url.config(SHORTEST, limits))
+        let limits = Limits { connect: MIN_LEASE_TTL, body: MAX_RESPONSE_BYTES };
+        let etcd = Etcd::new(url.config(MIN_LEASE_TTL, limits))
             .map_err(|error| url::UrlError { url: url.to_string(), what: error.to_string() })?;
         Ok(Self { url, etcd, full_at: FullAt::default() })
     }
@@ -90,7 +93,7 @@ impl Lock for EtcdLock {
     fn problems(&self, timing: &Timing) -> Vec<Unsafe> {
         let expiry = timing.expiry;
         let why = match expiry {
-            _ if expiry < SHORTEST => "etcd's minimum lease TTL is 2s",
+            _ if expiry < MIN_LEASE_TTL => "etcd's minimum lease TTL is 2s",
             _ if expiry.subsec_nanos() != 0 => "etcd requires a whole number of seconds",
             _ => return Vec::new(),
         };
@@ -109,17 +112,21 @@ impl Lock for EtcdLock {
         listener: Listener,
     ) -> LockFuture<'a, Box<dyn Session>> {
         Box::pin(async move {
-            let was_full = *self.full_at.lock().unwrap_or_else(PoisonError::into_inner);
-            if !from.owner.is_empty() && was_full.is_some_and(|at| at.elapsed() < FULL_PAUSE) {
-                return Err(LockError::unreachable(&self.address(), FULL));
+            // A full etcd still serves reads.
+            let full_at = *self.full_at.lock().unwrap_or_else(PoisonError::into_inner);
+            let is_reader = from.owner.is_empty();
+            if !is_reader && full_at.is_some_and(|at| at.elapsed() < FULL_PAUSE) {
+                return Err(LockError::unreachable(&self.address(), FULL_MESSAGE));
             }
+
             let store = self.store(id, &from.address, timeout)?;
             CasSession::open(store, from.clone(), timeout, listener).await
         })
     }
 
     fn register(&self, id: &Id, timeout: Duration) -> Option<Box<dyn Register>> {
-        let (lock, id) = (self.clone(), id.clone());
+        let lock = self.clone();
+        let id = id.clone();
         Some(Reconnecting::boxed(self.address(), timeout, move || {
             std::future::ready(lock.store(&id, "", timeout))
         }))
@@ -172,6 +179,7 @@ impl Lock for EtcdLock {
     }
 }
 
+/// The keys of one id.
 struct EtcdStore {
     etcd: Etcd,
     /// Prefix of all keys.
@@ -196,12 +204,13 @@ impl EtcdStore {
         format!("{}register", self.folder)
     }
 
+    /// Converts an error of the client, and remembers it if etcd is full.
     fn failed(&self, error: &EtcdError) -> LockError {
         let text = error.to_string();
         let what = match error {
             EtcdError::Refused { what, .. } if what.contains("database space exceeded") => {
                 *self.full_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
-                FULL
+                FULL_MESSAGE
             }
             // Each failure begins with its endpoint, which the lock's address already names if it is the only one.
             EtcdError::NoAnswer { what, .. } if !self.lock.contains(',') && what.starts_with("http") => {
@@ -212,87 +221,113 @@ impl EtcdStore {
         LockError::unreachable(&self.lock, what)
     }
 
-    fn lease(&self, ttl_session: &str) -> Result<LeaseId, LockError> {
-        let what = || format!("{ttl_session:?} is not an etcd lease id");
-        let read = ttl_session.parse().map(LeaseId);
-        read.map_err(|_| LockError::Answer { lock: self.lock.clone(), what: what() })
+    fn unexpected(&self, what: String) -> LockError {
+        LockError::Answer { lock: self.lock.clone(), what }
+    }
+
+    fn lease_id(&self, ttl_session: &str) -> Result<LeaseId, LockError> {
+        let parsed = ttl_session.parse().map(LeaseId);
+        parsed.map_err(|_| self.unexpected(format!("{ttl_session:?} is not an etcd lease id")))
+    }
+
+    fn parse_record(&self, entry: &Entry) -> Result<LeaseRecord, LockError> {
+        let key = String::from_utf8_lossy(&entry.key);
+        LeaseRecord::from_json(&key, &entry.value).map_err(|what| self.unexpected(what))
+    }
+
+    /// Calls `notify` for each change from `next_revision` on, and advances that. It returns when requests have moved
+    /// to another member, because a watch on a member that is cut off would just stay silent.
+    async fn watch_current_member(
+        &self,
+        next_revision: &mut i64,
+        notify: &(dyn Fn() + Send + Sync),
+    ) -> Result<(), LockError> {
+        let member = self.etcd.preferred_endpoint();
+        let mut watch = self
+            .etcd
+            .watch(self.folder.as_bytes(), *next_revision)
+            .await
+            .map_err(|error| self.failed(&error))?;
+
+        while self.etcd.preferred_endpoint() == member {
+            match tokio::time::timeout(MEMBER_CHECK_INTERVAL, watch.next()).await {
+                Ok(Ok(events)) => {
+                    if let Some(last) = events.changes.last() {
+                        *next_revision = last.revision() + 1;
+                        notify();
+                    }
+                }
+                Ok(Err(error)) => return Err(self.failed(&error)),
+                Err(_elapsed) => {}
+            }
+        }
+        Ok(())
     }
 }
 
 impl CasStore for EtcdStore {
     async fn read(&self) -> Result<StoredState, LockError> {
+        // One request for both keys, so that they are from the same revision.
         let found = self.etcd.range(self.folder.as_bytes()).await.map_err(|error| self.failed(&error))?;
-        let entry = |key: &[u8]| found.entries.iter().find(|entry| entry.key == key);
-        let (index, clock_ms) = (found.revision.unsigned_abs(), millis(found.date));
-        let mut state = StoredState { index, clock_ms, ..StoredState::default() };
-        let leased = |entry: &Entry| (entry.lease != 0).then(|| entry.lease.to_string());
-        state.ttl_session = entry(&self.holder_key()).and_then(leased);
-        if let Some(entry) = entry(&self.record_key()) {
-            let record = LeaseRecord::from_json(&String::from_utf8_lossy(&entry.key), &entry.value);
-            state.record = Some(record.map_err(|what| LockError::Answer { lock: self.lock.clone(), what })?);
-            state.version = entry.mod_revision.unsigned_abs();
-        }
-        Ok(state)
+        let find = |key: &[u8]| found.entries.iter().find(|entry| entry.key == key);
+        let holder_entry = find(&self.holder_key());
+        let record_entry = find(&self.record_key());
+
+        Ok(StoredState {
+            record: record_entry.map(|entry| self.parse_record(entry)).transpose()?,
+            version: record_entry.map_or(0, |entry| entry.mod_revision.unsigned_abs()),
+            ttl_session: holder_entry.filter(|entry| entry.lease != 0).map(|entry| entry.lease.to_string()),
+            index: found.revision.unsigned_abs(),
+            clock_ms: millis(found.date),
+        })
     }
 
     async fn write(
         &self,
         version: u64,
         record: &LeaseRecord,
-        hold: WriteMode<'_>,
+        mode: WriteMode<'_>,
     ) -> Result<Option<u64>, LockError> {
         let key = self.record_key();
         let mut txn = Txn { when: vec![has_version(&key, version)], ..Txn::default() };
         txn.put.push(Put { key, value: record.to_json(), lease: None });
-        match hold {
+
+        match mode {
             WriteMode::Held(ttl_session) => txn.put.push(Put {
                 key: self.holder_key(),
                 value: self.address.clone().into_bytes(),
-                lease: Some(self.lease(ttl_session)?),
+                lease: Some(self.lease_id(ttl_session)?),
             }),
             WriteMode::Released(_) => txn.delete.push(self.holder_key()),
             WriteMode::Unowned => {}
         }
-        let made = self.etcd.commit(&txn).await.map_err(|error| self.failed(&error))?;
-        // The record was written at the revision of the change itself.
-        Ok(made.succeeded.then_some(made.revision.unsigned_abs()))
+
+        let outcome = self.etcd.commit(&txn).await.map_err(|error| self.failed(&error))?;
+        // The record's new version is the revision of the transaction itself.
+        Ok(outcome.succeeded.then_some(outcome.revision.unsigned_abs()))
     }
 
     async fn create_ttl_session(&self, expiry: Duration) -> Result<String, LockError> {
         // etcd counts whole seconds. Round up, so that its lease does not end before ours.
-        let whole = Duration::from_secs(expiry.as_millis().div_ceil(1000).try_into().unwrap_or(u64::MAX));
-        let (lease, _) = self.etcd.grant(whole).await.map_err(|error| self.failed(&error))?;
+        let ttl = Duration::from_secs(expiry.as_millis().div_ceil(1000).try_into().unwrap_or(u64::MAX));
+
+        let (lease, _) = self.etcd.grant(ttl).await.map_err(|error| self.failed(&error))?;
         Ok(lease.0.to_string())
     }
 
     async fn renew_ttl_session(&self, ttl_session: &str) -> Result<bool, LockError> {
-        self.etcd.keep_alive(self.lease(ttl_session)?).await.map_err(|error| self.failed(&error))
+        self.etcd.keep_alive(self.lease_id(ttl_session)?).await.map_err(|error| self.failed(&error))
     }
 
     async fn end_ttl_session(&self, ttl_session: &str) -> Result<(), LockError> {
-        self.etcd.revoke(self.lease(ttl_session)?).await.map_err(|error| self.failed(&error))
+        self.etcd.revoke(self.lease_id(ttl_session)?).await.map_err(|error| self.failed(&error))
     }
 
     async fn follow(&self, index: u64, notify: &(dyn Fn() + Send + Sync)) -> LockError {
-        let mut from = i64::try_from(index).unwrap_or(i64::MAX).saturating_add(1);
+        let mut next_revision = i64::try_from(index).unwrap_or(i64::MAX).saturating_add(1);
         loop {
-            // A watch on a member that is cut off stays silent, so it moves when the requests have moved.
-            let member = self.etcd.preferred_endpoint();
-            let mut watch = match self.etcd.watch(self.folder.as_bytes(), from).await {
-                Ok(watch) => watch,
-                Err(error) => return self.failed(&error),
-            };
-            while self.etcd.preferred_endpoint() == member {
-                match tokio::time::timeout(MEMBER_CHECK, watch.next()).await {
-                    Ok(Ok(events)) => {
-                        if let Some(last) = events.changes.last() {
-                            from = last.revision() + 1;
-                            notify();
-                        }
-                    }
-                    Ok(Err(error)) => return self.failed(&error),
-                    Err(_) => {}
-                }
+            if let Err(error) = self.watch_current_member(&mut next_revision, notify).await {
+                return error;
             }
         }
     }
@@ -306,6 +341,8 @@ impl RegisterStore for EtcdStore {
     async fn get(&self) -> Result<Option<Versioned>, LockError> {
         let key = self.register_key();
         let found = self.etcd.range(key.as_bytes()).await.map_err(|error| self.failed(&error))?;
+
+        // The range has every key that begins with this one.
         let Some(entry) = found.entries.into_iter().find(|entry| entry.key == key.as_bytes()) else {
             return Ok(None);
         };
@@ -316,12 +353,14 @@ impl RegisterStore for EtcdStore {
         let key = self.register_key().into_bytes();
         let mut txn = Txn { when: vec![has_version(&key, version)], ..Txn::default() };
         txn.put.push(Put { key, value: text.into(), lease: None });
+
         // A retry at another member could conflict with the first attempt, and report that nothing was written.
-        let made = self.etcd.without_retries().commit(&txn).await.map_err(|error| self.failed(&error))?;
-        Ok(made.succeeded.then_some(made.revision.unsigned_abs()))
+        let outcome = self.etcd.without_retries().commit(&txn).await.map_err(|error| self.failed(&error))?;
+        Ok(outcome.succeeded.then_some(outcome.revision.unsigned_abs()))
     }
 }
 
+/// The condition of a compare-and-set. Version zero means that the key does not exist.
 fn has_version(key: &[u8], version: u64) -> Compare {
     match version {
         0 => Compare::Missing(key.to_vec()),

@@ -1,141 +1,88 @@
-//! Decides whether a contender may acquire the lease. No I/O.
+//! Decides whether a contender may acquire the lease, from one read of the store. It does no I/O.
+//!
+//! These are the [rules of the store](crate::lease::rules) in a form for compare-and-set. **The lease is granted only
+//! if it was released, or if the contender has waited out exactly this record.**
 
-use std::time::Duration;
-
-use crate::lease::rules::{Contender, Reply, Request, Seen, Standing, View};
+use crate::lease::rules::{Contender, Reply, Request, Seen};
 
 use super::record::LeaseRecord;
+use super::state::StoredState;
 
-/// Everything stored for one id.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct StoredState {
-    pub(crate) record: Option<LeaseRecord>,
-    /// The record's version, for compare-and-set; zero when there is none.
-    pub(crate) version: u64,
-    /// The TTL session of the holder, while it lives.
-    pub(crate) ttl_session: Option<String>,
-    /// Index of the store, to watch for later changes.
-    pub(crate) index: u64,
-    /// The server's clock in milliseconds, a lower bound for tokens; zero when unknown.
-    pub(crate) clock_ms: u64,
-}
-
-/// The outcome of an acquire request.
+/// What to do about an acquire request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum AcquireDecision {
-    /// The store lost data. Write this record without an owner; others must wait until it has been unchanged
-    /// for its expiry.
+pub(super) enum AcquireDecision {
+    /// The store may have lost a lease. Write this record without an owner, which contenders must wait out.
     Quarantine {
-        /// The record to write.
         record: LeaseRecord,
-        /// Acquire the lease immediately (`fresh`).
-        take: bool,
+        /// The contender asked with `fresh`, so it may acquire the lease as soon as it has written the record.
+        skips_wait: bool,
     },
     /// The lease is not available now.
     Refuse(Reply),
-    /// The lease is free. Write this record with a new TTL session.
+    /// The lease is available. Write this record with a new TTL session.
     Take(LeaseRecord),
 }
 
-/// Decides an acquire request; `nonce` is random.
-pub(crate) fn decide_acquire(
+/// Decides an acquire request. `nonce` is random, and becomes the write number of a new record.
+pub(super) fn decide_acquire(
     state: &StoredState,
     from: &Contender,
     request: &Request,
     nonce: u32,
 ) -> AcquireDecision {
-    let Request::Acquire { observed, floor, fresh } = request else {
+    let Request::Acquire { ref observed, floor, fresh } = *request else {
         return AcquireDecision::Refuse(Reply::Shown(state.view()));
     };
+
+    // A new id cannot be told from one whose record was lost while its holder still runs.
     let Some(record) = &state.record else {
-        return AcquireDecision::Quarantine {
-            record: LeaseRecord::unowned(*floor, from.expiry_ms, nonce),
-            take: *fresh,
-        };
+        let quarantine = LeaseRecord::unowned(floor, from.expiry_ms, nonce);
+        return AcquireDecision::Quarantine { record: quarantine, skips_wait: fresh };
     };
-    // The contender has seen a later lease than this record, so the store was restored from an older copy.
-    if record.token < *floor && !fresh {
-        return AcquireDecision::Quarantine {
-            record: LeaseRecord::unowned(*floor, record.expiry_ms, nonce),
-            take: false,
-        };
+    if is_outdated(record, floor) && !fresh {
+        let quarantine = LeaseRecord::unowned(floor, record.expiry_ms, nonce);
+        return AcquireDecision::Quarantine { record: quarantine, skips_wait: false };
     }
-    if record.released || observed.as_ref() == Some(&state_id(record)) {
-        // Greater than every known token, and not below the server's clock.
-        let token = (record.token.max(*floor) + 1).max(state.clock_ms);
-        return AcquireDecision::Take(LeaseRecord::held(
-            token,
-            &from.owner,
-            &from.address,
-            from.expiry_ms,
-            nonce,
-        ));
+
+    if is_available(record, observed.as_ref()) {
+        let token = next_token(record, floor, state.clock_ms);
+        let lease = LeaseRecord::held(token, &from.owner, &from.address, from.expiry_ms, nonce);
+        return AcquireDecision::Take(lease);
     }
-    if state.is_held() && record.expiry_ms != from.expiry_ms {
+
+    // Only a live holder forces its expiry on others, or the setting could never be changed.
+    if state.has_live_holder() && record.expiry_ms != from.expiry_ms {
         return AcquireDecision::Refuse(Reply::OtherExpiry { recorded_ms: record.expiry_ms });
     }
     AcquireDecision::Refuse(Reply::Busy(state.view()))
 }
 
-/// Identifies a record's state. Excludes the version, which also changes when a TTL session ends.
-fn state_id(record: &LeaseRecord) -> Seen {
-    let LeaseRecord { doubted_by, released, token, written, .. } = record;
-    Seen(format!("{doubted_by:?}/{released}/{token}/{written}"))
+/// Whether the contender has seen a later lease than this record. The store was then restored from an older copy, and
+/// the holder of that later lease may still be running.
+fn is_outdated(record: &LeaseRecord, floor: u64) -> bool {
+    record.token < floor
 }
 
-impl StoredState {
-    /// Whether there is a holder with a live TTL session.
-    fn is_held(&self) -> bool {
-        let record = self.record.as_ref();
-        self.ttl_session.is_some()
-            && record.is_some_and(|record| !record.owner.is_empty() && !record.released)
-    }
+/// Whether no child can be alive under this record: its holder has released it, or the contender has waited out exactly
+/// this state.
+fn is_available(record: &LeaseRecord, observed: Option<&Seen>) -> bool {
+    record.released || observed == Some(&record.seen())
+}
 
-    /// The view for a reply.
-    pub(crate) fn view(&self) -> View {
-        let Some(record) = &self.record else {
-            return View {
-                standing: Standing::Unknown,
-                token: 0,
-                owner: String::new(),
-                address: String::new(),
-                expiry: Duration::ZERO,
-                remaining: Duration::ZERO,
-                seen: Seen(String::new()),
-            };
-        };
-        let expiry = Duration::from_millis(record.expiry_ms);
-        let standing = match record {
-            record if record.released => Standing::Free,
-            // The holder's TTL session has ended, but its lease may still run.
-            _ if !self.is_held() => Standing::Quarantine,
-            _ => Standing::Held,
-        };
-        View {
-            standing,
-            token: record.token,
-            owner: record.owner.clone(),
-            address: record.address.clone(),
-            expiry,
-            remaining: if record.released { Duration::ZERO } else { expiry },
-            seen: state_id(record),
-        }
-    }
-
-    /// The same request from a contender that has observed this state for a whole expiry.
-    pub(crate) fn as_if_observed(&self, request: &Request) -> Request {
-        match (request, &self.record) {
-            (Request::Acquire { floor, fresh, .. }, Some(record)) => {
-                Request::Acquire { observed: Some(state_id(record)), floor: *floor, fresh: *fresh }
-            }
-            _ => request.clone(),
-        }
-    }
+/// A token above the record's and above all that the contender has seen. The server's clock is a lower bound too, so
+/// that tokens still grow when both have forgotten the last one.
+fn next_token(record: &LeaseRecord, floor: u64, clock_ms: u64) -> u64 {
+    let highest_known = record.token.max(floor);
+    (highest_known + 1).max(clock_ms)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
+    use crate::lease::rules::Standing;
+    use crate::lock::cas_store::record::Rewrite;
 
     fn contender(owner: &str, expiry_ms: u64) -> Contender {
         Contender { owner: owner.into(), address: String::new(), expiry_ms, compat: false }
@@ -180,15 +127,15 @@ mod tests {
     #[test]
     fn another_server_shows_the_same_write_as_a_new_state_and_repeats_no_lost_write() {
         let kept = LeaseRecord::held(5, "a", "", 10_000, 1);
-        let lost = kept.clone().rewritten(false);
+        let lost = kept.clone().rewritten(Rewrite::Renewal);
         let doubted = kept.clone().doubted(77);
-        assert_ne!(state_id(&doubted), state_id(&kept));
-        let position = state_id(&doubted).position();
+        assert_ne!(doubted.seen(), kept.seen());
+        let position = doubted.seen().position();
         assert_eq!((position.token, position.write), (5, 1));
-        let renewed = doubted.rewritten(false);
+        let renewed = doubted.rewritten(Rewrite::Renewal);
         assert_eq!(LeaseRecord::from_json("job", &renewed.to_json()).unwrap(), renewed);
         for earlier in [kept, lost] {
-            assert_ne!(state_id(&renewed), state_id(&earlier));
+            assert_ne!(renewed.seen(), earlier.seen());
         }
     }
 
@@ -202,34 +149,34 @@ mod tests {
             decide_acquire(&state(record.clone(), false), &other, &ask(None, 0, false), 2),
             Refuse(Reply::Busy(_))
         ));
-        let free = state(record.rewritten(true), false);
+        let free = state(record.rewritten(Rewrite::Release), false);
         assert!(matches!(decide_acquire(&free, &other, &ask(None, 0, false), 2), AcquireDecision::Take(_)));
     }
 
     #[test]
     fn a_store_that_lost_a_known_lease_is_quarantined() {
         let from = contender("b", 10_000);
-        let AcquireDecision::Quarantine { record, take: false } =
+        let AcquireDecision::Quarantine { record, skips_wait: false } =
             decide_acquire(&StoredState::default(), &from, &ask(None, 40, false), 2)
         else {
             panic!("an empty store is trusted")
         };
         assert_eq!((record.token, record.expiry_ms, record.owner.as_str()), (40, 10_000, ""));
         // A released record that is older than the contender's last lease is not trusted.
-        let old = state(LeaseRecord::held(5, "a", "", 10_000, 1).rewritten(true), false);
+        let old = state(LeaseRecord::held(5, "a", "", 10_000, 1).rewritten(Rewrite::Release), false);
         assert!(matches!(
             decide_acquire(&old, &from, &ask(None, 6, false), 2),
-            AcquireDecision::Quarantine { take: false, .. }
+            AcquireDecision::Quarantine { skips_wait: false, .. }
         ));
         assert!(matches!(decide_acquire(&old, &from, &ask(None, 5, false), 2), AcquireDecision::Take(_)));
         // With `fresh`, the contender accepts the risk.
         let fresh = decide_acquire(&StoredState::default(), &from, &ask(None, 0, true), 2);
-        assert!(matches!(fresh, AcquireDecision::Quarantine { take: true, .. }));
+        assert!(matches!(fresh, AcquireDecision::Quarantine { skips_wait: true, .. }));
     }
 
     #[test]
     fn tokens_grow_above_the_record_the_contender_and_the_clock() {
-        let free = |token| LeaseRecord::held(token, "a", "", 10_000, 1).rewritten(true);
+        let free = |token| LeaseRecord::held(token, "a", "", 10_000, 1).rewritten(Rewrite::Release);
         for (token, floor, above) in [(5, 0, 999), (2000, 0, 2000), (5, 5, 5), (3000, 3000, 3000)] {
             let verdict =
                 decide_acquire(&state(free(token), false), &contender("b", 1), &ask(None, floor, false), 2);
