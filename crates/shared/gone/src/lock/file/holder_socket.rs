@@ -1,4 +1,6 @@
 //! An abstract Unix socket that marks a lease as held. Unlike the lease's files, it cannot be deleted.
+//!
+//! It lets a runner that finds an empty directory tell a new id from one whose files were deleted under a holder.
 
 use std::io;
 use std::os::linux::net::SocketAddrExt;
@@ -14,7 +16,7 @@ use crate::lock::Id;
 /// namespace.
 #[derive(Debug)]
 pub(super) struct HolderSocket {
-    _bound: UnixListener,
+    _listener: UnixListener,
 }
 
 /// Another process has bound the socket.
@@ -24,15 +26,22 @@ pub(super) struct AlreadyHeld;
 impl HolderSocket {
     /// Binds the socket for an id of this directory; `None` if this host does not support it.
     pub(super) fn bind(folder: &Path, id: &Id) -> Result<Option<Self>, AlreadyHeld> {
-        let folder = folder.canonicalize().unwrap_or_else(|_| folder.to_owned());
-        let held = [folder.as_os_str().as_bytes(), id.as_str().as_bytes()].join(&0);
-        let hash = Sha256::digest(held).iter().take(16).fold(0, |hash, byte| hash << 8 | u128::from(*byte));
-        let name = format!("muster-lease-{hash:032x}");
-        let bound = SocketAddr::from_abstract_name(name).and_then(|name| UnixListener::bind_addr(&name));
+        let bound = SocketAddr::from_abstract_name(socket_name(folder, id))
+            .and_then(|address| UnixListener::bind_addr(&address));
+
         match bound {
-            Ok(bound) => Ok(Some(Self { _bound: bound })),
+            Ok(listener) => Ok(Some(Self { _listener: listener })),
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => Err(AlreadyHeld),
             Err(_) => Ok(None),
         }
     }
+}
+
+/// The same name for every path to the directory. It is a hash, because a socket's name has only about 100 bytes.
+fn socket_name(folder: &Path, id: &Id) -> String {
+    let canonical = folder.canonicalize().unwrap_or_else(|_| folder.to_owned());
+    let identity = [canonical.as_os_str().as_bytes(), id.as_str().as_bytes()].join(&0);
+
+    let hash = Sha256::digest(identity).iter().take(16).fold(0, |hash, byte| hash << 8 | u128::from(*byte));
+    format!("muster-lease-{hash:032x}")
 }

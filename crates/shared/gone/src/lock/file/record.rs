@@ -1,4 +1,7 @@
-//! Stores the record as a JSON file.
+//! Stores the record, or a register, as a JSON file.
+//!
+//! **The file is replaced atomically and durably.** A reader needs no lock, and a power cut cannot bring back an older
+//! token.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -7,11 +10,13 @@ use std::os::unix::fs::OpenOptionsExt;
 use crate::error::LockError;
 use crate::lease::rules::{Kept, Record};
 
-use super::{LeaseFiles, RUN, file_error};
+use super::RUN;
+use super::files::{LeaseFiles, file_error};
 
 /// Format version of the record file; other versions are rejected.
 pub(super) const FORMAT: u32 = 1;
 
+/// A [`Record`] as it is stored. The run id is left out, because it is always [`RUN`].
 #[derive(serde::Serialize, serde::Deserialize)]
 struct RecordFile {
     format: u32,
@@ -37,46 +42,54 @@ impl RecordFile {
 }
 
 impl LeaseFiles {
-    pub(super) fn load(&self) -> Result<Option<Record>, LockError> {
+    pub(super) fn load_record(&self) -> Result<Option<Record>, LockError> {
         Ok(self.read_json(|stored: &RecordFile| stored.format)?.map(RecordFile::into_record))
     }
 
-    pub(super) fn read_json<T: serde::de::DeserializeOwned>(
-        &self,
-        format: fn(&T) -> u32,
-    ) -> Result<Option<T>, LockError> {
-        let text = match fs::read(&self.record) {
-            Ok(text) => text,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(file_error("reading", &self.record, error)),
-        };
-        let stored = serde_json::from_slice(&text)
-            .map_err(|error| file_error("reading", &self.record, io::Error::other(error)))?;
-        if format(&stored) != FORMAT {
-            let what = format!("unsupported format {}, expected {FORMAT}", format(&stored));
-            return Err(file_error("reading", &self.record, io::Error::other(what)));
-        }
-        Ok(Some(stored))
-    }
-
-    pub(super) fn save(&self, kept: &Kept) -> Result<(), LockError> {
+    pub(super) fn save_record(&self, kept: &Kept) -> Result<(), LockError> {
         let Some(record) = &kept.record else { return Ok(()) };
         self.write_json(&RecordFile::of(record))
     }
 
-    /// Replaces the file atomically and durably. The caller holds the lock.
-    pub(super) fn write_json(&self, stored: &impl serde::Serialize) -> Result<(), LockError> {
-        let text = serde_json::to_vec(stored)
-            .map_err(|error| file_error("writing", &self.record, io::Error::other(error)))?;
-        let fresh = self.record.with_extension("new");
-        let write = || -> io::Result<()> {
-            let mut file =
-                OpenOptions::new().create(true).truncate(true).write(true).mode(0o600).open(&fresh)?;
-            file.write_all(&text)?;
-            file.sync_all()?;
-            fs::rename(&fresh, &self.record)?;
-            File::open(&self.folder)?.sync_all()
+    /// Reads the file; `None` if there is none. `format_of` finds the format version in its content.
+    pub(super) fn read_json<T: serde::de::DeserializeOwned>(
+        &self,
+        format_of: fn(&T) -> u32,
+    ) -> Result<Option<T>, LockError> {
+        let read_error = |error: io::Error| file_error("reading", &self.record, error);
+
+        let json = match fs::read(&self.record) {
+            Ok(json) => json,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(read_error(error)),
         };
-        write().map_err(|error| file_error("writing", &self.record, error))
+        let stored = serde_json::from_slice(&json).map_err(|error| read_error(io::Error::other(error)))?;
+
+        let format = format_of(&stored);
+        if format != FORMAT {
+            let why = format!("unsupported format {format}, expected {FORMAT}");
+            return Err(read_error(io::Error::other(why)));
+        }
+        Ok(Some(stored))
+    }
+
+    /// Replaces the file. The caller must hold the lock, because all writers use the same temporary file.
+    pub(super) fn write_json(&self, stored: &impl serde::Serialize) -> Result<(), LockError> {
+        let write_error = |error: io::Error| file_error("writing", &self.record, error);
+
+        let json = serde_json::to_vec(stored).map_err(|error| write_error(io::Error::other(error)))?;
+        self.replace_durably(&json).map_err(write_error)
+    }
+
+    fn replace_durably(&self, content: &[u8]) -> io::Result<()> {
+        let temporary = self.record.with_extension("new");
+
+        let mut file =
+            OpenOptions::new().create(true).truncate(true).write(true).mode(0o600).open(&temporary)?;
+        file.write_all(content)?;
+        file.sync_all()?;
+
+        fs::rename(&temporary, &self.record)?;
+        File::open(&self.folder)?.sync_all()
     }
 }
