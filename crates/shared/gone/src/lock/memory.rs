@@ -1,4 +1,6 @@
 //! Stores in memory, for tests on a paused clock.
+//!
+//! They run the real rules and the real [`CasSession`]. Only the storage and the network are imitated.
 
 use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
@@ -16,7 +18,7 @@ use super::cas_store::{CasSession, CasStore, LeaseRecord, StoredState, WriteMode
 use super::{Id, Listener, Lock, LockFuture, News, Session};
 
 /// How long a request travels.
-const TRIP: Duration = Duration::from_millis(3);
+const LATENCY: Duration = Duration::from_millis(3);
 
 /// How a store changes its record.
 #[derive(Clone, Copy, Debug)]
@@ -33,16 +35,30 @@ pub(crate) enum Link {
     Up,
     /// Requests fail.
     Cut,
-    /// Requests get no answer.
+    /// Requests get no response.
     Silent,
 }
 
 #[derive(Debug, Default)]
 struct Data {
+    /// For [`Kind::Rules`].
     kept: Kept,
+    /// For [`Kind::Cas`].
     cas: StoredState,
-    /// The TTL of each TTL session, and its end.
-    ttl_sessions: BTreeMap<String, (Duration, Instant)>,
+    ttl_sessions: BTreeMap<String, TtlSession>,
+}
+
+impl Data {
+    fn expire_ttl_sessions(&mut self) {
+        self.ttl_sessions.retain(|_, session| session.ends_at > Instant::now());
+        self.cas.ttl_session.take_if(|holder| !self.ttl_sessions.contains_key(holder));
+    }
+}
+
+#[derive(Debug)]
+struct TtlSession {
+    ttl: Duration,
+    ends_at: Instant,
 }
 
 /// A link to a store of one lease.
@@ -56,8 +72,12 @@ pub(crate) struct Memory {
 
 impl Memory {
     pub(crate) fn new(kind: Kind) -> Self {
-        let (data, link) = (watch::Sender::default(), watch::Sender::new(Link::Up));
-        Self { kind, began: Instant::now(), data, link }
+        Self {
+            kind,
+            began: Instant::now(),
+            data: watch::Sender::default(),
+            link: watch::Sender::new(Link::Up),
+        }
     }
 
     /// Another link to the same store.
@@ -81,24 +101,27 @@ impl Memory {
         LockError::Unreachable { lock: self.address(), what: "the link is cut".into() }
     }
 
-    /// Sends a request over the link, and notifies the followers if it changed the record.
+    /// Sends a request over the link, and notifies the watchers if it changed the record.
     async fn request<T>(&self, request: impl FnOnce(&mut Data) -> T) -> Result<T, LockError> {
-        sleep(TRIP).await;
+        sleep(LATENCY).await;
+
         let link = *self.link.borrow();
         match link {
             Link::Up => {}
             Link::Cut => return Err(self.failed()),
             Link::Silent => std::future::pending().await,
         }
-        let mut answer = None;
+
+        let mut response = None;
         self.data.send_if_modified(|data| {
-            data.ttl_sessions.retain(|_, (_, end)| *end > Instant::now());
-            data.cas.ttl_session.take_if(|holder| !data.ttl_sessions.contains_key(holder));
-            let before = (data.kept.clone(), data.cas.version);
-            answer = Some(request(data));
-            before != (data.kept.clone(), data.cas.version)
+            data.expire_ttl_sessions();
+
+            let kept_before = data.kept.clone();
+            let version_before = data.cas.version;
+            response = Some(request(data));
+            data.kept != kept_before || data.cas.version != version_before
         });
-        Ok(answer.expect("the request ran"))
+        Ok(response.expect("the request ran"))
     }
 }
 
@@ -126,18 +149,24 @@ impl Lock for Memory {
         timeout: Duration,
         listener: Listener,
     ) -> LockFuture<'a, Box<dyn Session>> {
-        let (store, from) = (self.clone(), from.clone());
+        let store = self.clone();
+        let from = from.clone();
+
         Box::pin(async move {
             if let Kind::Cas = store.kind {
                 return CasSession::open(store, from, timeout, listener).await;
             }
+
+            // Connecting takes a round trip, and fails like a request.
             store.request(|_| ()).await?;
-            let (followed, mut follower) = (store.clone(), JoinSet::new());
-            follower.spawn(async move {
-                followed.follow(0, &|| listener(News::Changed)).await;
+
+            let watched = store.clone();
+            let mut watcher = JoinSet::new();
+            watcher.spawn(async move {
+                watched.follow(0, &|| listener(News::Changed)).await;
                 listener(News::Broken);
             });
-            Ok(Box::new(RulesSession { store, from, _follower: follower }) as _)
+            Ok(Box::new(RulesSession { store, from, _watcher: watcher }) as _)
         })
     }
 
@@ -149,14 +178,16 @@ impl Lock for Memory {
 struct RulesSession {
     store: Memory,
     from: Contender,
-    _follower: JoinSet<()>,
+    /// Dropping it ends the task.
+    _watcher: JoinSet<()>,
 }
 
 impl Session for RulesSession {
     fn ask<'a>(&'a mut self, request: &'a Request) -> LockFuture<'a, Reply> {
         Box::pin(self.store.request(|data| {
             let scene = Scene { now_us: self.store.began.elapsed().as_micros() as u64, run: "one" };
-            decide(&mut data.kept, &scene, &self.from, request).0
+            let (reply, _announces_release) = decide(&mut data.kept, &scene, &self.from, request);
+            reply
         }))
     }
 }
@@ -170,12 +201,13 @@ impl CasStore for Memory {
         &self,
         version: u64,
         record: &LeaseRecord,
-        hold: WriteMode<'_>,
+        mode: WriteMode<'_>,
     ) -> Result<Option<u64>, LockError> {
         self.request(|Data { cas, .. }| {
             (cas.version == version).then(|| {
-                (cas.record, cas.version) = (Some(record.clone()), version + 1);
-                match hold {
+                cas.record = Some(record.clone());
+                cas.version = version + 1;
+                match mode {
                     WriteMode::Held(ttl_session) => cas.ttl_session = Some(ttl_session.to_owned()),
                     WriteMode::Released(_) => cas.ttl_session = None,
                     WriteMode::Unowned => {}
@@ -188,13 +220,16 @@ impl CasStore for Memory {
 
     async fn create_ttl_session(&self, expiry: Duration) -> Result<String, LockError> {
         let name = rand::random::<u64>().to_string();
-        self.request(|data| data.ttl_sessions.insert(name.clone(), (expiry, Instant::now() + expiry)))
-            .await?;
+        self.request(|data| {
+            let session = TtlSession { ttl: expiry, ends_at: Instant::now() + expiry };
+            data.ttl_sessions.insert(name.clone(), session);
+        })
+        .await?;
         Ok(name)
     }
 
     async fn renew_ttl_session(&self, ttl_session: &str) -> Result<bool, LockError> {
-        let renew = |(ttl, end): &mut (Duration, Instant)| *end = Instant::now() + *ttl;
+        let renew = |session: &mut TtlSession| session.ends_at = Instant::now() + session.ttl;
         self.request(|data| data.ttl_sessions.get_mut(ttl_session).map(renew).is_some()).await
     }
 
@@ -203,7 +238,9 @@ impl CasStore for Memory {
     }
 
     async fn follow(&self, _: u64, notify: &(dyn Fn() + Send + Sync)) -> LockError {
-        let (mut data, mut link) = (self.data.subscribe(), self.link.subscribe());
+        let mut data = self.data.subscribe();
+        let mut link = self.link.subscribe();
+
         loop {
             tokio::select! {
                 _ = data.changed() => {}

@@ -1,6 +1,13 @@
 //! Stores for leases: the trait [`Lock`], its drivers, and [`dial`].
 //!
-//! Every driver follows the rules of [`crate::lease::rules`]. The same tests run against each.
+//! **Every driver follows the rules of [`crate::lease::rules`], and changes the record atomically.** The same tests run
+//! against each. The drivers differ in what makes a change atomic:
+//!
+//! | store | how |
+//! | --- | --- |
+//! | Redis | Each request is one Lua script. |
+//! | Consul, etcd, PostgreSQL, Kubernetes | The driver reads the record, decides, and writes with compare-and-set. |
+//! | a directory | The kernel's file lock is the lease, and only the runner that has it writes the record. |
 
 mod cas_store;
 #[cfg(feature = "consul")]
@@ -8,6 +15,7 @@ mod consul;
 #[cfg(feature = "etcd")]
 mod etcd;
 mod file;
+mod id;
 #[cfg(feature = "kubernetes")]
 mod kubernetes;
 #[cfg(test)]
@@ -26,8 +34,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
-
 use crate::error::{LockError, UrlError};
 use crate::lease::rules::{Contender, Reply, Request, Standing};
 use crate::lease::{Failover, Timing, Unsafe};
@@ -42,6 +48,7 @@ pub use etcd::EtcdLock;
 pub use etcd_gateway::EtcdUrl;
 pub use file::FileLock;
 pub use http_fetch::url::has_password;
+pub use id::Id;
 #[cfg(feature = "kubernetes")]
 pub use kubernetes::{KubernetesLock, KubernetesUrl};
 #[cfg(feature = "postgres")]
@@ -51,9 +58,6 @@ pub use redis::RedisLock;
 #[cfg(feature = "redis")]
 pub use redis_link::RedisUrl;
 pub use register::{Register, Versioned};
-
-/// Maximum length of an id, in bytes.
-const LONGEST_ID: usize = 200;
 
 /// A future that a driver returns.
 pub type LockFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, LockError>> + Send + 'a>>;
@@ -111,7 +115,7 @@ pub trait Lock: fmt::Debug + Send + Sync + 'static {
         None
     }
 
-    /// The servers whose majority the store needs, and how they are. `timeout` bounds each of a few requests.
+    /// The servers whose majority the store needs, and their health. `timeout` bounds each of a few requests.
     /// `None` if the driver cannot tell.
     fn members<'a>(&'a self, _id: &'a Id, _timeout: Duration) -> Option<LockFuture<'a, Vec<Member>>> {
         None
@@ -156,11 +160,15 @@ pub trait Session: Send {
     /// [`LockError`]; the request may still have taken effect.
     fn create_released(&mut self) -> LockFuture<'_, ()> {
         Box::pin(async move {
+            let current = self.ask(&Request::Read).await?;
+            let has_no_record = matches!(current, Reply::Shown(view) if view.standing == Standing::Unknown);
+            if !has_no_record {
+                return Ok(());
+            }
+
+            // If this is refused, a contender has written a record in the meantime, and nothing is left to do.
             let acquire = Request::Acquire { observed: None, floor: 0, fresh: true };
-            if let Reply::Shown(view) = self.ask(&Request::Read).await?
-                && view.standing == Standing::Unknown
-                && let Reply::Acquired { token, .. } = self.ask(&acquire).await?
-            {
+            if let Reply::Acquired { token, .. } = self.ask(&acquire).await? {
                 self.ask(&Request::Release { token }).await?;
             }
             Ok(())
@@ -168,53 +176,11 @@ pub trait Session: Send {
     }
 }
 
-/// The id of a lease: 1 to 200 bytes without control characters.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Id(String);
-
-impl Id {
-    /// Validates an id.
-    ///
-    /// # Errors
-    /// A message that says why it is invalid.
-    pub fn new(id: &str) -> Result<Self, String> {
-        if id.is_empty() || id.len() > LONGEST_ID || id.chars().any(char::is_control) {
-            return Err(format!(
-                "invalid id {:?}: must be 1 to {LONGEST_ID} bytes long, without control characters",
-                id.chars().take(40).collect::<String>()
-            ));
-        }
-        Ok(Self(id.to_owned()))
-    }
-
-    /// The id as a string.
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
-
-    /// The id as part of a key or a file name: percent-encoded except for letters and digits.
-    fn encoded(&self) -> String {
-        utf8_percent_encode(&self.0, NON_ALPHANUMERIC).to_string()
-    }
-
-    /// The inverse of [`Self::encoded`]. `None` for a name that no id has, such as that of a register.
-    fn decode(name: &str) -> Option<Self> {
-        let id = Self::new(&percent_decode_str(name).decode_utf8().ok()?).ok()?;
-        (id.encoded() == name).then_some(id)
-    }
-}
-
-impl fmt::Display for Id {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-/// The problem of a store that counts in milliseconds with a finer expiry.
+/// Rejects an expiry with a fraction of a millisecond, for a store that counts in milliseconds.
 fn unless_whole_millis(timing: &Timing) -> Vec<Unsafe> {
-    let whole = timing.expiry.subsec_nanos().is_multiple_of(1_000_000);
+    let is_whole = timing.expiry.subsec_nanos().is_multiple_of(1_000_000);
     let why = "it must be a whole number of milliseconds";
-    if whole { Vec::new() } else { vec![Unsafe::Store { expiry: timing.expiry, why }] }
+    if is_whole { Vec::new() } else { vec![Unsafe::Store { expiry: timing.expiry, why }] }
 }
 
 /// Creates the lock for a URL.

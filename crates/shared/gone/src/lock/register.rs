@@ -1,4 +1,7 @@
-//! A small document beside the lease, changed by compare-and-set.
+//! The register: a small document beside the lease, changed by compare-and-set.
+//!
+//! **A write that reports a conflict has written nothing.** A write that fails is different, because it may still take
+//! effect. It is therefore not retried here: a second attempt could conflict with the first.
 
 use std::future::Future;
 use std::time::Duration;
@@ -35,8 +38,10 @@ pub trait Register: Send {
 
 /// A [`Register`] on one connection, without a timeout.
 pub(super) trait RegisterStore: Send + Sync + 'static {
+    /// See [`Register::read`].
     fn get(&self) -> impl Future<Output = Result<Option<Versioned>, LockError>> + Send;
 
+    /// See [`Register::write`].
     fn set(&self, version: u64, text: &str) -> impl Future<Output = Result<Option<u64>, LockError>> + Send;
 }
 
@@ -46,7 +51,14 @@ pub(super) struct Reconnecting<S> {
     lock: String,
     timeout: Duration,
     connect: Box<dyn Fn() -> LockFuture<'static, S> + Send>,
+    /// `None` before the first request, during a request, and after one that did not succeed.
     store: Option<S>,
+}
+
+/// The response to a request, and the connection that it came on.
+struct Completed<T, S> {
+    response: T,
+    store: S,
 }
 
 impl<S: RegisterStore> Reconnecting<S> {
@@ -61,35 +73,42 @@ impl<S: RegisterStore> Reconnecting<S> {
         Box::new(Self { lock, timeout, connect: Box::new(move || Box::pin(connect())), store: None })
     }
 
-    /// The request owns the connection, and hands it back only if it succeeds.
+    /// Runs one request, and connects first if necessary. The timeout covers both.
+    ///
+    /// The request owns the connection, and hands it back only if it succeeds. So a connection is never used again
+    /// after a request on it has failed, timed out or been cancelled.
     async fn call<T, F>(&mut self, request: impl FnOnce(S) -> F) -> Result<T, LockError>
     where
-        F: Future<Output = Result<(T, S), LockError>>,
+        F: Future<Output = Result<Completed<T, S>, LockError>>,
     {
-        let store = match self.store.take() {
+        let connecting = match self.store.take() {
             Some(store) => Box::pin(async { Ok(store) }),
             None => (self.connect)(),
         };
-        let done = tokio::time::timeout(self.timeout, async { request(store.await?).await }).await;
-        let (answer, store) =
-            done.map_err(|_| LockError::Silent { lock: self.lock.clone(), within: self.timeout })??;
+
+        let outcome = tokio::time::timeout(self.timeout, async { request(connecting.await?).await }).await;
+        let Completed { response, store } =
+            outcome.map_err(|_| LockError::Silent { lock: self.lock.clone(), within: self.timeout })??;
+
         self.store = Some(store);
-        Ok(answer)
+        Ok(response)
     }
 }
 
 impl<S: RegisterStore> Register for Reconnecting<S> {
     fn read(&mut self) -> LockFuture<'_, Option<Versioned>> {
-        Box::pin(self.call(|store| async move { Ok((store.get().await?, store)) }))
+        Box::pin(self.call(|store| async move { Ok(Completed { response: store.get().await?, store }) }))
     }
 
     fn write<'a>(&'a mut self, version: u64, text: &'a str) -> LockFuture<'a, Option<u64>> {
-        Box::pin(self.call(move |store| async move { Ok((store.set(version, text).await?, store)) }))
+        Box::pin(self.call(move |store| async move {
+            Ok(Completed { response: store.set(version, text).await?, store })
+        }))
     }
 }
 
 impl Versioned {
-    /// From the value of `key` in the store `lock`.
+    /// Decodes the value of `key`. `lock` is the store's address, for the error.
     pub(super) fn decode(lock: &str, key: &str, value: Vec<u8>, version: u64) -> Result<Self, LockError> {
         String::from_utf8(value).map(|text| Self { text, version }).map_err(|_| LockError::Answer {
             lock: lock.to_owned(),

@@ -9,7 +9,15 @@ use redis_link::Server;
 use crate::error::LockError;
 use crate::lock::{Id, Listener, News, RedisUrl};
 
-use super::{channel, record_key, unreachable};
+use super::{record_key, release_channel, unreachable};
+
+/// Older versions ignore `min-replicas-to-write` in scripts.
+pub(super) const FIRST_SAFE_VERSION: (u32, u32) = (7, 0);
+
+pub(super) struct Connected {
+    pub(super) connection: MultiplexedConnection,
+    pub(super) server: Server,
+}
 
 /// Connects, and notifies the listener of every change of the record and of the end of the connection.
 pub(super) async fn open(
@@ -17,30 +25,44 @@ pub(super) async fn open(
     id: &Id,
     timeout: Duration,
     listener: Listener,
-) -> Result<(MultiplexedConnection, Server), LockError> {
+) -> Result<Connected, LockError> {
     let on_push = move |info: PushInfo| match info.kind {
         PushKind::Message | PushKind::Invalidate => listener(News::Changed),
         PushKind::Disconnection => listener(News::Broken),
         _ => {}
     };
     let mut connection = dial(url, timeout, on_push).await?;
-    let server = Server::query(&mut connection).await;
-    let server = server.map_err(|error| unreachable(url, "querying the server version", &error))?;
-    check(url, &server)?;
-    let subscribed = connection.subscribe(channel(id)).await;
+
+    let queried = Server::query(&mut connection).await;
+    let server = queried.map_err(|error| unreachable(url, "querying the server version", &error))?;
+    reject_unsafe_server(url, &server)?;
+
+    let subscribed = connection.subscribe(release_channel(id)).await;
     subscribed.map_err(|error| unreachable(url, "subscribing", &error))?;
-    // Also reports renewals and deleted records. If it is not allowed, polling must suffice.
+    track_record(&mut connection, url, id).await?;
+
+    Ok(Connected { connection, server })
+}
+
+/// Asks Redis to report renewals and deleted records too, which the channel does not announce. If that is not allowed,
+/// a waiting runner learns of them by polling. That delays a takeover, and is just as safe.
+async fn track_record(
+    connection: &mut MultiplexedConnection,
+    url: &RedisUrl,
+    id: &Id,
+) -> Result<(), LockError> {
     let tracking = redis::cmd("CLIENT")
         .arg(&["TRACKING", "ON", "BCAST", "NOLOOP", "PREFIX", &record_key(id)])
-        .query_async::<()>(&mut connection)
+        .query_async::<()>(connection)
         .await;
+
     if let Err(error) = tracking {
         if error.is_io_error() {
             return Err(unreachable(url, "enabling client tracking", &error));
         }
         tracing::debug!(lock = %url, %error, "Redis does not report changed keys, polling instead");
     }
-    Ok((connection, server))
+    Ok(())
 }
 
 pub(super) async fn dial(
@@ -57,15 +79,13 @@ pub(super) async fn dial(
     })
 }
 
-/// Older versions ignore `min-replicas-to-write` in scripts.
-pub(super) const SAFE_SCRIPTS: (u32, u32) = (7, 0);
-
 /// Rejects old servers with replicas: a partitioned master would keep renewing a lease that the new master
 /// grants to another runner.
-fn check(url: &RedisUrl, server: &Server) -> Result<(), LockError> {
-    if server.version >= SAFE_SCRIPTS || !server.wants_replicas {
+fn reject_unsafe_server(url: &RedisUrl, server: &Server) -> Result<(), LockError> {
+    if server.version >= FIRST_SAFE_VERSION || !server.wants_replicas {
         return Ok(());
     }
+
     let what = format!(
         "{server} ignores min-replicas-to-write in scripts, so after a failover two runners could hold one lease: \
          use Redis 7 or later, or Valkey"

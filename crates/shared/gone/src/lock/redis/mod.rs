@@ -7,22 +7,28 @@
 //! | `ID` | only with `compat`: the legacy key, the holder's address with a time to live |
 //!
 //! The braces put the keys of one id into one slot of Redis Cluster.
+//!
+//! **Each request is one script, and Redis runs nothing between its read and its write.** The scripts repeat
+//! [`crate::lease::rules`] in Lua. The Rust code here only passes the arguments and parses the result.
 
 mod connect;
 mod list;
 mod reply;
+mod scripts;
 
 use std::fmt;
 use std::sync::Once;
 use std::time::Duration;
 
+use redis::RedisError;
 use redis::aio::MultiplexedConnection;
-use redis::{RedisError, Script};
+use redis_link::Server;
 
 use crate::error::{LockError, UrlError};
 use crate::lease::rules::{Contender, Reply, Request};
 use crate::lease::{Failover, Timing, Unsafe};
 
+use self::scripts::Scripts;
 use super::{Id, Listener, Lock, LockFuture, RedisUrl, Session};
 
 /// Leases in Redis, over TCP or TLS, directly or through Sentinel.
@@ -30,27 +36,7 @@ pub struct RedisLock {
     url: RedisUrl,
     scripts: Scripts,
     /// Ensures that the warning about an old server is logged only once.
-    old: Once,
-}
-
-#[derive(Clone)]
-struct Scripts {
-    acquire: Script,
-    renew: Script,
-    release: Script,
-    read: Script,
-}
-
-impl Scripts {
-    fn new() -> Self {
-        let with = |own: &str| Script::new(&format!("{}{own}", include_str!("prelude.lua")));
-        Self {
-            acquire: with(include_str!("acquire.lua")),
-            renew: with(include_str!("renew.lua")),
-            release: with(include_str!("release.lua")),
-            read: with(include_str!("read.lua")),
-        }
-    }
+    old_server_warning: Once,
 }
 
 impl RedisLock {
@@ -60,7 +46,17 @@ impl RedisLock {
     /// When a certificate that the URL names cannot be used.
     pub fn new(url: RedisUrl) -> Result<Self, UrlError> {
         redis_link::check(&url)?;
-        Ok(Self { url, scripts: Scripts::new(), old: Once::new() })
+        Ok(Self { url, scripts: Scripts::new(), old_server_warning: Once::new() })
+    }
+
+    fn warn_if_old(&self, server: &Server) {
+        if server.version < connect::FIRST_SAFE_VERSION {
+            self.old_server_warning.call_once(|| {
+                tracing::warn!(lock = %self.url,
+                    "{server} cannot stop a partitioned master from renewing leases: with replicas, \
+                     use Redis 7 or later, or Valkey");
+            });
+        }
     }
 }
 
@@ -98,20 +94,16 @@ impl Lock for RedisLock {
             let opening = connect::open(&self.url, id, timeout, listener);
             // The timeout covers name resolution, Sentinels, TLS and the first commands.
             let opened = tokio::time::timeout(timeout, opening).await;
-            let (connection, server) = opened.map_err(|_| silent(&self.url, timeout))??;
-            if server.version < connect::SAFE_SCRIPTS {
-                self.old.call_once(|| {
-                    tracing::warn!(lock = %self.url,
-                        "{server} cannot stop a partitioned master from renewing leases: with replicas, \
-                         use Redis 7 or later, or Valkey");
-                });
-            }
+            let connect::Connected { connection, server } =
+                opened.map_err(|_| silent(&self.url, timeout))??;
+            self.warn_if_old(&server);
+
             let session = RedisSession {
                 connection,
                 url: self.url.clone(),
                 scripts: self.scripts.clone(),
                 id: id.clone(),
-                from: from.clone(),
+                contender: from.clone(),
                 timeout,
             };
             Ok(Box::new(session) as Box<dyn Session>)
@@ -132,44 +124,21 @@ struct RedisSession {
     url: RedisUrl,
     scripts: Scripts,
     id: Id,
-    from: Contender,
+    contender: Contender,
     timeout: Duration,
 }
 
 impl Session for RedisSession {
     fn ask<'a>(&'a mut self, request: &'a Request) -> LockFuture<'a, Reply> {
         Box::pin(async move {
-            let script = match request {
-                Request::Acquire { .. } => &self.scripts.acquire,
-                Request::Renew { .. } => &self.scripts.renew,
-                Request::Release { .. } => &self.scripts.release,
-                Request::Read => &self.scripts.read,
-            };
-            let mut call = script.prepare_invoke();
-            call.key(record_key(&self.id));
-            if self.from.compat {
-                call.key(self.id.as_str());
-            }
-            let Contender { owner, address, expiry_ms, compat } = &self.from;
-            call.arg(owner).arg(address).arg(*expiry_ms).arg(u8::from(*compat)).arg(channel(&self.id));
-            match request {
-                Request::Acquire { observed, floor, fresh } => {
-                    let observed = observed.as_ref().map_or("", |state| state.0.as_str());
-                    call.arg(observed).arg(*floor).arg(u8::from(*fresh));
-                }
-                Request::Renew { token, end_us } => {
-                    call.arg(*token).arg(*end_us);
-                }
-                Request::Release { token } => {
-                    call.arg(*token);
-                }
-                Request::Read => {}
-            }
-            let asking = call.invoke_async::<Vec<String>>(&mut self.connection);
-            let answer = tokio::time::timeout(self.timeout, asking).await;
-            let fields = answer
+            let invocation = self.scripts.invocation(&self.id, &self.contender, request);
+
+            let running = invocation.invoke_async::<Vec<String>>(&mut self.connection);
+            let outcome = tokio::time::timeout(self.timeout, running).await;
+            let fields = outcome
                 .map_err(|_| silent(&self.url, self.timeout))?
                 .map_err(|error| unreachable(&self.url, "running a script", &error))?;
+
             reply::parse(&fields).ok_or_else(|| LockError::Answer {
                 lock: self.url.to_string(),
                 what: format!("{fields:?}").chars().take(200).collect(),
@@ -182,7 +151,7 @@ fn record_key(id: &Id) -> String {
     format!("gone:{{{id}}}")
 }
 
-fn channel(id: &Id) -> String {
+fn release_channel(id: &Id) -> String {
     format!("gone:{{{id}}}:released")
 }
 
