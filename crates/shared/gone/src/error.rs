@@ -14,19 +14,19 @@ pub enum LockError {
         what: String,
     },
     /// The request timed out.
-    #[error("{lock}: no answer within {within:?}")]
+    #[error("{lock}: no response within {within:?}")]
     Silent {
         /// The lock's address, without secrets.
         lock: String,
         /// The timeout.
         within: Duration,
     },
-    /// The answer is not a valid reply.
+    /// The response is not valid.
     #[error("{lock}: unexpected response: {what}")]
     Answer {
         /// The lock's address, without secrets.
         lock: String,
-        /// The answer, truncated.
+        /// The response, truncated.
         what: String,
     },
     /// A file operation failed.

@@ -73,7 +73,7 @@ impl Failover {
         add_row("deadline", timing.kill_after(), "without a renewal: SIGKILL, expiry - margin");
 
         add_row("failover, holder killed", self.after_death, "at most, from its death");
-        add_row("failover, holder stops", self.after_release, "at most, from its child's exit");
+        add_row("failover, holder stops", self.after_release, "at most, from its command's exit");
         add_row(
             "failover, store lost",
             self.after_store_loss,

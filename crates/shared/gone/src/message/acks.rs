@@ -21,10 +21,10 @@ pub struct AckLines {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AckError {
     /// Not `ack N`.
-    #[error("the child wrote {0:?} on descriptor 3, which accepts only `ack N` lines")]
+    #[error("the command wrote {0:?} on descriptor 3, which accepts only `ack N` lines")]
     NotAnAck(String),
     /// More than 64 bytes.
-    #[error("the child wrote a line of more than {LONGEST} bytes on descriptor 3, beginning with {0:?}")]
+    #[error("the command wrote a line of more than {LONGEST} bytes on descriptor 3, beginning with {0:?}")]
     TooLong(String),
 }
 

@@ -83,7 +83,7 @@ fn uncertainty(maybe_taken: bool) -> &'static str {
 fn content(why: Refusal) -> &'static str {
     match why {
         Refusal::Newline => {
-            "it contains a newline, but the child reads lines; run it with --stdin frames or json"
+            "it contains a newline, but the command reads lines; run it with --stdin frames or json"
         }
         Refusal::TooLarge => "it is larger than the holder allows",
         _ => "it was refused",
@@ -95,14 +95,16 @@ impl Refusal {
     pub(crate) fn text(self) -> &'static str {
         match self {
             Self::NotHolder => "it does not hold the lease",
-            Self::Stopping => "its child is being stopped or started",
+            Self::Stopping => "its command is being stopped or started",
             Self::Gap => "an earlier message is missing",
             Self::Turn => "a newer lease has begun",
             Self::Newline => "a message contains a newline",
             Self::TooLarge => "a message is too large",
             Self::Version => "it uses a different protocol version",
-            Self::StdinClosed => "the child has closed its stdin",
-            Self::AcksClosed => "the child has closed file descriptor 3, which it needs for acknowledgements",
+            Self::StdinClosed => "the command has closed its stdin",
+            Self::AcksClosed => {
+                "the command has closed file descriptor 3, which it needs for acknowledgements"
+            }
         }
     }
 }

@@ -62,7 +62,7 @@ pub enum Answer {
 
 /// The child acknowledged a message that it was not given.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the child acknowledged message {n}, but has been given only {given} so far")]
+#[error("the command acknowledged message {n}, but has been given only {given} so far")]
 pub struct NotGiven {
     /// The number that it acknowledged.
     pub n: u64,

@@ -170,7 +170,7 @@ impl SendTask {
         for Incoming { message, .. } in incoming.drain(..) {
             match Frame::decode(&message) {
                 Ok(frame) => self.core.received(now, frame),
-                Err(error) => tracing::debug!(id = &*self.id, %error, "ignored an invalid answer"),
+                Err(error) => tracing::debug!(id = &*self.id, %error, "ignored an invalid response"),
             }
         }
     }

@@ -87,7 +87,7 @@ async fn a_message_that_no_child_acknowledges_is_reported_as_maybe_taken() {
     let soon = SendOptions { timeout: Some(Duration::from_secs(3)), only_absence: false, wait: false };
     let error = outbox.send_data("job", "x", soon).await.unwrap_err();
     assert!(matches!(error, SendError::TimedOut { maybe_taken: true, .. }), "{error:?}");
-    assert!(error.to_string().contains("the child has not accepted the message"), "{error}");
+    assert!(error.to_string().contains("the command has not accepted the message"), "{error}");
     // An abandoned message leaves a gap that does not block later ones.
     let (after, taken) = tokio::join!(outbox.enqueue("job", "y", NOW), next(&mut receiver, 2));
     assert_eq!(texts(&taken), ["x", "y"]);
@@ -220,7 +220,7 @@ async fn senders_get_the_reason_of_a_child_that_takes_no_more_until_the_next_one
     next(&mut receiver, 1).await;
     receiver.refuse_all(Refusal::StdinClosed);
     let error = outbox.send_data("job", "y", NOW).await.unwrap_err().to_string();
-    assert!(error.contains("is not accepting messages: the child has closed its stdin"), "{error}");
+    assert!(error.contains("is not accepting messages: the command has closed its stdin"), "{error}");
     drop(receiver);
     let mut receiver = begin(&inbox, "job", 1, Form::Frames);
     assert_eq!(texts(&next(&mut receiver, 1).await), ["x"]);

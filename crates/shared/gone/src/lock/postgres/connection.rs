@@ -60,7 +60,7 @@ pub(super) async fn to_primary(
             attempts.spawn(async move {
                 let within = url.connect_timeout.map_or(timeout, |limit| limit.min(timeout));
                 let tried = tokio::time::timeout_at(until, examine(&url, &url.servers[at])).await;
-                (at, tried.unwrap_or_else(|_| Err(format!("no answer within {within:?}"))))
+                (at, tried.unwrap_or_else(|_| Err(format!("no response within {within:?}"))))
             });
         }
         match tokio::time::timeout(head_start, attempts.join_next()).await {

@@ -135,7 +135,7 @@ impl PostgresUrl {
             return Ok(None);
         };
         if file.permissions().mode() & 0o077 != 0 && !text_file::secret::is_credential(path) {
-            tracing::warn!(target: "setup", path = %path.display(), "the file of passwords is ignored, since others may use it: chmod 600");
+            tracing::warn!(target: "setup", path = %path.display(), "ignoring the password file because other users have access to it: run chmod 600 on it");
             return Ok(None);
         }
         let host = if server.host == default_socket() { "localhost" } else { &server.host };

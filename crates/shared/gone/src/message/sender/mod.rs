@@ -90,7 +90,7 @@ impl<T> Sender<T> {
             probe_at: Duration::ZERO,
             probe_pause: SILENCE_TIMEOUT,
             pauses: 0,
-            last_problem: "the lock store has not answered the holder lookup".into(),
+            last_problem: "the lock store has not responded to the holder lookup".into(),
             refused: None,
             outdated: false,
         }
@@ -411,7 +411,7 @@ impl<T> Sender<T> {
         match &self.holder {
             Some(holder) if !self.halted && self.answered => {
                 format!(
-                    "its holder at {} is reachable, but the child has not accepted the message",
+                    "its holder at {} is reachable, but the command has not accepted the message",
                     holder.address
                 )
             }
@@ -421,7 +421,7 @@ impl<T> Sender<T> {
                     true => "",
                     false => "; check that it is reachable and uses the same key",
                 };
-                format!("no answer from its holder at {}{advice}", holder.address)
+                format!("no response from its holder at {}{advice}", holder.address)
             }
             _ => self.last_problem.clone(),
         }
