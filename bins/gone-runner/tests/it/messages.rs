@@ -31,7 +31,7 @@ async fn messages_from_an_argument_stdin_or_lines_reach_the_child() {
     done(&send(&lock, &[""]), "").await;
     written(&file, "one word\nall of it\nfirst\n\nthird\n\n").await;
     let said = fails(1, &send(&lock, &["-"]), "two\nlines\n").await;
-    assert!(said.contains("it contains a newline, but the child reads lines"), "{said}");
+    assert!(said.contains("it contains a newline, but the command reads lines"), "{said}");
     let said = fails(1, &send(&lock, &["--max-message", "3B", "four"]), "").await;
     assert!(said.contains("the limit is 3"), "{said}");
     let said = fails(1, &send(&lock, &["--max-message", "3B", "--each-line"]), "ab\nabcd\n").await;
@@ -108,7 +108,7 @@ async fn wrong_acknowledgements_are_reported_and_ignored() {
     let setup = Setup::in_folder(&lock_dir).flags(&["--ack", "child"]);
     let mut runner = setup.shell("echo ack 7 >&3; echo nonsense >&3; exec sleep 100").start("runner");
     holds(&mut runner).await;
-    runner.logs("the child acknowledged message 7").await;
+    runner.logs("the command acknowledged message 7").await;
     runner.logs("accepts only `ack N` lines").await;
     fails(1, &send(&lock, &["--timeout", "300ms", "x"]), "").await;
 }
@@ -146,7 +146,7 @@ async fn a_child_that_closes_its_stdin_takes_no_messages() {
     eventually("its stdin to be closed", SOON, async || out.exists().then_some(())).await;
     let begun = std::time::Instant::now();
     let said = fails(1, &send(&lock, &["--timeout", "600s", "x"]), "").await;
-    assert!(said.contains("is not accepting messages: the child has closed its stdin"), "{said}");
+    assert!(said.contains("is not accepting messages: the command has closed its stdin"), "{said}");
     assert!(begun.elapsed() < SOON, "it fails at once");
     runner.logs("the command closed its stdin").await;
     let said = fails(1, &send(&lock, &["--timeout", "600s", "--each-line"]), "y\n").await;
