@@ -438,3 +438,40 @@ async fn deleted_lock_files_free_nothing_and_are_restored() {
     let Reply::Acquired { token: last, .. } = c.ask(observed).await else { panic!("it stood unchanged") };
     assert!(last > next);
 }
+
+#[tokio::test]
+async fn deleting_only_the_lock_file_makes_no_second_holder() {
+    let folder = TempDir::new();
+    let url = format!("file:{}", folder.display());
+    let delete_lock_file = || std::fs::remove_file(folder.join("it.lock")).unwrap();
+    let ask = |observed| Request::Acquire { observed, floor: 0, fresh: true };
+    let mut a = TestContender::new(&url, "it", "a", EXPIRY).await;
+    let mut b = TestContender::new(&url, "it", "b", EXPIRY).await;
+    let (token, end_us) = a.try_acquire(0).await.unwrap();
+
+    // The second round deletes the file that the holder has restored.
+    for _ in 0..2 {
+        delete_lock_file();
+        for _ in 0..2 {
+            assert!(matches!(b.ask(ask(None)).await, Reply::Busy(_)), "a second holder");
+        }
+
+        assert!(matches!(a.ask(Request::Renew { token, end_us }).await, Reply::Renewed { .. }));
+        let view = b.show().await;
+        assert_eq!((view.standing, view.token, view.owner.as_str()), (Standing::Held, token, "a"));
+    }
+
+    // A holder that does not renew is waited out.
+    delete_lock_file();
+    let Reply::Busy(view) = b.ask(ask(None)).await else { panic!("a second holder") };
+    let Reply::Acquired { token: next, .. } = b.ask(ask(Some(view.seen))).await else {
+        panic!("it was waited out")
+    };
+    assert!(next > token);
+    assert!(matches!(a.ask(Request::Renew { token, end_us }).await, Reply::Lost(_)));
+
+    // After a release, the file is of no account.
+    assert_eq!(b.ask(Request::Release { token: next }).await, Reply::Released);
+    delete_lock_file();
+    assert!(matches!(a.ask(ask(None)).await, Reply::Acquired { .. }));
+}

@@ -42,7 +42,7 @@ impl LeaseFiles {
             return Err(file_error("locking", &self.lock, error));
         }
 
-        let record = self.load_record()?;
+        let record = self.load_record_under(&file)?;
         let socket = match own_socket {
             Some(socket) => Ok(Some(socket)),
             None => HolderSocket::bind(&self.folder, &self.id),
@@ -53,7 +53,7 @@ impl LeaseFiles {
         let before = kept.clone();
         let reply = apply_rules(&mut kept, from, &locked_request, now_us);
         if kept != before {
-            self.save_record(&kept)?;
+            self.save_record(&kept, &file)?;
         }
 
         if let Reply::Acquired { .. } = reply {
@@ -125,7 +125,8 @@ fn has_conflicting_expiry(record: &Record, from: &Contender) -> bool {
 /// says, so the request counts as if the contender had waited the record out.
 ///
 /// The exception is that the files may have been deleted under a holder, which still has its lock on the old file. If
-/// there are signs of that, the request stays as it is, and the usual quarantine applies.
+/// there are signs of that, the request stays as it is, and the usual quarantine applies. If only the lock file was
+/// deleted, the record shows that by itself: see [`LeaseFiles::load_record_under`].
 fn request_under_kernel_lock(
     request: &Request,
     record: Option<&Record>,

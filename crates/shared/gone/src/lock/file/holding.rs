@@ -28,7 +28,7 @@ impl LeaseFiles {
         let Some(lock) = own_lock else { return self.lost(now_us) };
 
         if self.is_current_lock_file(&lock.file) {
-            self.restore_record_if_missing(from, token, now_us);
+            self.restore_record_if_missing(&lock.file, from, token, now_us);
         } else {
             let Some(restored) = self.restore_lock_file(from, token, now_us)? else {
                 return self.lost(now_us);
@@ -39,9 +39,9 @@ impl LeaseFiles {
         Ok(Reply::Renewed { end_us: now_us + from.expiry_ms * 1000 })
     }
 
-    fn restore_record_if_missing(&self, from: &Contender, token: u64, now_us: u64) {
+    fn restore_record_if_missing(&self, lock: &File, from: &Contender, token: u64, now_us: u64) {
         if !self.record.exists()
-            && let Err(error) = self.restore_record(from, token, now_us)
+            && let Err(error) = self.restore_record(lock, from, token, now_us)
         {
             tracing::warn!(%error, "cannot restore the lease record; the lease is still held");
         }
@@ -61,7 +61,7 @@ impl LeaseFiles {
         if !lock_despite_waiters(&file) || !self.is_current_lock_file(&file) {
             return Ok(None);
         }
-        if !self.restore_record(from, token, now_us)? {
+        if !self.restore_record(&file, from, token, now_us)? {
             return Ok(None);
         }
 
@@ -73,7 +73,13 @@ impl LeaseFiles {
 
     /// Writes the record of a held lease again. Returns false, and writes nothing, if the record belongs to a newer
     /// lease.
-    fn restore_record(&self, from: &Contender, token: u64, now_us: u64) -> Result<bool, LockError> {
+    fn restore_record(
+        &self,
+        lock: &File,
+        from: &Contender,
+        token: u64,
+        now_us: u64,
+    ) -> Result<bool, LockError> {
         let mut kept = Kept { record: self.load_record()?, legacy: None };
 
         // The kernel's lock has no end, so this renewal is never too late.
@@ -81,7 +87,7 @@ impl LeaseFiles {
         let is_renewed = matches!(apply_rules(&mut kept, from, &renewal, now_us), Reply::Renewed { .. });
 
         if is_renewed {
-            self.save_record(&kept)?;
+            self.save_record(&kept, lock)?;
         }
         Ok(is_renewed)
     }
@@ -102,7 +108,7 @@ impl LeaseFiles {
         }
 
         // The record comes first. Once the lock is free, the record is the next holder's to write.
-        self.record_release(from, token, now_us)?;
+        self.record_release(&lock.file, from, token, now_us)?;
 
         // Closing the file would not be enough, because the guard has a copy of the descriptor.
         if let Some(lock) = held.remove(&self.id) {
@@ -113,12 +119,18 @@ impl LeaseFiles {
     }
 
     /// Marks the record as released. That is only for information, so a failure to write it is not an error.
-    fn record_release(&self, from: &Contender, token: u64, now_us: u64) -> Result<(), LockError> {
+    fn record_release(
+        &self,
+        lock: &File,
+        from: &Contender,
+        token: u64,
+        now_us: u64,
+    ) -> Result<(), LockError> {
         let mut kept = Kept { record: self.load_record()?, legacy: None };
         let reply = apply_rules(&mut kept, from, &Request::Release { token }, now_us);
 
         if reply == Reply::Released
-            && let Err(error) = self.save_record(&kept)
+            && let Err(error) = self.save_record(&kept, lock)
         {
             tracing::warn!(%error, "cannot update the lease record; releasing the lease anyway");
         }

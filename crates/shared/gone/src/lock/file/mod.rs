@@ -11,7 +11,8 @@
 //!
 //! Both files may be deleted while a job runs, and another runner can then lock a new file of the same name. The holder
 //! restores them at its next renewal. A runner that finds no files, but has seen the lease before or finds the
-//! [`holder_socket`], waits one expiry, as with any store that lost its record.
+//! [`holder_socket`], waits one expiry, as with any store that lost its record. So does one that finds a lease whose
+//! holder had locked another file.
 
 mod acquire;
 mod files;

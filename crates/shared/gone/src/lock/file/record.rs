@@ -5,7 +5,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 
 use crate::error::LockError;
 use crate::lease::rules::{Kept, Record};
@@ -15,6 +15,8 @@ use super::files::{LeaseFiles, file_error};
 
 /// Format version of the record file; other versions are rejected.
 pub(super) const FORMAT: u32 = 1;
+/// Stands in for [`RUN`] in a lease whose lock file is gone.
+const RUN_OF_DELETED_LOCK: &str = "deleted";
 
 /// A [`Record`] as it is stored. The run id is left out, because it is always [`RUN`].
 #[derive(serde::Serialize, serde::Deserialize)]
@@ -27,12 +29,16 @@ struct RecordFile {
     end_us: u64,
     written_us: u64,
     released: bool,
+    /// The inode of the file that the writer had locked. Versions before 0.5.0 neither write nor read it.
+    #[serde(default)]
+    lock_inode: Option<u64>,
 }
 
 impl RecordFile {
-    fn of(record: &Record) -> Self {
+    fn of(record: &Record, lock_inode: u64) -> Self {
         let Record { token, owner, address, expiry_ms, end_us, written_us, released, .. } = record.clone();
-        Self { format: FORMAT, token, owner, address, expiry_ms, end_us, written_us, released }
+        let lock_inode = Some(lock_inode);
+        Self { format: FORMAT, token, owner, address, expiry_ms, end_us, written_us, released, lock_inode }
     }
 
     fn into_record(self) -> Record {
@@ -46,9 +52,32 @@ impl LeaseFiles {
         Ok(self.read_json(|stored: &RecordFile| stored.format)?.map(RecordFile::into_record))
     }
 
-    pub(super) fn save_record(&self, kept: &Kept) -> Result<(), LockError> {
+    /// Reads the record for a contender that has just locked this file.
+    ///
+    /// Its lock shows that the last holder is gone only if that holder had locked the same file. Otherwise the lease
+    /// counts as one from another server, for which the rules demand a quarantine. The numbers cannot be equal by
+    /// chance, because a deleted file keeps its inode while the holder has it open.
+    pub(super) fn load_record_under(&self, lock: &File) -> Result<Option<Record>, LockError> {
+        let Some(stored) = self.read_json(|stored: &RecordFile| stored.format)? else { return Ok(None) };
+        let own_inode = self.inode_of(lock)?;
+        let is_of_other_lock = stored.lock_inode.is_some_and(|inode| inode != own_inode);
+
+        let mut record = stored.into_record();
+        if is_of_other_lock && record.has_owner() && !record.released {
+            RUN_OF_DELETED_LOCK.clone_into(&mut record.run);
+        }
+        Ok(Some(record))
+    }
+
+    /// Writes the record, for a caller that has locked this file.
+    pub(super) fn save_record(&self, kept: &Kept, lock: &File) -> Result<(), LockError> {
         let Some(record) = &kept.record else { return Ok(()) };
-        self.write_json(&RecordFile::of(record))
+        self.write_json(&RecordFile::of(record, self.inode_of(lock)?))
+    }
+
+    fn inode_of(&self, lock: &File) -> Result<u64, LockError> {
+        let metadata = lock.metadata().map_err(|error| file_error("reading", &self.lock, error))?;
+        Ok(metadata.ino())
     }
 
     /// Reads the file; `None` if there is none. `format_of` finds the format version in its content.
