@@ -227,12 +227,12 @@ impl Writer {
 
     /// Makes all of the changes durably, or none.
     pub(super) fn store_absences(&mut self, changes: &[(&NodeId, Option<Absence>)]) -> Result<(), LogError> {
-        self.answers_first();
+        self.write_responses_first();
 
         let mut core = self.shared.core();
         let before: Vec<_> = changes.iter().map(|(node, _)| (*node, core.absence(node))).collect();
         changes.iter().for_each(|(node, absence)| core.set_absence(node, *absence));
-        let records = std::mem::take(&mut core.outcomes);
+        let records = std::mem::take(&mut core.unwritten_records);
         drop(core);
 
         let mut frame = frame::begin();

@@ -141,7 +141,7 @@ impl Batch {
             KeyLookup::Nothing => return Some(reply),
             KeyLookup::Other(sequence) => AppendOutcome::KeyReused { sequence: Sequence(sequence) },
             KeyLookup::Same(sequence) => {
-                let (answer, tracker) = core.known(sequence);
+                let (answer, tracker) = core.result_for_repeat(sequence);
                 AppendOutcome::Known { sequence: Sequence(sequence), answer, tracker }
             }
         };
@@ -197,7 +197,7 @@ impl Batch {
             self.replaced.push(old);
         }
         let sequence = core.state.next() + self.new.len() as u64;
-        encode::number_append(&mut encoded, sequence);
+        encode::set_sequence(&mut encoded, sequence);
         let at = self.frame.len();
         self.frame.extend_from_slice(&encoded);
         let unanswered = self.unanswered.get_or_insert_with(|| core.unanswered.snapshot(sequence)).clone();
@@ -324,7 +324,7 @@ impl Batch {
         let mut core = shared.core();
         core.refused += self.new.len() as u64;
         for (slot, sequence, ..) in &self.failures {
-            core.attempting.remove(&(*slot, *sequence));
+            core.in_flight.remove(&(*slot, *sequence));
         }
         drop(core);
         for NewAppend { reply, twins, .. } in self.new {

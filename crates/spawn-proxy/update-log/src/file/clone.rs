@@ -48,7 +48,7 @@ impl Core {
             // After a kill, writes with unwritten results would be resent during the copy.
             let unwritten =
                 |outcome: &Record| matches!(outcome, Record::Finished { slot, .. } if *slot == from);
-            let ready = done && !self.outcomes.iter().any(unwritten);
+            let ready = done && !self.unwritten_records.iter().any(unwritten);
             OngoingClone {
                 to,
                 from: source.map(|node| node.name.clone()),
@@ -79,16 +79,18 @@ pub(crate) async fn copy_dead_letters(shared: Arc<Shared>, to: NodeId) -> Result
             let core = shared.core();
             let (slot, from) = core.cloned(&to)?;
             let Some(name) = core.state.node(from).map(|node| &node.name) else { return Ok(Vec::new()) };
-            let own =
-                core.dead.iter().filter(|((slot, _), letter)| core.dead_letter_node(*slot, letter) == name);
+            let own = core
+                .dead_letters
+                .iter()
+                .filter(|((slot, _), letter)| core.dead_letter_node(*slot, letter) == name);
             (slot, own.map(|(key, _)| *key).collect::<Vec<_>>())
         };
         let copy = |(from, sequence): (Slot, u64)| -> Result<Option<DeadLetter>, LogError> {
             std::thread::sleep(DEAD_LETTER_COPY_PAUSE);
             // Held for one dead letter at a time: the writer may need the lock, and all writes wait for the
             // writer.
-            let _alone = shared.letters();
-            if !shared.core().dead.contains_key(&(from, sequence)) {
+            let _files_locked = shared.lock_dead_letter_files();
+            if !shared.core().dead_letters.contains_key(&(from, sequence)) {
                 return Ok(None);
             }
             let mut stored =
@@ -125,7 +127,7 @@ impl Writer {
         self.subscribe(to.clone(), false)?;
         let slot = self.shared.core().state.slot(to).ok_or_else(|| LogError::Node(to.clone()))?;
         let record = Record::Clone { slot, from: Some(source), at_ms: self.clock.now_ms() };
-        if let Err(error) = self.record(&record) {
+        if let Err(error) = self.store(&record) {
             // If this fails too, the next start removes the queue, since it belongs to no active node.
             let _ = self.unsubscribe(to, true, false);
             return Err(error);
@@ -149,17 +151,17 @@ impl Writer {
         let record = Record::Clone { slot, from: None, at_ms: 0 };
         let done = match whole {
             true => {
-                self.drop_earlier_dead_letters(to, slot, 0).and_then(|()| self.record(&record)).map(|()| true)
+                self.drop_earlier_dead_letters(to, slot, 0).and_then(|()| self.store(&record)).map(|()| true)
             }
             false => Ok(false),
         };
         let letters = letters.into_iter().map(|letter| ((slot, letter.sequence.0), letter));
         if let Ok(true) = done {
             self.apply(record);
-            self.shared.core().dead.extend(letters);
+            self.shared.core().dead_letters.extend(letters);
         } else {
-            self.shared.core().gone.extend(letters.map(|(key, _)| key));
-            self.remove_gone();
+            self.shared.core().obsolete_dead_letters.extend(letters.map(|(key, _)| key));
+            self.remove_obsolete_dead_letters();
         }
         done
     }
@@ -174,7 +176,7 @@ impl Writer {
     ) -> Result<(), LogError> {
         let earlier: Vec<(Slot, u64)> = {
             let core = self.shared.core();
-            let own = core.dead.iter().filter(|((slot, at), letter)| {
+            let own = core.dead_letters.iter().filter(|((slot, at), letter)| {
                 *slot != now && *at >= from && core.dead_letter_node(*slot, letter) == name
             });
             own.map(|(key, _)| *key).collect()

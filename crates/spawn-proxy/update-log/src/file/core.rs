@@ -9,14 +9,14 @@ use foldhash::{HashMap as FastMap, HashSet as FastSet};
 
 use super::dead_letters::{PendingDeadLetter, RetriedDeadLetter};
 use super::divergences::Divergences;
-use super::inbox::StoredAnswer;
+use super::inbox::StoredResponse;
 use super::keys::Keys;
 use super::notes::Notes;
 use super::state::{FinalProgress, State};
 use super::unanswered_writes::UnansweredWrites;
 use crate::disk::DiskFile;
-use crate::format::answers::{Rank, SavedAnswer, keepable};
 use crate::format::record::{Record, Slot};
+use crate::format::responses::{Rank, SavedResponse, is_storable};
 use crate::{
     DeadLetter, DeliveryOutcome, DeliveryState, Evidence, FailedAttempt, Progress, Report, SpooledBody,
     Tracker, Write, WriteResponse,
@@ -29,22 +29,22 @@ pub(crate) struct Core {
     pub(crate) notes: Notes,
     pub(crate) cache: Cache,
     /// Outcomes and other records that are applied in memory but not yet written.
-    pub(crate) outcomes: Vec<Record>,
+    pub(crate) unwritten_records: Vec<Record>,
     pub(crate) pending_dead_letters: BTreeMap<(Slot, u64), PendingDeadLetter>,
     /// Attempts in flight.
-    pub(crate) attempting: FastSet<(Slot, u64)>,
+    pub(crate) in_flight: FastSet<(Slot, u64)>,
     pub(crate) trackers: FastMap<u64, Weak<Tracker>>,
     pub(crate) unanswered: UnansweredWrites,
     /// Keys and responses that are not yet written, by sequence.
-    pub(crate) unwritten: BTreeMap<u64, SavedAnswer>,
+    pub(crate) unwritten_responses: BTreeMap<u64, SavedResponse>,
     pub(crate) files: HashMap<u64, Arc<dyn DiskFile>>,
     pub(crate) bodies: BTreeMap<u64, SpooledBody>,
-    pub(crate) dead: BTreeMap<(Slot, u64), DeadLetter>,
+    pub(crate) dead_letters: BTreeMap<(Slot, u64), DeadLetter>,
     /// The dead letters that are being retried.
     pub(crate) retried: BTreeMap<(Slot, u64), RetriedDeadLetter>,
     /// Dead letters whose files are to be removed.
-    pub(crate) gone: Vec<(Slot, u64)>,
-    pub(crate) diverged: Divergences,
+    pub(crate) obsolete_dead_letters: Vec<(Slot, u64)>,
+    pub(crate) divergences: Divergences,
     pub(crate) commits: u64,
     pub(crate) appends: u64,
     pub(crate) refused: u64,
@@ -67,18 +67,18 @@ impl Core {
             keys,
             notes: Notes::default(),
             cache,
-            outcomes: Vec::new(),
+            unwritten_records: Vec::new(),
             pending_dead_letters: BTreeMap::new(),
-            attempting: FastSet::default(),
+            in_flight: FastSet::default(),
             trackers: FastMap::default(),
             unanswered: UnansweredWrites::default(),
-            unwritten: BTreeMap::new(),
+            unwritten_responses: BTreeMap::new(),
             files: HashMap::new(),
             bodies: BTreeMap::new(),
-            dead: BTreeMap::new(),
+            dead_letters: BTreeMap::new(),
             retried: BTreeMap::new(),
-            gone: Vec::new(),
-            diverged: Divergences::default(),
+            obsolete_dead_letters: Vec::new(),
+            divergences: Divergences::default(),
             commits: 0,
             appends: 0,
             refused: 0,
@@ -118,7 +118,7 @@ impl Core {
                     };
                     self.state.finish(slot, sequence, ending);
                     self.queue_outcome(slot, sequence, before, String::new());
-                    self.diverged.compare(&self.state, slot, write, digest);
+                    self.divergences.compare(&self.state, slot, write, digest);
                 }
             }
             DeliveryOutcome::Dead { attempts, status, error } => {
@@ -132,12 +132,12 @@ impl Core {
             }
         }
         if let Some(slot) = own {
-            self.attempting.remove(&(slot, sequence));
+            self.in_flight.remove(&(slot, sequence));
         }
         if let Some(tracker) = tracker {
             tracker.report(report);
         }
-        self.complete();
+        self.clean_up_completed();
     }
 
     /// Called once a dead letter is durable: finishes the write on that node.
@@ -151,8 +151,8 @@ impl Core {
             self.queue_outcome(slot, sequence, before, error);
         }
         self.retried.remove(&(slot, sequence));
-        self.dead.insert((slot, sequence), letter);
-        self.complete();
+        self.dead_letters.insert((slot, sequence), letter);
+        self.clean_up_completed();
     }
 
     /// Queues a record for the writer if the write's progress has changed.
@@ -160,7 +160,15 @@ impl Core {
         let Some(now) = self.state.progress(slot, sequence).filter(|now| *now != before) else { return };
         let Progress { state, attempts, status, digest, .. } = now;
         self.state.keep_error(slot, sequence, &error);
-        self.outcomes.push(Record::Finished { slot, sequence, state, attempts, status, digest, error });
+        self.unwritten_records.push(Record::Finished {
+            slot,
+            sequence,
+            state,
+            attempts,
+            status,
+            digest,
+            error,
+        });
     }
 
     /// See [`FileLog::begin_attempt`](crate::FileLog::begin_attempt).
@@ -173,15 +181,15 @@ impl Core {
         {
             return false;
         }
-        self.attempting.insert((slot, sequence));
+        self.in_flight.insert((slot, sequence));
         true
     }
 
     /// See [`FileLog::end_attempt`](crate::FileLog::end_attempt).
     pub(crate) fn end_attempt(&mut self, node: &NodeId, sequence: u64) {
         let Some(slot) = self.state.slot(node) else { return };
-        self.attempting.remove(&(slot, sequence));
-        if self.state.sent.contains(&(slot, sequence)) {
+        self.in_flight.remove(&(slot, sequence));
+        if self.state.announced.contains(&(slot, sequence)) {
             self.queue_record(Record::Sending { slot, sequence, sent: false });
         }
     }
@@ -191,7 +199,7 @@ impl Core {
         let pending = |progress: &Progress| progress.state == DeliveryState::Pending;
         let stands = |(slot, progress): &(Slot, Progress)| {
             let key = (*slot, sequence);
-            self.attempting.contains(&key)
+            self.in_flight.contains(&key)
                 || self.pending_dead_letters.contains_key(&key)
                 || matches!(progress.state, DeliveryState::Delivered | DeliveryState::Dead)
                 || pending(progress) && progress.may_have_applied()
@@ -204,9 +212,9 @@ impl Core {
         }
         let tracker = self.find_tracker(sequence);
         let nodes = self.state.reject(sequence, status);
-        self.outcomes.push(Record::Rejected { sequence, status });
+        self.unwritten_records.push(Record::Rejected { sequence, status });
         // Any repeated request from now on is recorded after the rejection.
-        self.complete();
+        self.clean_up_completed();
         Some(Rejection { sequence, tracker, nodes })
     }
 
@@ -221,13 +229,13 @@ impl Core {
                 tracker.report(Report { rejected: true, answer, ..finished_report(node, attempt) });
             }
         }
-        self.complete();
+        self.clean_up_completed();
     }
 
     /// Called once a failed attempt is durable: applies and reports it.
     pub(crate) fn failed(&mut self, slot: Slot, sequence: u64, failure: FailedAttempt) {
         self.state.fail(slot, sequence, &failure);
-        self.attempting.remove(&(slot, sequence));
+        self.in_flight.remove(&(slot, sequence));
         let Some(node) = self.state.node(slot).map(|node| node.name.clone()) else { return };
         if let Some(tracker) = self.find_tracker(sequence) {
             let report = finished_report(node, failure.attempt);
@@ -248,7 +256,7 @@ impl Core {
     /// Stores a response for repeated requests, if it is the first or better than the stored one.
     fn answered(&mut self, sequence: u64, answer: &Arc<WriteResponse>, caught_up: bool) {
         let Some((scope, key)) = self.keys.of(sequence) else { return };
-        let (known, rank) = match self.unwritten.get(&sequence) {
+        let (known, rank) = match self.unwritten_responses.get(&sequence) {
             Some(entry) => (entry.answer.is_some(), entry.rank),
             None => (key.answered, key.rank),
         };
@@ -256,18 +264,18 @@ impl Core {
             return;
         }
         let rank = if caught_up { Rank::Final } else { Rank::Interim };
-        let answer = keepable(answer).then(|| answer.clone());
-        let entry = SavedAnswer { scope, body: key.body, sequence, at_ms: key.at_ms, rank, answer };
-        self.unwritten.insert(sequence, entry);
+        let answer = is_storable(answer).then(|| answer.clone());
+        let entry = SavedResponse { scope, body: key.body, sequence, at_ms: key.at_ms, rank, answer };
+        self.unwritten_responses.insert(sequence, entry);
     }
 
     /// Cleans up after writes that every node has finished.
-    pub(crate) fn complete(&mut self) {
+    pub(crate) fn clean_up_completed(&mut self) {
         for sequence in self.state.take_completed() {
             self.trackers.remove(&sequence);
             self.update_key_rank(sequence);
             self.keys.completed(sequence);
-            self.write_down(sequence);
+            self.queue_key(sequence);
         }
     }
 
@@ -278,8 +286,9 @@ impl Core {
         let rank = if self.state.is_refused(sequence) { Rank::Void } else { Rank::Interim };
         if (rank == Rank::Void) != (key.rank == Rank::Void) {
             self.keys.rank(sequence, rank);
-            let entry = SavedAnswer { scope, body: key.body, sequence, at_ms: key.at_ms, rank, answer: None };
-            self.unwritten.insert(sequence, entry);
+            let entry =
+                SavedResponse { scope, body: key.body, sequence, at_ms: key.at_ms, rank, answer: None };
+            self.unwritten_responses.insert(sequence, entry);
         }
     }
 
@@ -289,10 +298,10 @@ impl Core {
     }
 
     /// Queues a write's key for the answers file, unless it is stored there already.
-    pub(crate) fn write_down(&mut self, sequence: u64) {
+    pub(crate) fn queue_key(&mut self, sequence: u64) {
         let Some((scope, key)) = self.keys.of(sequence) else { return };
         if key.place.is_none() {
-            let entry = SavedAnswer {
+            let entry = SavedResponse {
                 scope,
                 body: key.body,
                 sequence,
@@ -300,7 +309,7 @@ impl Core {
                 rank: key.rank,
                 answer: None,
             };
-            self.unwritten.entry(sequence).or_insert(entry);
+            self.unwritten_responses.entry(sequence).or_insert(entry);
         }
     }
 
@@ -310,18 +319,21 @@ impl Core {
         self.keys.expire(now_ms, |sequence| self.state.is_open(sequence));
         for sequence in self.keys.unplaced() {
             if !self.state.is_open(sequence) {
-                self.write_down(sequence);
+                self.queue_key(sequence);
             }
         }
     }
 
     /// What a repeated request gets: the stored response, or a tracker to wait on.
-    pub(crate) fn known(&mut self, sequence: u64) -> (Option<StoredAnswer>, Option<Arc<Tracker>>) {
+    pub(crate) fn result_for_repeat(
+        &mut self,
+        sequence: u64,
+    ) -> (Option<StoredResponse>, Option<Arc<Tracker>>) {
         let open = self.state.is_open(sequence);
-        let (answer, rank) = match self.unwritten.get(&sequence) {
-            Some(entry) => (entry.answer.clone().map(StoredAnswer::Here), entry.rank),
+        let (answer, rank) = match self.unwritten_responses.get(&sequence) {
+            Some(entry) => (entry.answer.clone().map(StoredResponse::Here), entry.rank),
             None => self.keys.of(sequence).map_or((None, Rank::Interim), |(_, key)| {
-                (key.place.filter(|_| key.answered).map(StoredAnswer::At), key.rank)
+                (key.place.filter(|_| key.answered).map(StoredResponse::At), key.rank)
             }),
         };
         if rank == Rank::Final || !open {

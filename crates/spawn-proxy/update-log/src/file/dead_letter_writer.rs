@@ -15,7 +15,7 @@ impl Writer {
         while !self.shared.core().pending_dead_letters.is_empty() {
             // The lock makes a concurrent drop happen either before the lookup, or after the dead letter is
             // marked as written.
-            let _alone = self.shared.letters();
+            let _files_locked = self.shared.lock_dead_letter_files();
             let Some((slot, sequence, letter, write)) = self.next_dead() else { break };
             if let Err(error) = dead_letters::write(&*self.shared.disk, slot, &letter, &write, None) {
                 let error =
@@ -28,15 +28,15 @@ impl Writer {
             self.shared.core().dead_letter_written(slot, sequence, letter);
         }
         self.dead_letters_at = None;
-        self.remove_gone();
+        self.remove_obsolete_dead_letters();
         Ok(())
     }
 
     /// Deletes the files of obsolete dead letters. Leftovers are removed when the log is opened.
-    pub(super) fn remove_gone(&self) {
-        let gone = std::mem::take(&mut self.shared.core().gone);
+    pub(super) fn remove_obsolete_dead_letters(&self) {
+        let gone = std::mem::take(&mut self.shared.core().obsolete_dead_letters);
         if !gone.is_empty() {
-            let _alone = self.shared.letters();
+            let _files_locked = self.shared.lock_dead_letter_files();
             let _ = dead_letters::remove(&*self.shared.disk, &gone);
         }
     }
@@ -44,7 +44,7 @@ impl Writer {
     fn next_dead(&self) -> Option<(record::Slot, u64, DeadLetter, Arc<Write>)> {
         let core = self.shared.core();
         let ((slot, sequence), dead_letter) = core.pending_dead_letters.first_key_value()?;
-        let known = core.dead.get(&(*slot, *sequence));
+        let known = core.dead_letters.get(&(*slot, *sequence));
         let node =
             core.state.node(*slot).map(|node| &node.name).or(known.map(|letter| &letter.node))?.clone();
         let mut letter = dead_letters::letter(node, dead_letter, self.clock.now_ms());

@@ -12,7 +12,7 @@ use super::frame::{self, End, FileHead, HeadError, Kind};
 use super::journal::random;
 use crate::codec::{Corrupt, Decoded, Input, put_bytes, put_number};
 use crate::disk::{self, Disk, write_all};
-use crate::format::encode::{self, Parts};
+use crate::format::encode::{self, WriteFields};
 use crate::format::record::{self, DecodedWrite, Slot};
 use crate::{DeadLetter, LogError, Progress, SpooledBody, Write, WriteBody};
 
@@ -97,9 +97,9 @@ pub(crate) fn write(
         copy_body(disk, spooled, &to)?;
         spooled.path = disk.path(&to);
     }
-    let mut write = encode::encode_append(&Parts { body: &body, ..Parts::from(write) })
+    let mut write = encode::encode_append(&WriteFields { body: &body, ..WriteFields::from(write) })
         .ok_or_else(|| io::Error::other("the write is too large for a record"))?;
-    encode::number_append(&mut write, sequence);
+    encode::set_sequence(&mut write, sequence);
     let mut payload = frame::begin();
     put_bytes(&mut payload, letter.node.as_str().as_bytes());
     put_number(&mut payload, letter.attempts.into());
@@ -228,7 +228,7 @@ fn decode(payload: &[u8], sequence: u64) -> Decoded<(DeadLetter, DecodedWrite)> 
     let node = input.text()?.parse().map_err(|_| Corrupt("invalid node name"))?;
     let (attempts, status) = (input.small()?, input.small()?);
     let (error, since_ms) = (input.text()?.to_owned(), input.number()?);
-    let whole = record::decode_whole(&Bytes::copy_from_slice(input.0), Sequence(sequence))?;
+    let whole = record::decode_write(&Bytes::copy_from_slice(input.0), Sequence(sequence))?;
     let letter = DeadLetter {
         node,
         sequence: Sequence(sequence),

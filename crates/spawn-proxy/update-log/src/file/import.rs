@@ -19,9 +19,9 @@ use super::writer::MAX_UNSYNCED_RECORDS;
 use super::{OpenError, dead_letters, frame, skip, spool};
 use crate::codec::Corrupt;
 use crate::disk::{self, Disk, RealDisk};
-use crate::format::answers::{self, Rank, SavedAnswer};
 use crate::format::encode;
 use crate::format::record::{self, DecodedWrite, Record, Slot, Snapshot};
+use crate::format::responses::{self, Rank, SavedResponse};
 use crate::{DeadLetter, DeliveryState, Divergence, Evidence, Progress, Unanswered};
 
 /// A file ends when it has grown to this.
@@ -115,13 +115,13 @@ fn damaged(sequence: u64, error: Corrupt) -> io::Error {
 fn numbered(mut record: Vec<u8>, sequence: u64) -> Bytes {
     // One that is too short fails when it is decoded.
     if record.len() > record::RECORD_HEADER + 8 {
-        encode::number_append(&mut record, sequence);
+        encode::set_sequence(&mut record, sequence);
     }
     record.into()
 }
 
 fn decode(record: &Bytes, sequence: u64) -> io::Result<DecodedWrite> {
-    record::decode_whole(record, Sequence(sequence)).map_err(|error| damaged(sequence, error))
+    record::decode_write(record, Sequence(sequence)).map_err(|error| damaged(sequence, error))
 }
 
 impl Import {
@@ -161,12 +161,12 @@ impl Import {
     }
 
     /// Adds clients' keys with their first answers.
-    pub(crate) fn add_keys(&mut self, keys: &[SavedAnswer]) -> io::Result<()> {
+    pub(crate) fn add_keys(&mut self, keys: &[SavedResponse]) -> io::Result<()> {
         self.expected.keys.extend(keys.iter().map(|key| key.sequence));
         self.write_keys(keys)
     }
 
-    fn write_keys(&mut self, keys: &[SavedAnswer]) -> io::Result<()> {
+    fn write_keys(&mut self, keys: &[SavedResponse]) -> io::Result<()> {
         if keys.is_empty() {
             return Ok(());
         }
@@ -175,7 +175,7 @@ impl Import {
             self.answers.begin_after(recover::answers_beginning, self.now_ms).map_err(io::Error::other)?;
         }
         let mut frame = frame::begin();
-        keys.iter().for_each(|key| answers::encode(&mut frame, key));
+        keys.iter().for_each(|key| responses::encode(&mut frame, key));
         self.answers.write(&mut frame, self.now_ms).map(drop).map_err(io::Error::other)
     }
 
@@ -195,7 +195,7 @@ impl Import {
         &mut self,
         frame: &mut Vec<u8>,
         write: ImportedWrite,
-        forgotten: &mut Vec<SavedAnswer>,
+        forgotten: &mut Vec<SavedResponse>,
     ) -> io::Result<()> {
         let sequence = self.expected.next;
         self.expected.next += 1;
@@ -214,7 +214,7 @@ impl Import {
         self.state.append(&head, 0, self.now_ms).map_err(corrupt)?;
         if let Some((scope, body)) = head.key.filter(|_| !self.expected.keys.contains(&sequence)) {
             // Its record would bring the key back for another period.
-            forgotten.push(SavedAnswer {
+            forgotten.push(SavedResponse {
                 scope,
                 body,
                 sequence,

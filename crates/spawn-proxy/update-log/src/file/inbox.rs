@@ -8,7 +8,7 @@ use common::node::NodeId;
 use common::queue::Sequence;
 use tokio::sync::{Semaphore, oneshot};
 
-use super::keys::AnswerLocation;
+use super::keys::ResponseLocation;
 use crate::{
     AppendError, DeadLetter, FailedAttempt, LogError, NewWrite, RewindError, Tracker, UnsubscribeError,
     WriteResponse,
@@ -20,14 +20,14 @@ pub(crate) type Reply<T> = oneshot::Sender<T>;
 /// The result of an append.
 pub(crate) enum AppendOutcome {
     New { sequence: Sequence, tracker: Arc<Tracker> },
-    Known { sequence: Sequence, answer: Option<StoredAnswer>, tracker: Option<Arc<Tracker>> },
+    Known { sequence: Sequence, answer: Option<StoredResponse>, tracker: Option<Arc<Tracker>> },
     KeyReused { sequence: Sequence },
 }
 
 #[derive(Clone)]
-pub(crate) enum StoredAnswer {
+pub(crate) enum StoredResponse {
     Here(Arc<WriteResponse>),
-    At(AnswerLocation),
+    At(ResponseLocation),
 }
 
 /// A request to the writer.
@@ -102,7 +102,7 @@ pub(crate) enum Command {
 
 impl Command {
     /// Whether it must be written alone, because it changes the meaning of later requests.
-    pub(crate) fn alone(&self) -> bool {
+    pub(crate) fn must_run_alone(&self) -> bool {
         !matches!(self, Self::Append { .. } | Self::Failed { .. } | Self::Flush { .. })
     }
 
@@ -194,10 +194,10 @@ impl Inbox {
         queue.woken = false;
         let (mut commands, mut taken) = (Vec::new(), 0);
         while let Some(next) = queue.commands.front() {
-            if !commands.is_empty() && (next.alone() || taken >= weight) {
+            if !commands.is_empty() && (next.must_run_alone() || taken >= weight) {
                 break;
             }
-            let alone = next.alone();
+            let alone = next.must_run_alone();
             taken += next.weight();
             commands.extend(queue.commands.pop_front());
             if alone {

@@ -19,9 +19,9 @@ use crate::{DeliveryState, Evidence, LogError, LogFuture, NodeOutcome, WriteResp
 impl State {
     pub(super) fn sending(&mut self, slot: Slot, sequence: u64, sent: bool) {
         if !sent {
-            self.sent.remove(&(slot, sequence));
+            self.announced.remove(&(slot, sequence));
         } else if self.progress(slot, sequence).is_some_and(|own| own.state == DeliveryState::Pending) {
-            self.sent.insert((slot, sequence));
+            self.announced.insert((slot, sequence));
         }
     }
 
@@ -32,8 +32,8 @@ impl State {
     }
 
     /// The results of the attempts in flight to these nodes will never be known.
-    pub(super) fn doubt_sent(&mut self, to: impl Fn(Slot) -> bool) {
-        let lost: Vec<_> = self.sent.extract_if(|(slot, _)| to(*slot)).collect();
+    pub(super) fn doubt_announced(&mut self, to: impl Fn(Slot) -> bool) {
+        let lost: Vec<_> = self.announced.extract_if(|(slot, _)| to(*slot)).collect();
         for (slot, sequence) in lost {
             self.change_evidence(slot, sequence, |evidence| evidence.in_doubt = true);
         }
@@ -63,19 +63,19 @@ impl Core {
     pub(super) fn queue_record(&mut self, record: Record) {
         let applied = self.state.apply(record.clone());
         debug_assert!(applied.is_ok(), "the state takes {record:?}");
-        self.outcomes.push(record);
+        self.unwritten_records.push(record);
     }
 
     pub(super) fn change_notes(&mut self, slot: Slot, change: NoteChange) {
         let version = self.notes.change(slot, change.clone());
-        self.outcomes.push(Record::Note { version, slot, change });
+        self.unwritten_records.push(Record::Note { version, slot, change });
     }
 }
 
 impl FileLog {
     /// Writes the queued records on the caller's thread, because a turn through the writer's would make every
     /// delivery wait for the sync of other writes. False if it has to be the writer after all.
-    fn write_here(&self) -> bool {
+    fn write_on_this_thread(&self) -> bool {
         !self.shared.writer_is_busy.load(Relaxed)
             && self.writer.lock().is_ok_and(|mut writer| writer.write_queued())
     }
@@ -96,7 +96,7 @@ impl FileLog {
 
     /// Writes all records so far, as a rule without a sync and without waiting.
     pub fn write_records(&self) -> LogFuture<'_, Result<(), LogError>> {
-        if self.write_here() {
+        if self.write_on_this_thread() {
             let kept = self.shared.disk.outlives_process();
             return Box::pin(async move {
                 if let Some(kept) = kept {
@@ -113,7 +113,7 @@ impl FileLog {
     /// Makes all records so far durable.
     pub fn sync_records(&self) -> LogFuture<'_, Result<(), LogError>> {
         Box::pin(async move {
-            let flushed = self.ask(|reply| Command::Flush { reply }).await;
+            let flushed = self.request(|reply| Command::Flush { reply }).await;
             // Also after an error, which callers take for a full disk and go on: a deposed leader must not.
             if let Some(kept) = self.shared.disk.outlives_process() {
                 kept.await;
@@ -133,7 +133,7 @@ impl FileLog {
             if core.pending_dead_letters.contains_key(&(slot, sequence.0)) {
                 progress.state = DeliveryState::Dead;
             }
-            let in_flight = core.attempting.contains(&(slot, sequence.0));
+            let in_flight = core.in_flight.contains(&(slot, sequence.0));
             each(NodeOutcome { node: &node.name, progress, in_flight });
         }
     }
@@ -172,7 +172,7 @@ impl FileLog {
                 error,
             });
         }
-        core.complete();
+        core.clean_up_completed();
         pending.len()
     }
 

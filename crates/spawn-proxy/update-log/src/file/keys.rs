@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use crate::format::answers::Rank;
+use crate::format::responses::Rank;
 use crate::{ClientKey, Digest};
 
 /// Where a key and its response are stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct AnswerLocation {
+pub(crate) struct ResponseLocation {
     /// The number of the answers file.
     pub(crate) file: u32,
     /// Where the record begins.
@@ -26,7 +26,7 @@ pub(crate) struct Key {
     /// When the write was appended, in log time.
     pub(crate) at_ms: u64,
     /// Its entry in an answers file, if any.
-    pub(crate) place: Option<AnswerLocation>,
+    pub(crate) place: Option<ResponseLocation>,
     /// Whether the entry at `place` has a response.
     pub(crate) answered: bool,
     /// What a repeated request gets.
@@ -124,7 +124,7 @@ impl Keys {
     }
 
     /// Notes where a key is stored.
-    pub(crate) fn place(&mut self, sequence: u64, place: AnswerLocation, answered: bool, rank: Rank) {
+    pub(crate) fn place(&mut self, sequence: u64, place: ResponseLocation, answered: bool, rank: Rank) {
         let key = self.by_sequence.get(&sequence).and_then(|scope| self.by_scope.get_mut(scope));
         let Some(key) = key else { return };
         let (old, at_ms) = (key.place.replace(place), key.at_ms);
@@ -225,7 +225,9 @@ impl Keys {
     pub(crate) fn sparse(&self, now_ms: u64, current: Option<u32>, max: usize) -> Vec<u64> {
         let sparse = |(file, state): &(&u32, &AnswersFile)| {
             let old = state.newest_ms.saturating_add(self.remember_ms) < now_ms;
-            old && Some(**file) != current && state.live > 0 && state.live * 4 * MEAN_ANSWER < state.len
+            old && Some(**file) != current
+                && state.live > 0
+                && state.live * 4 * MEAN_RESPONSE_BYTES < state.len
         };
         let Some((file, _)) = self.files.iter().find(sparse) else { return Vec::new() };
         let kept = self.by_sequence.range(..self.passed).filter(|(_, scope)| {
@@ -241,7 +243,7 @@ impl Keys {
         }
     }
 
-    fn leave(&mut self, place: AnswerLocation) {
+    fn leave(&mut self, place: ResponseLocation) {
         if let Some(file) = self.files.get_mut(&place.file) {
             file.live = file.live.saturating_sub(1);
         }
@@ -253,4 +255,4 @@ impl Keys {
 }
 
 /// Assumed size of a stored response, for estimating how empty a file is.
-const MEAN_ANSWER: u64 = 256;
+const MEAN_RESPONSE_BYTES: u64 = 256;

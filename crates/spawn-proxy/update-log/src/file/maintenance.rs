@@ -4,7 +4,7 @@ use super::divergences;
 use super::files::{ANSWERS, LOG};
 use super::frame;
 use super::journal::EMPTY_FILE;
-use super::keys::AnswerLocation;
+use super::keys::ResponseLocation;
 use super::pages;
 use super::recover;
 use super::segment::Segment;
@@ -13,8 +13,8 @@ use super::writer::{FRAME_BYTES, Writer};
 use crate::LogError;
 use crate::codec::Input;
 use crate::disk;
-use crate::format::answers;
 use crate::format::record::Record;
+use crate::format::responses;
 
 /// Maximum number of responses held in memory while the disk fails; beyond it only the keys are held.
 const MAX_UNWRITTEN: usize = 16 * 1024;
@@ -28,21 +28,21 @@ fn rotation_cutoff(now_ms: u64, kept_ms: u64) -> u64 {
 impl Writer {
     /// Writes queued keys and responses to the answers file, without a sync: a power cut may lose a response,
     /// which is then merely unknown.
-    pub(super) fn write_answers(&mut self) -> Result<(), LogError> {
+    pub(super) fn write_responses(&mut self) -> Result<(), LogError> {
         loop {
             let (frame, places) = {
                 let mut core = self.shared.core();
-                if core.unwritten.is_empty() {
+                if core.unwritten_responses.is_empty() {
                     return Ok(());
                 }
                 let mut frame = frame::begin();
                 let mut places = Vec::new();
-                for entry in core.unwritten.values() {
+                for entry in core.unwritten_responses.values() {
                     if core.keys.of(entry.sequence).is_none_or(|(scope, _)| scope != entry.scope) {
                         continue;
                     }
                     let start = frame.len();
-                    answers::encode(&mut frame, entry);
+                    responses::encode(&mut frame, entry);
                     places.push((
                         entry.sequence,
                         start,
@@ -55,7 +55,7 @@ impl Writer {
                     }
                 }
                 if places.is_empty() {
-                    core.unwritten.clear();
+                    core.unwritten_responses.clear();
                     return Ok(());
                 }
                 (frame, places)
@@ -65,12 +65,13 @@ impl Writer {
             let file = self.answers.current().map_or(0, |(number, _)| number) as u32;
             for (sequence, start, len, answered, rank) in places {
                 let offset = (at + (start - frame::FRAME_HEADER) as u64) as u32;
-                core.keys.place(sequence, AnswerLocation { file, offset, len: len as u32 }, answered, rank);
+                core.keys.place(sequence, ResponseLocation { file, offset, len: len as u32 }, answered, rank);
                 // A better response may have arrived meanwhile; it goes into the next frame.
-                let same =
-                    |entry: &answers::SavedAnswer| entry.answer.is_some() == answered && entry.rank == rank;
-                if core.unwritten.get(&sequence).is_some_and(same) {
-                    core.unwritten.remove(&sequence);
+                let same = |entry: &responses::SavedResponse| {
+                    entry.answer.is_some() == answered && entry.rank == rank
+                };
+                if core.unwritten_responses.get(&sequence).is_some_and(same) {
+                    core.unwritten_responses.remove(&sequence);
                 }
             }
         }
@@ -90,33 +91,33 @@ impl Writer {
         };
         let written = write();
         if written.is_err() {
-            self.lose_answers();
+            self.requeue_lost_keys();
             let mut core = self.shared.core();
-            let excess = core.unwritten.len().saturating_sub(MAX_UNWRITTEN);
-            core.unwritten.values_mut().take(excess).for_each(|entry| entry.answer = None);
+            let excess = core.unwritten_responses.len().saturating_sub(MAX_UNWRITTEN);
+            core.unwritten_responses.values_mut().take(excess).for_each(|entry| entry.answer = None);
         }
         written
     }
 
     /// After a failure of the answers file: unsynced responses may be lost, but their keys are queued again.
-    fn lose_answers(&mut self) {
+    fn requeue_lost_keys(&mut self) {
         let Some((file, end)) = self.answers.previous().filter(|_| self.answers.current().is_none()) else {
             return;
         };
         let mut core = self.shared.core();
         for sequence in core.keys.lose(file as u32, end) {
             if !core.state.is_open(sequence) {
-                core.write_down(sequence);
+                core.queue_key(sequence);
             }
         }
     }
 
     /// Removes old keys, answers and segments. Called periodically.
-    pub(super) fn tend(&mut self) {
+    pub(super) fn maintain(&mut self) {
         let now_ms = self.clock.now_ms();
-        self.write_diverged();
+        self.write_divergences();
         if self.answers.sync().is_err() {
-            self.lose_answers();
+            self.requeue_lost_keys();
         } else if self.answers_since_ms < rotation_cutoff(now_ms, self.limits.remember_ms) {
             self.answers.end();
         }
@@ -134,7 +135,7 @@ impl Writer {
             }
         }
         for sequence in sparse {
-            self.copy_answer(sequence);
+            self.requeue_response(sequence);
         }
         let (mut retain_ms, mut retain_bytes) = (self.limits.retain_ms, self.limits.retain_bytes);
         let short = self.shared.disk.shortage().is_some();
@@ -158,17 +159,17 @@ impl Writer {
     }
 
     /// Writes the list of divergences if it has changed. A failure is retried later.
-    pub(super) fn write_diverged(&self) {
+    pub(super) fn write_divergences(&self) {
         let bytes = {
             let mut core = self.shared.core();
-            if !std::mem::take(&mut core.diverged.dirty) {
+            if !std::mem::take(&mut core.divergences.dirty) {
                 return;
             }
-            core.diverged.encode()
+            core.divergences.encode()
         };
         if let Err(error) = disk::replace(&*self.shared.disk, divergences::FILE, &bytes) {
             tracing::debug!(%error, "cannot write the list of divergences yet, retrying");
-            self.shared.core().diverged.dirty = true;
+            self.shared.core().divergences.dirty = true;
         }
     }
 
@@ -195,31 +196,31 @@ impl Writer {
     }
 
     /// Queues a response to be rewritten, so that its mostly empty file can be deleted.
-    fn copy_answer(&mut self, sequence: u64) {
+    fn requeue_response(&mut self, sequence: u64) {
         let key = self.shared.core().keys.of(sequence);
         let Some((_, key)) = key else { return };
-        let Some(entry) = key.place.and_then(|place| read_answer(&self.shared, place)) else { return };
+        let Some(entry) = key.place.and_then(|place| read_response(&self.shared, place)) else { return };
         if entry.sequence == sequence {
-            self.shared.core().unwritten.entry(sequence).or_insert(entry);
+            self.shared.core().unwritten_responses.entry(sequence).or_insert(entry);
         }
     }
 
     /// Removes the segments numbered below `before`: first makes durable elsewhere what only they hold, then
     /// writes a trim record, then deletes their files.
     fn trim(&mut self, before: u64) -> Result<(), LogError> {
-        self.write_answers()?;
+        self.write_responses()?;
         if let Err(error) = self.answers.sync() {
-            self.lose_answers();
+            self.requeue_lost_keys();
             return Err(error);
         }
         self.save_notes()?;
         let record = Record::Trim { segment: before };
-        self.record(&record)?;
+        self.store(&record)?;
         self.apply(record);
         let mut core = self.shared.core();
         let forgotten = core.state.forget();
         let first = core.state.first();
-        core.diverged.mask_before(first);
+        core.divergences.mask_before(first);
         core.cache.forget_before(first);
         let kept = core.bodies.split_off(&first);
         let bodies = std::mem::replace(&mut core.bodies, kept);
@@ -235,8 +236,8 @@ impl Writer {
 }
 
 /// Reads an entry from an answers file; `None` if it is gone or unreadable.
-pub(crate) fn read_answer(shared: &Shared, place: AnswerLocation) -> Option<answers::SavedAnswer> {
+pub(crate) fn read_response(shared: &Shared, place: ResponseLocation) -> Option<responses::SavedResponse> {
     let file = shared.disk.open(&ANSWERS.name(place.file.into())).ok()?;
     let bytes = disk::read(&*file, place.offset.into(), place.len as usize).ok()?;
-    answers::decode(&mut Input(&bytes)).ok()
+    responses::decode(&mut Input(&bytes)).ok()
 }

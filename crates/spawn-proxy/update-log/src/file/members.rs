@@ -12,7 +12,7 @@ use crate::{Arrival, LogError, UnsubscribeError};
 
 impl Writer {
     /// Runs a command that must be written alone.
-    pub(super) fn alone(&mut self, command: Command) {
+    pub(super) fn run_alone(&mut self, command: Command) {
         // Send errors are ignored: the caller may be gone.
         match command {
             Command::Subscribe { node, notes_arrival, reply } => {
@@ -79,7 +79,7 @@ impl Writer {
         drop(core);
 
         let record = Record::Subscribe { slot, name: node.to_string() };
-        self.record(&record).inspect_err(|_| self.shared.core().cancel_return(slot))?;
+        self.store(&record).inspect_err(|_| self.shared.core().cancel_return(slot))?;
 
         self.apply(record);
         self.shared.core().prune_notes();
@@ -102,7 +102,7 @@ impl Writer {
         self.drop_earlier_dead_letters(new, slot, since)?;
 
         let record = Record::Rename { slot, name: new.to_string() };
-        self.record(&record)?;
+        self.store(&record)?;
         self.apply(record);
         self.shared.core().prune_notes();
         Ok(())
@@ -123,7 +123,7 @@ impl Writer {
 
         self.shared.core().begin_absence(node, slot, is_awaited);
         let record = Record::Unsubscribe { slot };
-        self.record(&record).inspect_err(|_| self.shared.core().prune_notes())?;
+        self.store(&record).inspect_err(|_| self.shared.core().prune_notes())?;
 
         let discarded = self.drop_pending(slot, record);
         self.shared.core().doubt_attempts(slot);
@@ -137,7 +137,7 @@ impl Writer {
         };
         redelivery::end_dead_letter_retries(&self.shared, node)?;
         let record = Record::Discard { slot, until };
-        self.record(&record)?;
+        self.store(&record)?;
         Ok(self.drop_pending(slot, record))
     }
 
@@ -155,11 +155,11 @@ impl Writer {
     fn close(&mut self, reply: Reply<Result<(), LogError>>) {
         let close = |writer: &mut Self| {
             writer.write_dead_letters()?;
-            writer.write_diverged();
-            writer.write_answers()?;
+            writer.write_divergences();
+            writer.write_responses()?;
             writer.answers.sync()?;
             // Sync everything else first, so that the `Closed` record vouches for it.
-            let outcomes = std::mem::take(&mut writer.shared.core().outcomes);
+            let outcomes = std::mem::take(&mut writer.shared.core().unwritten_records);
             let mut frame = frame::begin();
             outcomes.iter().for_each(|outcome| encode::encode(&mut frame, outcome));
             writer.write(&mut frame, outcomes, true)?;

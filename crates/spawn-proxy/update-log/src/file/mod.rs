@@ -84,7 +84,7 @@ impl Drop for FileLog {
 }
 
 impl FileLog {
-    async fn ask<T>(&self, command: impl FnOnce(Reply<T>) -> Command) -> Result<T, LogError> {
+    async fn request<T>(&self, command: impl FnOnce(Reply<T>) -> Command) -> Result<T, LogError> {
         let (reply, answer) = oneshot::channel();
         if !self.shared.inbox.push(command(reply)).await {
             return Err(LogError::Closed);
@@ -94,6 +94,6 @@ impl FileLog {
 
     /// Flushes everything and marks the log as closed cleanly. Appends fail afterwards.
     pub fn close(&self) -> LogFuture<'_, Result<(), LogError>> {
-        Box::pin(async move { self.ask(|reply| Command::Close { reply }).await? })
+        Box::pin(async move { self.request(|reply| Command::Close { reply }).await? })
     }
 }

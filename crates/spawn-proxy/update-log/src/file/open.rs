@@ -182,7 +182,7 @@ impl FileLog {
             retain_ms: ms(options.retain),
             retain_bytes: options.retain_bytes,
             remember_ms: ms(options.remember),
-            lazy: options.outcome_delay,
+            outcome_delay: options.outcome_delay,
         };
         let recovered = recover::recover(&disk, limits.remember_ms)?;
         let clock = LogClock::new(recovered.newest_ms);
@@ -202,10 +202,11 @@ impl FileLog {
             ..
         } = recovered;
         let mut core = Core::new(state, keys, options.cache_bytes);
-        (core.files, core.bodies, core.dead, core.outcomes) = (files, bodies, dead, outcomes);
+        (core.files, core.bodies, core.dead_letters, core.unwritten_records) =
+            (files, bodies, dead, outcomes);
         (core.retried, core.notes) = (retried, notes);
         core.prune_notes();
-        core.diverged = Divergences::load(&*disk);
+        core.divergences = Divergences::load(&*disk);
         core.state.now_ms = clock.now_ms();
         core.restore_keys(clock.now_ms());
         let log = Journal::new(disk.clone(), LOG, last.map_or(1, |(number, _)| number + 1), last)

@@ -174,7 +174,7 @@ fn read_run(shared: &Shared, run: Vec<RecordLocation>, writes: &mut Vec<Arc<Writ
         // Copy it, so that one write held for a slow node does not pin the whole run's buffer.
         let record = Bytes::copy_from_slice(&record);
         let whole =
-            record::decode_whole(&record, Sequence(place.sequence)).map_err(|error| damaged(error.0))?;
+            record::decode_write(&record, Sequence(place.sequence)).map_err(|error| damaged(error.0))?;
         let key = whole.key();
         let body = match place.body {
             Some(spooled) => WriteBody::Spooled(spooled),

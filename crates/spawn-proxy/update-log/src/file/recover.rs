@@ -8,15 +8,15 @@ use super::dead_letters::{self, RetriedDeadLetter, StoredDeadLetter};
 use super::files::{ANSWERS, LOG, RecoverError, damaged, file_head, io_error, numbered, read_file};
 use super::frame::{self, End, FILE_HEADER, FRAME_HEADER, Frame};
 use super::journal::FileNaming;
-use super::keys::{AnswerLocation, Key, Keys};
+use super::keys::{Key, Keys, ResponseLocation};
 use super::notes::Notes;
 use super::pages::Pages;
 use super::spool;
 use super::state::State;
 use crate::codec::{Corrupt, Decoded, Input, put_number};
 use crate::disk::{self, Disk, DiskFile};
-use crate::format::answers;
 use crate::format::record::{self, Record, Slot, Snapshot};
+use crate::format::responses;
 use crate::{DeadLetter, DeliveryState, SpooledBody};
 
 /// The result of recovery.
@@ -376,10 +376,10 @@ impl Replay<'_> {
                 while !input.is_empty() {
                     let before = input.0.len();
                     let offset = frame.payload_at + (frame.payload.len() - before) as u64;
-                    let entry = answers::decode(&mut input)?;
+                    let entry = responses::decode(&mut input)?;
                     let len = (before - input.0.len()) as u32;
-                    let place = AnswerLocation { file: *number as u32, offset: offset as u32, len };
-                    let answers::SavedAnswer { scope, body, sequence, at_ms, rank, answer } = entry;
+                    let place = ResponseLocation { file: *number as u32, offset: offset as u32, len };
+                    let responses::SavedResponse { scope, body, sequence, at_ms, rank, answer } = entry;
                     let answered = answer.is_some();
                     keys.insert(scope, Key { sequence, body, at_ms, place: Some(place), answered, rank });
                 }

@@ -24,7 +24,7 @@ impl Core {
 
     /// The slot of a node's dead letter, whether or not it is being retried.
     pub(crate) fn dead_letter_slot(&self, node: &NodeId, sequence: u64) -> Option<Slot> {
-        let mut letters = self.dead.iter().filter(|((_, dead), _)| *dead == sequence);
+        let mut letters = self.dead_letters.iter().filter(|((_, dead), _)| *dead == sequence);
         letters
             .find(|((slot, _), letter)| self.dead_letter_node(*slot, letter) == node)
             .map(|((slot, _), _)| *slot)
@@ -34,7 +34,7 @@ impl Core {
     pub(crate) fn retried_slot(&self, node: &NodeId, sequence: u64) -> Option<Slot> {
         let mut tried = self.retried.keys().filter(|(_, retried)| *retried == sequence);
         let own = |key: &&(Slot, u64)| {
-            self.dead.get(*key).is_some_and(|dead| self.dead_letter_node(key.0, dead) == node)
+            self.dead_letters.get(*key).is_some_and(|dead| self.dead_letter_node(key.0, dead) == node)
         };
         tried.find(own).map(|(slot, _)| *slot)
     }
@@ -51,7 +51,7 @@ impl Core {
     /// A node's dead letters that are being retried, by sequence.
     pub(crate) fn retried_of(&self, node: &NodeId) -> Vec<(u64, Slot, RetriedDeadLetter)> {
         let own = |(slot, sequence): &(Slot, u64)| {
-            self.dead
+            self.dead_letters
                 .get(&(*slot, *sequence))
                 .is_some_and(|letter| self.dead_letter_node(*slot, letter) == node)
         };
@@ -87,11 +87,11 @@ impl Core {
 
     /// Forgets a dead letter that the node has now accepted. The writer removes its file later.
     pub(crate) fn dead_letter_delivered(&mut self, node: &NodeId, sequence: u64) -> Option<Slot> {
-        let own = self.state.slot(node).filter(|slot| self.dead.contains_key(&(*slot, sequence)));
+        let own = self.state.slot(node).filter(|slot| self.dead_letters.contains_key(&(*slot, sequence)));
         let slot = own.or_else(|| self.retried_slot(node, sequence))?;
         self.retried.remove(&(slot, sequence));
-        self.dead.remove(&(slot, sequence));
-        self.gone.push((slot, sequence));
+        self.dead_letters.remove(&(slot, sequence));
+        self.obsolete_dead_letters.push((slot, sequence));
         Some(slot)
     }
 }
@@ -103,8 +103,8 @@ fn rewrite(
     change: impl FnOnce(&mut StoredDeadLetter),
     apply: impl FnOnce(&mut Core, &StoredDeadLetter),
 ) -> Result<bool, LogError> {
-    let _alone = shared.letters();
-    if !shared.core().dead.contains_key(&(slot, sequence)) {
+    let _files_locked = shared.lock_dead_letter_files();
+    if !shared.core().dead_letters.contains_key(&(slot, sequence)) {
         return Ok(false);
     }
     let mut stored = dead_letters::read(&*shared.disk, slot, sequence).map_err(dead_letters::log_error)?;
@@ -133,7 +133,7 @@ pub(crate) async fn retry(
         if core.retried.contains_key(&(slot, sequence)) {
             return Ok(RetryResult::Back);
         }
-        let overtaken = core.dead.get(&(slot, sequence)).and_then(|letter| letter.overtaken);
+        let overtaken = core.dead_letters.get(&(slot, sequence)).and_then(|letter| letter.overtaken);
         if let Some(by) = overtaken.filter(|_| !reorder) {
             return Ok(RetryResult::Overtaken(by));
         }
@@ -174,7 +174,7 @@ pub(crate) async fn overtake(
             let slot = {
                 let core = shared.core();
                 let fresh = |slot: &Slot| {
-                    core.dead.get(&(*slot, sequence)).is_some_and(|dead| dead.overtaken.is_none())
+                    core.dead_letters.get(&(*slot, sequence)).is_some_and(|dead| dead.overtaken.is_none())
                 };
                 core.dead_letter_slot(&node, sequence).filter(fresh)
             };
@@ -192,7 +192,7 @@ fn set_overtaken(shared: &Shared, key: (Slot, u64), by: Sequence) -> Result<(), 
         key,
         |stored| stored.letter.overtaken = Some(by),
         |core, _| {
-            if let Some(letter) = core.dead.get_mut(&key) {
+            if let Some(letter) = core.dead_letters.get_mut(&key) {
                 letter.overtaken = Some(by);
             }
         },
@@ -205,7 +205,7 @@ fn set_overtaken(shared: &Shared, key: (Slot, u64), by: Sequence) -> Result<(), 
 pub(crate) fn overtake_earlier(shared: &Shared, name: &NodeId, since: u64) -> Result<(), LogError> {
     let earlier: Vec<(Slot, u64)> = {
         let core = shared.core();
-        let fresh = core.dead.iter().filter(|((slot, at), letter)| {
+        let fresh = core.dead_letters.iter().filter(|((slot, at), letter)| {
             *at < since && letter.overtaken.is_none() && core.dead_letter_node(*slot, letter) == name
         });
         fresh.map(|(key, _)| *key).collect()
@@ -236,7 +236,7 @@ pub(crate) async fn failed(
                     let progress = Progress { attempts: attempt, failures, status, ..retried.progress };
                     retried.progress = Progress { state: DeliveryState::Pending, ..progress };
                 }
-                core.dead.insert((slot, sequence), stored.letter.clone());
+                core.dead_letters.insert((slot, sequence), stored.letter.clone());
             },
         );
         shared.core().end_attempt(&node, sequence);
@@ -271,14 +271,14 @@ pub(crate) fn prepare_rename(shared: &Shared, node: &NodeId, slot: Slot) -> Resu
 
 /// Deletes dead letters; false if there are none. Deleted ones are unlisted even if others cannot be removed.
 pub(crate) fn drop_dead_letters(shared: &Shared, letters: &[(Slot, u64)]) -> Result<bool, LogError> {
-    let _alone = shared.letters();
+    let _files_locked = shared.lock_dead_letter_files();
     let (gone, removed) = dead_letters::remove(&*shared.disk, letters);
     let (mut core, mut found) = (shared.core(), false);
     for letter in &gone {
         core.retried.remove(letter);
         // If its retry has just failed, it would otherwise be written again.
         core.pending_dead_letters.remove(letter);
-        found |= core.dead.remove(letter).is_some();
+        found |= core.dead_letters.remove(letter).is_some();
     }
     removed
         .map(|()| found)

@@ -33,7 +33,7 @@ impl Core {
     }
 
     fn newest_sent_at(&self, slot: Slot, from: u64, counts: &dyn Fn(Evidence) -> bool) -> Option<u64> {
-        let in_flight = self.attempting.iter().filter(|(own, sequence)| *own == slot && *sequence >= from);
+        let in_flight = self.in_flight.iter().filter(|(own, sequence)| *own == slot && *sequence >= from);
         let newest_in_flight = in_flight.map(|(_, sequence)| *sequence).max();
 
         let segments = self.state.segments().iter().rev();
@@ -51,7 +51,7 @@ impl Core {
 
     /// The results of the attempts to a queue that has ended are not recorded.
     pub(super) fn doubt_attempts(&mut self, slot: Slot) {
-        let abandoned: Vec<_> = self.attempting.extract_if(|(own, _)| *own == slot).collect();
+        let abandoned: Vec<_> = self.in_flight.extract_if(|(own, _)| *own == slot).collect();
         for (_, sequence) in abandoned {
             if let Some(Progress { evidence, .. }) = self.state.progress(slot, sequence) {
                 let evidence = Evidence { in_doubt: true, ..evidence };
@@ -73,7 +73,7 @@ impl Writer {
             Record::Subscribe { slot, name: node.to_string() },
             Record::Rewind { slot, from: first_lacking },
         ];
-        self.record_all(&records)?;
+        self.store_all(&records)?;
         records.into_iter().for_each(|record| self.apply(record));
 
         let mut core = self.shared.core();

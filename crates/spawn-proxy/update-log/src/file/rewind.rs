@@ -125,23 +125,23 @@ impl Writer {
             return Err(RewindError::Gone(Sequence(first)));
         }
         let record = Record::Rewind { slot, from };
-        self.record(&record)?;
+        self.store(&record)?;
         self.apply(record);
         let mut core = self.shared.core();
         core.update_key_ranks(from);
         // Match by name: the dead letter may be from an earlier subscription.
         let covered = core
-            .dead
+            .dead_letters
             .iter()
             .filter(|((slot, at), letter)| *at >= from && core.dead_letter_node(*slot, letter) == &node);
         let covered: Vec<(Slot, u64)> = covered.map(|(key, _)| *key).collect();
         for key in covered {
-            core.dead.remove(&key);
-            core.gone.push(key);
+            core.dead_letters.remove(&key);
+            core.obsolete_dead_letters.push(key);
         }
         let pending = core.state.node(slot).map_or(0, |node| node.pending);
         drop(core);
-        self.remove_gone();
+        self.remove_obsolete_dead_letters();
         Ok(pending)
     }
 
@@ -152,7 +152,7 @@ impl Writer {
         }
         redelivery::end_dead_letter_retries(&self.shared, node)?;
         let record = Record::Park { slot };
-        self.record(&record)?;
+        self.store(&record)?;
         Ok(self.drop_pending(slot, record))
     }
 }

@@ -16,7 +16,7 @@ use crate::{AppendError, LogError};
 pub(crate) struct Shared {
     core: Mutex<Core>,
     /// Held while a dead letter's file is written or removed.
-    letters: Mutex<()>,
+    dead_letter_files: Mutex<()>,
     pub(crate) inbox: Inbox,
     /// The writer holds its lock for something that takes a sync or longer.
     pub(crate) writer_is_busy: AtomicBool,
@@ -30,10 +30,10 @@ impl Shared {
     /// Wraps the recovered state, with an empty inbox.
     pub(crate) fn new(core: Core, disk: Arc<dyn Disk>, max_pending_bytes: u64, max_keys: u64) -> Self {
         let tail = watch::Sender::new(Sequence(core.state.next()));
-        let (core, letters, inbox) = (Mutex::new(core), Mutex::new(()), Inbox::new(1024));
+        let (core, dead_letter_files, inbox) = (Mutex::new(core), Mutex::new(()), Inbox::new(1024));
         Self {
             core,
-            letters,
+            dead_letter_files,
             inbox,
             writer_is_busy: AtomicBool::new(false),
             tail,
@@ -49,8 +49,8 @@ impl Shared {
     }
 
     /// Locks the dead-letter files.
-    pub(crate) fn letters(&self) -> MutexGuard<'_, ()> {
-        self.letters.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn lock_dead_letter_files(&self) -> MutexGuard<'_, ()> {
+        self.dead_letter_files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The error for an append that would use the space reserved for cleanup.

@@ -6,7 +6,7 @@ use http1::Fields;
 
 use super::frame::{self, FRAME_HEADER};
 use super::writer::Writer;
-use crate::format::encode::{self, Parts};
+use crate::format::encode::{self, WriteFields};
 use crate::format::record::{Append, Record};
 use crate::{LogError, WriteBody};
 
@@ -15,7 +15,7 @@ const PER_FRAME: usize = 4096;
 /// The record that takes the place of a lost write, without its sequence.
 pub(super) fn stand_in(received_ms: u64) -> Vec<u8> {
     let (method, headers, body) = (&Method::POST, &Fields::default(), &WriteBody::Memory(Bytes::new()));
-    let parts = Parts { id: "lost", key: None, received_ms, method, target: "(lost)", headers, body };
+    let parts = WriteFields { id: "lost", key: None, received_ms, method, target: "(lost)", headers, body };
     encode::encode_append(&parts).unwrap_or_default()
 }
 
@@ -32,7 +32,7 @@ impl Writer {
         for from in (first..next).step_by(PER_FRAME) {
             let (mut frame, mut places) = (frame::begin(), Vec::new());
             for sequence in (from..next).take(PER_FRAME) {
-                encode::number_append(&mut encoded, sequence);
+                encode::set_sequence(&mut encoded, sequence);
                 places.push((sequence, (frame.len() - FRAME_HEADER) as u64));
                 frame.extend_from_slice(&encoded);
                 encode::encode(&mut frame, &Record::Rejected { sequence, status: 0 });

@@ -69,7 +69,7 @@ pub(crate) struct State {
     pub(super) errors: BTreeMap<(u64, Slot), String>,
     pub(super) completed: Vec<u64>,
     /// Attempts that were announced and have no result yet.
-    pub(super) sent: foldhash::HashSet<(Slot, u64)>,
+    pub(super) announced: foldhash::HashSet<(Slot, u64)>,
     pub(super) references: BTreeMap<u64, Bytes>,
     /// See [`Record::Boot`].
     pub(super) boot: String,
@@ -90,7 +90,7 @@ impl State {
             spooled: BTreeMap::new(),
             errors: BTreeMap::new(),
             completed: Vec::new(),
-            sent: foldhash::HashSet::default(),
+            announced: foldhash::HashSet::default(),
             references: BTreeMap::new(),
             boot: String::new(),
         };
@@ -188,7 +188,7 @@ impl State {
             Record::Reopened => {
                 let before = self.segments.len().saturating_sub(1);
                 self.segments.iter_mut().take(before).for_each(Segment::add_unreported_attempt);
-                self.doubt_sent(|_| true);
+                self.doubt_announced(|_| true);
             }
             Record::Closed => {}
             Record::Sending { slot, sequence, sent } => self.sending(slot, sequence, sent),
@@ -237,7 +237,7 @@ impl State {
             progress.first_status = failure.status;
         }
         progress.evidence.in_doubt |= failure.status == 0;
-        self.sent.remove(&(slot, sequence));
+        self.announced.remove(&(slot, sequence));
         self.set(slot, sequence, progress);
         self.keep_error(slot, sequence, &failure.error);
         true
@@ -246,7 +246,7 @@ impl State {
     /// Records the outcome of a write on a node. False if it was already finished.
     pub(crate) fn finish(&mut self, slot: Slot, sequence: u64, ending: FinalProgress) -> bool {
         let Some(mut progress) = self.progress(slot, sequence) else { return false };
-        self.sent.remove(&(slot, sequence));
+        self.announced.remove(&(slot, sequence));
         let was_pending = pending(&progress);
         // A delivery overrides a discard that raced with it, and a dead letter whose retry succeeded.
         let late = matches!(progress.state, DeliveryState::Discarded | DeliveryState::Dead)
@@ -305,7 +305,7 @@ impl State {
 
     /// Ends a subscription; returns how many writes were discarded.
     pub(crate) fn unsubscribe(&mut self, slot: Slot) -> u64 {
-        self.doubt_sent(|sent_to| sent_to == slot);
+        self.doubt_announced(|sent_to| sent_to == slot);
         let count = self.discard(slot, self.next);
         if let Some(node) = self.nodes.get_mut(&slot).filter(|node| node.until.is_none() || node.parked) {
             node.until = node.until.or(Some(self.next));
@@ -336,7 +336,7 @@ impl State {
             node.name = name;
         }
         // One attempt to the old name may be in flight; its outcome will never be known.
-        self.doubt_sent(|sent_to| sent_to == slot);
+        self.doubt_announced(|sent_to| sent_to == slot);
         for sequence in self.pending(slot, 0, usize::MAX) {
             let mut progress = self.progress(slot, sequence).unwrap_or_default();
             progress.attempts += 1;

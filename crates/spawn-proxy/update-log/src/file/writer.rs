@@ -45,7 +45,7 @@ pub(crate) struct Limits {
     pub(crate) retain_bytes: u64,
     pub(crate) remember_ms: u64,
     /// How long delivery records wait to be written together with an append.
-    pub(crate) lazy: Duration,
+    pub(crate) outcome_delay: Duration,
 }
 
 pub(crate) struct Writer {
@@ -167,7 +167,7 @@ impl Writer {
     fn gather(&self) -> Duration {
         let core = self.shared.core();
         // If nothing is being delivered, clients wait only for the log, so do not delay them.
-        let delivering = !core.outcomes.is_empty() || !self.unsynced.is_empty();
+        let delivering = !core.unwritten_records.is_empty() || !self.unsynced.is_empty();
         if self.crowd > 0 && delivering && core.state.least_pending() >= QUEUED {
             QUEUED_GATHER
         } else if self.crowd >= GATHER_FROM {
@@ -185,11 +185,11 @@ impl Writer {
         // Before the requests: a `Closed` record must stay the last one.
         if !stopped && self.last_maintenance.elapsed() >= MAINTENANCE_INTERVAL {
             self.last_maintenance = Instant::now();
-            self.busy(Self::tend);
+            self.busy(Self::maintain);
         }
         self.crowd = commands.len();
-        if let Some(command) = commands.pop_if(|command| command.alone()) {
-            self.busy(|writer| writer.alone(command));
+        if let Some(command) = commands.pop_if(|command| command.must_run_alone()) {
+            self.busy(|writer| writer.run_alone(command));
             return None;
         }
         if commands.is_empty() && !self.outcomes_due() {
@@ -208,23 +208,23 @@ impl Writer {
 
     fn has_dead_letters(&self) -> bool {
         let core = self.shared.core();
-        !core.pending_dead_letters.is_empty() || !core.gone.is_empty()
+        !core.pending_dead_letters.is_empty() || !core.obsolete_dead_letters.is_empty()
     }
 
     /// How long the writer can sleep if no request comes.
     fn wait(&mut self) -> Option<Duration> {
         let core = self.shared.core();
-        let outcomes = !core.outcomes.is_empty() || !core.unwritten.is_empty();
+        let outcomes = !core.unwritten_records.is_empty() || !core.unwritten_responses.is_empty();
         let tend = core.keys.len() > 0 || core.state.segments().len() > 1 || self.answers.current().is_some();
         let tend = tend || core.state.first() < core.state.next();
         // Keep the clock current: retention starts when the last node has a write.
-        let tend = tend || core.diverged.dirty || core.state.pending_bytes() > 0;
+        let tend = tend || core.divergences.dirty || core.state.pending_bytes() > 0;
         drop(core);
         let now = Instant::now();
         if !outcomes {
             self.waiting = None;
         }
-        let outcomes = outcomes.then(|| *self.waiting.get_or_insert(now) + self.limits.lazy);
+        let outcomes = outcomes.then(|| *self.waiting.get_or_insert(now) + self.limits.outcome_delay);
         let outcomes = outcomes.map(|due| self.retry.map_or(due, |retry| due.max(retry)));
         let dead_letters = self.has_dead_letters().then(|| self.dead_letters_at.unwrap_or(now));
         let tend = tend.then_some(self.last_maintenance + MAINTENANCE_INTERVAL);
@@ -233,14 +233,14 @@ impl Writer {
     }
 
     fn outcomes_due(&self) -> bool {
-        let old = self.waiting.is_some_and(|since| since.elapsed() >= self.limits.lazy);
+        let old = self.waiting.is_some_and(|since| since.elapsed() >= self.limits.outcome_delay);
         old && self.retry.is_none_or(|retry| retry <= Instant::now())
     }
 
     /// Writes responses before the outcomes that finish their writes: if only the outcome survived a crash,
     /// no node would ever send that response again.
-    pub(super) fn answers_first(&mut self) {
-        if let Err(error) = self.write_answers() {
+    pub(super) fn write_responses_first(&mut self) {
+        if let Err(error) = self.write_responses() {
             tracing::debug!(%error, "cannot write answers yet, keeping them in memory");
         }
     }
@@ -254,12 +254,12 @@ impl Writer {
     }
 
     fn begin_group(&mut self, commands: Vec<Command>) -> Option<Syncing> {
-        self.answers_first();
+        self.write_responses_first();
         let appends = commands.iter().any(|command| matches!(command, Command::Append { .. }));
         let short = appends && self.shared.disk.shortage().is_some();
         let mut batch = {
             let mut core = self.shared.core();
-            let mut batch = Batch::new(std::mem::take(&mut core.outcomes), short);
+            let mut batch = Batch::new(std::mem::take(&mut core.unwritten_records), short);
             for command in commands {
                 batch.add(&mut core, &self.shared, command, self.clock.now_ms());
             }
@@ -307,12 +307,14 @@ impl Writer {
         if self.ended || self.retry.is_some() {
             return false;
         }
-        self.answers_first();
+        self.write_responses_first();
         let mut core = self.shared.core();
-        if !core.gone.is_empty() || self.unsynced.len() + core.outcomes.len() > MAX_UNSYNCED_RECORDS {
+        if !core.obsolete_dead_letters.is_empty()
+            || self.unsynced.len() + core.unwritten_records.len() > MAX_UNSYNCED_RECORDS
+        {
             return false;
         }
-        let mut records = std::mem::take(&mut core.outcomes);
+        let mut records = std::mem::take(&mut core.unwritten_records);
         drop(core);
         if records.is_empty() {
             return true;
@@ -324,7 +326,7 @@ impl Writer {
         if written {
             self.unsynced.append(&mut records);
         } else {
-            self.shared.core().outcomes.splice(..0, records);
+            self.shared.core().unwritten_records.splice(..0, records);
         }
         written
     }
@@ -355,7 +357,7 @@ impl Writer {
     ) -> Result<u64, LogError> {
         // Before recording later deliveries: a retried dead letter whose file still exists is resent after a
         // kill.
-        self.remove_gone();
+        self.remove_obsolete_dead_letters();
         let result = self.try_write(frame, &outcomes, durable);
         match &result {
             Ok(_) => {
@@ -374,7 +376,7 @@ impl Writer {
         if self.retry.replace(Instant::now() + MAINTENANCE_INTERVAL).is_none() {
             tracing::error!(%error, "the update log cannot be written");
         }
-        self.shared.core().outcomes.splice(..0, self.unsynced.drain(..).chain(failed));
+        self.shared.core().unwritten_records.splice(..0, self.unsynced.drain(..).chain(failed));
     }
 
     fn try_write(&mut self, frame: &mut [u8], outcomes: &[Record], durable: bool) -> Result<u64, LogError> {
@@ -423,14 +425,14 @@ impl Writer {
     }
 
     /// Writes and syncs one record, after the queued outcomes. The caller applies it.
-    pub(super) fn record(&mut self, record: &Record) -> Result<(), LogError> {
-        self.record_all(std::slice::from_ref(record))
+    pub(super) fn store(&mut self, record: &Record) -> Result<(), LogError> {
+        self.store_all(std::slice::from_ref(record))
     }
 
     /// The same for several records, of which a crash leaves all or none.
-    pub(super) fn record_all(&mut self, records: &[Record]) -> Result<(), LogError> {
-        self.answers_first();
-        let outcomes = std::mem::take(&mut self.shared.core().outcomes);
+    pub(super) fn store_all(&mut self, records: &[Record]) -> Result<(), LogError> {
+        self.write_responses_first();
+        let outcomes = std::mem::take(&mut self.shared.core().unwritten_records);
         let mut frame = frame::begin();
         outcomes.iter().chain(records).for_each(|record| encode::encode(&mut frame, record));
         self.write(&mut frame, outcomes, true).map(drop)
@@ -441,7 +443,7 @@ impl Writer {
         if let Err(error) = core.state.apply(record) {
             tracing::error!(error = error.0, "cannot apply a record that was just written: this is a bug");
         }
-        core.complete();
+        core.clean_up_completed();
         if let (Some(segment), Some((_, len))) = (core.state.last_segment(), self.log.current()) {
             segment.len = len;
         }

@@ -10,7 +10,7 @@ use crate::codec::{put_bytes, put_number};
 use crate::{ClientKey, DeliveryState, NewWrite, Unanswered, Write, WriteBody};
 
 /// The borrowed fields of a [`NewWrite`] or an [`Write`].
-pub(crate) struct Parts<'a> {
+pub(crate) struct WriteFields<'a> {
     pub(crate) id: &'a str,
     pub(crate) key: Option<ClientKey>,
     pub(crate) received_ms: u64,
@@ -20,14 +20,14 @@ pub(crate) struct Parts<'a> {
     pub(crate) body: &'a WriteBody,
 }
 
-impl<'a> From<&'a NewWrite> for Parts<'a> {
+impl<'a> From<&'a NewWrite> for WriteFields<'a> {
     fn from(write: &'a NewWrite) -> Self {
         let NewWrite { id, key, received_ms, method, target, headers, body } = write;
         Self { id, key: *key, received_ms: *received_ms, method, target, headers, body }
     }
 }
 
-impl<'a> From<&'a Write> for Parts<'a> {
+impl<'a> From<&'a Write> for WriteFields<'a> {
     fn from(write: &'a Write) -> Self {
         let Write { id, key, received_ms, method, target, headers, body, .. } = write;
         Self { id, key: *key, received_ms: *received_ms, method, target, headers, body }
@@ -36,7 +36,7 @@ impl<'a> From<&'a Write> for Parts<'a> {
 
 /// Encodes a write without its sequence: kind, length, checksum, eight bytes for the sequence, data.
 /// `None` when it is too large for a record.
-pub(crate) fn encode_append(write: &Parts<'_>) -> Option<Vec<u8>> {
+pub(crate) fn encode_append(write: &WriteFields<'_>) -> Option<Vec<u8>> {
     let mut out = vec![0; RECORD_HEADER + 8];
     put_number(&mut out, write.received_ms);
     let spooled = if let WriteBody::Spooled(spooled) = write.body { Some(spooled) } else { None };
@@ -71,7 +71,7 @@ pub(crate) fn encode_append(write: &Parts<'_>) -> Option<Vec<u8>> {
 }
 
 /// Fills in the sequence of an encoded write.
-pub(crate) fn number_append(encoded: &mut [u8], sequence: u64) {
+pub(crate) fn set_sequence(encoded: &mut [u8], sequence: u64) {
     encoded[RECORD_HEADER..RECORD_HEADER + 8].copy_from_slice(&sequence.to_le_bytes());
 }
 

@@ -170,7 +170,7 @@ impl DecodedWrite {
 }
 
 /// Decodes a complete write; `bytes` must be exactly its record.
-pub(crate) fn decode_whole(bytes: &Bytes, expected: Sequence) -> Decoded<DecodedWrite> {
+pub(crate) fn decode_write(bytes: &Bytes, expected: Sequence) -> Decoded<DecodedWrite> {
     let mut input = Input(bytes);
     let (kind, data) = envelope(&mut input)?;
     let unanswered = unanswered(&mut input, expected)?;

@@ -34,7 +34,7 @@ const RECONNECTS_WAIT: Duration = Duration::from_millis(400);
 pub(super) type ViewSource = Arc<dyn Fn() -> Option<Vec<u8>> + Send + Sync>;
 
 /// Whether the term may go on waiting for Redis without its lease.
-pub(super) type Patience = Arc<dyn Fn() -> bool + Send + Sync>;
+pub(super) type MayWait = Arc<dyn Fn() -> bool + Send + Sync>;
 
 /// A place in the commit after the next, which waits briefly until this is dropped.
 pub struct Reservation {
@@ -59,7 +59,7 @@ pub(super) struct Commits {
 pub(super) struct State {
     pub(super) batch: Batch,
     pub(super) view: Option<ViewSource>,
-    pub(super) patience: Option<Patience>,
+    pub(super) may_wait: Option<MayWait>,
     /// The number of rounds that have begun.
     begun: u64,
     is_asked: bool,
@@ -109,7 +109,7 @@ impl Commits {
     /// Ends the term. The first reason stands.
     pub(super) fn end(&self, why: String) {
         let mut state = self.lock();
-        let callbacks = (state.view.take(), state.patience.take());
+        let callbacks = (state.view.take(), state.may_wait.take());
         drop(state);
         self.ending.send_if_modified(|ending| ending.is_none() && ending.replace(why).is_none());
         self.wake_threads();
@@ -124,8 +124,8 @@ impl Commits {
     }
 
     /// Resolves when a term without its lease should not wait any longer.
-    async fn out_of_patience(&self) {
-        let (patience, end) = (self.lock().patience.clone(), Instant::now() + LONGEST_LAPSE);
+    async fn until_waiting_ends(&self) {
+        let (patience, end) = (self.lock().may_wait.clone(), Instant::now() + LONGEST_LAPSE);
         while patience.as_ref().is_some_and(|may_wait| may_wait()) && Instant::now() < end {
             self.is_lapsed.send_if_modified(|is_lapsed| !std::mem::replace(is_lapsed, true));
             sleep(RETRY_DELAY).await;
@@ -185,7 +185,7 @@ impl Committer {
                 let (sent, expiry, mut trouble) = (Instant::now(), self.expiry(), None);
                 let given_up = async {
                     sleep_until(expiry).await;
-                    commits.out_of_patience().await;
+                    commits.until_waiting_ends().await;
                 };
                 let is_accepted = tokio::select! {
                     biased;

@@ -132,7 +132,7 @@ impl Term {
     /// during such a lapse. If Redis returns with all of the log and without another leader, the term goes on, and
     /// keeps the results of its deliveries, which a successor would have to doubt.
     pub fn wait_for_redis_while(&self, may_wait: impl Fn() -> bool + Send + Sync + 'static) {
-        self.lease.commits.lock().patience = Some(Arc::new(may_wait));
+        self.lease.commits.lock().may_wait = Some(Arc::new(may_wait));
     }
 
     /// Resolves when the lease has run out and the term waits for Redis, or when it has the lease.

@@ -50,9 +50,9 @@ impl FileLog {
         may_have_any_write: bool,
     ) -> LogFuture<'_, Result<(), LogError>> {
         let node = node.clone();
-        Box::pin(
-            async move { self.ask(|reply| Command::StopAwaiting { node, may_have_any_write, reply }).await? },
-        )
+        Box::pin(async move {
+            self.request(|reply| Command::StopAwaiting { node, may_have_any_write, reply }).await?
+        })
     }
 
     /// Removes the notes of an absent node, so that it is unknown. Durable when it resolves.
@@ -61,7 +61,7 @@ impl FileLog {
     /// [`LogError::Node`] if the node is not absent.
     pub fn forget(&self, node: &NodeId) -> LogFuture<'_, Result<(), LogError>> {
         let node = node.clone();
-        Box::pin(async move { self.ask(|reply| Command::Forget { node, reply }).await? })
+        Box::pin(async move { self.request(|reply| Command::Forget { node, reply }).await? })
     }
 
     /// The first write that a node may lack, if any went to other nodes while it was absent. After its return this

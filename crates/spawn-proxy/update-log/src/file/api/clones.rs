@@ -17,7 +17,7 @@ impl FileLog {
     /// subscribed already.
     pub fn begin_clone(&self, from: &NodeId, to: &NodeId) -> LogFuture<'_, Result<(), LogError>> {
         let (from, to) = (from.clone(), to.clone());
-        Box::pin(async move { self.ask(|reply| Command::BeginClone { from, to, reply }).await? })
+        Box::pin(async move { self.request(|reply| Command::BeginClone { from, to, reply }).await? })
     }
 
     /// Ends a clone once the data is copied: both nodes resume, and the dead letters of `from` replace those
@@ -30,7 +30,7 @@ impl FileLog {
         let to = to.clone();
         Box::pin(async move {
             let letters = clone::copy_dead_letters(self.shared.clone(), to.clone()).await?;
-            self.ask(|reply| Command::FinishClone { to, letters, reply }).await?
+            self.request(|reply| Command::FinishClone { to, letters, reply }).await?
         })
     }
 

@@ -17,7 +17,7 @@ impl FileLog {
             node: core.dead_letter_node(*slot, letter).clone(),
             ..letter.clone()
         };
-        let idle = core.dead.iter().filter(|(key, _)| !core.retried.contains_key(*key));
+        let idle = core.dead_letters.iter().filter(|(key, _)| !core.retried.contains_key(*key));
         let mut letters: Vec<_> = idle.map(named).collect();
         letters.retain(|letter| node.is_none_or(|node| letter.node == *node));
         letters.sort_by(|a, b| (&a.node, a.sequence).cmp(&(&b.node, b.sequence)));

@@ -70,7 +70,7 @@ impl FileLog {
                 Some(slot) => {
                     redelivery::failed(self.shared.clone(), node, (slot, sequence.0), failure).await
                 }
-                None => self.ask(|reply| Command::Failed { node, sequence, failure, reply }).await?,
+                None => self.request(|reply| Command::Failed { node, sequence, failure, reply }).await?,
             }
         })
     }
@@ -81,11 +81,13 @@ impl FileLog {
         let mut core = self.shared.core();
         // The first record woke the writer, which will flush the later ones in time. A caller that announces
         // its attempts writes their records itself.
-        let announced =
-            core.state.slot(node).is_some_and(|slot| core.state.sent.contains(&(slot, write.sequence.0)));
-        let woken = announced || !core.outcomes.is_empty();
+        let announced = core
+            .state
+            .slot(node)
+            .is_some_and(|slot| core.state.announced.contains(&(slot, write.sequence.0)));
+        let woken = announced || !core.unwritten_records.is_empty();
         core.record_outcome(node, write, finished);
-        let gone = !core.gone.is_empty();
+        let gone = !core.obsolete_dead_letters.is_empty();
         drop(core);
         if dead || gone || !woken {
             self.shared.inbox.wake();

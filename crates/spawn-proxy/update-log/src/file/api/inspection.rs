@@ -18,7 +18,7 @@ impl FileLog {
 
     /// The newest writes that nodes answered differently, by sequence; they outlive their writes.
     pub fn divergences(&self) -> LogFuture<'_, Result<Vec<Divergence>, LogError>> {
-        let found = self.shared.core().diverged.list();
+        let found = self.shared.core().divergences.list();
         Box::pin(std::future::ready(Ok(found)))
     }
 
@@ -34,9 +34,9 @@ impl FileLog {
             commits: core.commits,
             appends: core.appends,
             keys: core.keys.len(),
-            dead_letters: (core.dead.len() - core.retried.len()) as u64,
+            dead_letters: (core.dead_letters.len() - core.retried.len()) as u64,
             refused: core.refused,
-            divergences: core.diverged.count,
+            divergences: core.divergences.count,
         }
     }
 }

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use common::queue::Sequence;
 
-use crate::file::inbox::{AppendOutcome, Command, StoredAnswer};
+use crate::file::inbox::{AppendOutcome, Command, StoredResponse};
 use crate::file::shared::disk_error;
 use crate::file::{FileLog, maintenance, read, spool};
 use crate::format::encode;
-use crate::format::encode::Parts;
+use crate::format::encode::WriteFields;
 use crate::{AppendError, Appended, DeliveryState, LogFuture, NewWrite, RewindError, Spool, WriteResponse};
 
 impl FileLog {
@@ -28,17 +28,17 @@ impl FileLog {
     }
 
     async fn append_write(&self, write: NewWrite) -> Result<Appended, AppendError> {
-        let encoded = encode::encode_append(&Parts::from(&write)).ok_or_else(|| {
+        let encoded = encode::encode_append(&WriteFields::from(&write)).ok_or_else(|| {
             let error = io::Error::new(io::ErrorKind::FileTooLarge, "the write is too large for a record");
             AppendError::Log(disk_error(&*self.shared.disk, "write", "log", error))
         })?;
-        let outcome = self.ask(|reply| Command::Append { write, encoded, reply }).await??;
+        let outcome = self.request(|reply| Command::Append { write, encoded, reply }).await??;
         Ok(match outcome {
             AppendOutcome::New { sequence, tracker } => Appended::New { sequence, tracker },
             AppendOutcome::KeyReused { sequence } => Appended::KeyReused { sequence },
             AppendOutcome::Known { sequence, answer, tracker } => {
                 let answer = match answer {
-                    Some(stored) => self.stored_answer(stored, sequence).await,
+                    Some(stored) => self.load_response(stored, sequence).await,
                     None => None,
                 };
                 Appended::Known { sequence, answer, tracker }
@@ -59,16 +59,16 @@ impl FileLog {
         // The answer that counts is gone then. A later one may be that of a node which applied the write twice.
         let is_answered =
             core.state.nodes_of(sequence.0).any(|(_, own)| own.state == DeliveryState::Delivered);
-        let tracker = if is_answered { None } else { core.known(sequence.0).1 };
+        let tracker = if is_answered { None } else { core.result_for_repeat(sequence.0).1 };
         Ok(Some(Appended::Known { sequence, answer: None, tracker }))
     }
 
-    async fn stored_answer(&self, stored: StoredAnswer, sequence: Sequence) -> Option<Arc<WriteResponse>> {
+    async fn load_response(&self, stored: StoredResponse, sequence: Sequence) -> Option<Arc<WriteResponse>> {
         match stored {
-            StoredAnswer::Here(answer) => Some(answer),
-            StoredAnswer::At(place) => {
+            StoredResponse::Here(answer) => Some(answer),
+            StoredResponse::At(place) => {
                 let shared = self.shared.clone();
-                let entry = threads::blocking(move || maintenance::read_answer(&shared, place)).await?;
+                let entry = threads::blocking(move || maintenance::read_response(&shared, place)).await?;
                 entry.answer.filter(|_| entry.sequence == sequence.0)
             }
         }

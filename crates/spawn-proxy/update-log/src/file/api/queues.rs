@@ -13,17 +13,17 @@ impl FileLog {
     /// [would catch up](Self::would_catch_up) also gets the writes that it has missed.
     pub fn subscribe(&self, node: &NodeId) -> LogFuture<'_, Result<(), LogError>> {
         let node = node.clone();
-        Box::pin(
-            async move { self.ask(|reply| Command::Subscribe { node, notes_arrival: false, reply }).await? },
-        )
+        Box::pin(async move {
+            self.request(|reply| Command::Subscribe { node, notes_arrival: false, reply }).await?
+        })
     }
 
     /// The same for a log that has had nodes before. If this one is unknown, its [`arrival`](Self::arrival) says so.
     pub fn subscribe_late(&self, node: &NodeId) -> LogFuture<'_, Result<(), LogError>> {
         let node = node.clone();
-        Box::pin(
-            async move { self.ask(|reply| Command::Subscribe { node, notes_arrival: true, reply }).await? },
-        )
+        Box::pin(async move {
+            self.request(|reply| Command::Subscribe { node, notes_arrival: true, reply }).await?
+        })
     }
 
     /// Stops queueing writes for `node`. Durable when it resolves; returns how many writes were discarded.
@@ -33,14 +33,14 @@ impl FileLog {
     pub fn unsubscribe(&self, node: &NodeId, discard: bool) -> LogFuture<'_, Result<u64, UnsubscribeError>> {
         let node = node.clone();
         let command = move |reply| Command::Unsubscribe { node, discard, is_awaited: false, reply };
-        Box::pin(async move { self.ask(command).await? })
+        Box::pin(async move { self.request(command).await? })
     }
 
     /// The same for a node that is expected back. It is then [awaited](Self::is_awaited), unless it is parked.
     pub fn suspend(&self, node: &NodeId, discard: bool) -> LogFuture<'_, Result<u64, UnsubscribeError>> {
         let node = node.clone();
         let command = move |reply| Command::Unsubscribe { node, discard, is_awaited: true, reply };
-        Box::pin(async move { self.ask(command).await? })
+        Box::pin(async move { self.request(command).await? })
     }
 
     /// Moves `old`'s cursor and pending writes to `new`, which must not be subscribed. Drops `new`'s dead
@@ -48,13 +48,13 @@ impl FileLog {
     /// resolves. `old` may be [absent](Self::absent_nodes). Its notes replace those that were kept for `new`.
     pub fn rename(&self, old: &NodeId, new: &NodeId) -> LogFuture<'_, Result<(), LogError>> {
         let (old, new) = (old.clone(), new.clone());
-        Box::pin(async move { self.ask(|reply| Command::Rename { old, new, reply }).await? })
+        Box::pin(async move { self.request(|reply| Command::Rename { old, new, reply }).await? })
     }
 
     /// Discards all pending writes of `node`; returns how many. Resumes a parked node.
     pub fn discard(&self, node: &NodeId) -> LogFuture<'_, Result<u64, LogError>> {
         let node = node.clone();
-        Box::pin(async move { self.ask(|reply| Command::Discard { node, reply }).await? })
+        Box::pin(async move { self.request(|reply| Command::Discard { node, reply }).await? })
     }
 
     /// Makes all stored writes from `from` on (`None`: from the oldest) pending for `node` again, including
@@ -67,14 +67,14 @@ impl FileLog {
     /// [`RewindError::Gone`] with the oldest stored write, if `from` is before it; [`LogError::Copied`].
     pub fn rewind(&self, node: &NodeId, from: Option<Sequence>) -> LogFuture<'_, Result<u64, RewindError>> {
         let node = node.clone();
-        Box::pin(async move { self.ask(|reply| Command::Rewind { node, from, reply }).await? })
+        Box::pin(async move { self.request(|reply| Command::Rewind { node, from, reply }).await? })
     }
 
     /// Discards the pending writes of `node` and queues no more until [`rewind`](Self::rewind) or
     /// [`discard`](Self::discard). Durable when it resolves; returns how many writes were discarded.
     pub fn park(&self, node: &NodeId) -> LogFuture<'_, Result<u64, LogError>> {
         let node = node.clone();
-        Box::pin(async move { self.ask(|reply| Command::Park { node, reply }).await? })
+        Box::pin(async move { self.request(|reply| Command::Park { node, reply }).await? })
     }
 
     /// Whether the node's queue is stopped by [`park`](Self::park).

@@ -152,7 +152,7 @@ fn a_known_key_gets_the_first_answer_across_restarts() {
         _ => panic!("the answer is not known"),
     };
     check(&log);
-    until("outcomes are written", || log.shared.core().outcomes.is_empty().then_some(()));
+    until("outcomes are written", || log.shared.core().unwritten_records.is_empty().then_some(()));
     check(&log);
     let killed = open(&disk.killed()).unwrap();
     check(&killed);

@@ -63,7 +63,7 @@ fn interrupted_clone_leaves_no_dead_letters() {
 #[test]
 fn writes_go_on_while_a_dead_letter_is_copied() {
     let (_disk, log) = two_nodes();
-    let _copying = log.shared.letters();
+    let _copying = log.shared.lock_dead_letter_files();
     let appending =
         async { tokio::time::timeout(Duration::from_secs(20), log.append(new_write("one", 10))).await };
     assert!(matches!(wait(appending), Ok(Ok(Appended::New { .. }))));

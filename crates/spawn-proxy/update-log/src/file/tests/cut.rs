@@ -18,7 +18,7 @@ fn built(seed: u64) -> (Script, MemDisk) {
         (script.disk.files("log/").len() >= 2).then_some(())
     });
 
-    until("outcomes are written", || script.log.shared.core().outcomes.is_empty().then_some(()));
+    until("outcomes are written", || script.log.shared.core().unwritten_records.is_empty().then_some(()));
     let disk = script.disk.killed();
     (script, disk)
 }

@@ -32,7 +32,7 @@ fn a_full_disk_refuses_appends_and_recovers_by_itself() {
     assert_eq!(next, taken.len() as u64 + 1, "no sequence is left out");
     taken.push(next);
     assert_eq!(sequences(&log, "b"), taken);
-    until("the outcome is written", || log.shared.core().outcomes.is_empty().then_some(()));
+    until("the outcome is written", || log.shared.core().unwritten_records.is_empty().then_some(()));
     let log = open(&disk.crashed(&mut Dice(5))).unwrap();
     assert_eq!(sequences(&log, "b"), taken);
     assert_eq!(sequences(&log, "a"), taken[1..]);
@@ -44,7 +44,7 @@ fn a_write_that_was_not_synced_is_never_read_and_its_file_never_used_again() {
     let (disk, log) = two_nodes();
     append(&log, new_write("one", 100));
     log.record_outcome(&node("a"), &get(&log, "a", 1), delivered(1));
-    until("the outcome is written", || log.shared.core().outcomes.is_empty().then_some(()));
+    until("the outcome is written", || log.shared.core().unwritten_records.is_empty().then_some(()));
     let failed = Arc::new(AtomicBool::new(false));
     let once = failed.clone();
     disk.faults(move |op, name| {

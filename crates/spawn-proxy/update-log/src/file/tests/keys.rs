@@ -32,7 +32,7 @@ fn key_is_valid_again_after_lost_refusals() {
     // The answers file reaches the disk, but the delivery outcomes do not.
     disk.faults(|_, name| name.starts_with("log/").then_some(Fault::Error(EIO)));
     answered(&log, 401);
-    until("the key to be written", || log.shared.core().unwritten.is_empty().then_some(()));
+    until("the key to be written", || log.shared.core().unwritten_responses.is_empty().then_some(()));
     let killed = disk.killed();
     let log = open(&killed).unwrap();
     assert_eq!(sequences(&log, "a"), [1]);

@@ -12,7 +12,7 @@ use super::nodes::{self, Fields, OldNode};
 use super::{Attempt, PIECE};
 use crate::codec::Input;
 use crate::file::import::{Body, Import, ImportedLetter, ImportedWrite};
-use crate::format::answers::{self, Rank, SavedAnswer};
+use crate::format::responses::{self, Rank, SavedResponse};
 use crate::redis::options::StoreError;
 use crate::{DeliveryState, Divergence, Progress};
 
@@ -36,7 +36,7 @@ struct Copier<'a> {
 
 /// Copies the log. Returns the number of its files, and its highest fencing token.
 pub(super) async fn copy(attempt: &Attempt<'_>, now_ms: u64) -> Result<(usize, u64), StoreError> {
-    let meta = Fields(attempt.ask(&attempt.command("HGETALL", "meta")).await?);
+    let meta = Fields(attempt.query(&attempt.command("HGETALL", "meta")).await?);
     let (Some(first), Some(next), Some(next_slot)) =
         (meta.get("first"), meta.get("next"), meta.get("next_slot"))
     else {
@@ -104,7 +104,7 @@ impl Copier<'_> {
         let (attempt, prefix) = (self.attempt, self.attempt.options.key("k:"));
         for from in (0..).step_by(PIECE) {
             let scopes: Vec<Vec<u8>> =
-                attempt.ask(attempt.command("ZRANGE", "keys").arg(from).arg(from + PIECE - 1)).await?;
+                attempt.query(attempt.command("ZRANGE", "keys").arg(from).arg(from + PIECE - 1)).await?;
             if scopes.is_empty() {
                 break;
             }
@@ -113,10 +113,10 @@ impl Copier<'_> {
                 read.arg([prefix.as_bytes(), scope].concat()).arg(&["seq", "digest", "at", "last", "answer"]);
                 read
             });
-            let rows: Vec<Row> = attempt.ask_all(reads.collect::<Vec<_>>()).await?;
+            let rows: Vec<Row> = attempt.query_all(reads.collect::<Vec<_>>()).await?;
             let key = |(scope, (sequence, body, at_ms, last, answer)): (Vec<u8>, Row)| {
-                let saved = answer.map(|bytes| answers::decode(&mut Input(&bytes))).transpose().ok()?;
-                Some(SavedAnswer {
+                let saved = answer.map(|bytes| responses::decode(&mut Input(&bytes))).transpose().ok()?;
+                Some(SavedResponse {
                     scope: scope.try_into().ok()?,
                     body: body?.try_into().ok()?,
                     sequence: sequence?,
@@ -140,14 +140,14 @@ impl Copier<'_> {
         let (attempt, chunk) = (self.attempt, range.start / CHUNK);
         let mut read = attempt.command("XRANGE", "updates");
         read.arg(format!("{}-0", range.start)).arg(format!("{}-0", range.end - 1));
-        let stream: Vec<(String, HashMap<String, Vec<u8>>)> = attempt.ask(&read).await?;
+        let stream: Vec<(String, HashMap<String, Vec<u8>>)> = attempt.query(&read).await?;
         let mut stream: HashMap<_, _> = stream.into_iter().collect();
-        let entries: Vec<u8> = attempt.ask(&attempt.command("GET", &format!("e:{chunk}"))).await?;
+        let entries: Vec<u8> = attempt.query(&attempt.command("GET", &format!("e:{chunk}"))).await?;
         let mut errors: HashMap<String, String> =
-            attempt.ask(&attempt.command("HGETALL", &format!("x:{chunk}"))).await?;
+            attempt.query(&attempt.command("HGETALL", &format!("x:{chunk}"))).await?;
         let reads =
             nodes.iter().map(|node| attempt.command("GET", &format!("c:{}:{chunk}", node.subscription.slot)));
-        let cells: Vec<Option<Vec<u8>>> = attempt.ask_all(reads.collect::<Vec<_>>()).await?;
+        let cells: Vec<Option<Vec<u8>>> = attempt.query_all(reads.collect::<Vec<_>>()).await?;
         let write = |sequence| {
             let mut fields = stream.remove(&format!("{sequence}-0")).unwrap_or_default();
             let (record, is_refused) = (fields.remove("r"), decode::is_refused(&entries, sequence));
@@ -169,10 +169,10 @@ impl Copier<'_> {
 
     async fn dead_letters(&self, mut import: Import, nodes: &[OldNode]) -> Result<Import, StoreError> {
         let attempt = self.attempt;
-        let all: Vec<(String, Vec<u8>)> = attempt.ask(&attempt.command("HGETALL", "dead")).await?;
+        let all: Vec<(String, Vec<u8>)> = attempt.query(&attempt.command("HGETALL", "dead")).await?;
         for piece in all.chunks(PIECE) {
             let reads = piece.iter().map(|(field, _)| attempt.command("GET", &format!("d:{field}")));
-            let records: Vec<Option<Vec<u8>>> = attempt.ask_all(reads.collect::<Vec<_>>()).await?;
+            let records: Vec<Option<Vec<u8>>> = attempt.query_all(reads.collect::<Vec<_>>()).await?;
             let letters = piece.iter().zip(records).map(|((field, packed), record)| {
                 let letter = record.and_then(|record| dead_letter(field, packed, record, nodes));
                 letter.ok_or_else(|| attempt.damaged(format!("the dead letter {field} is invalid")))
@@ -187,7 +187,8 @@ impl Copier<'_> {
 
     /// Invalid ones are left out, since nothing depends on them.
     async fn divergences(&self) -> Result<Vec<Divergence>, StoreError> {
-        let all: Vec<(u64, Vec<u8>)> = self.attempt.ask(&self.attempt.command("HGETALL", "diverged")).await?;
+        let all: Vec<(u64, Vec<u8>)> =
+            self.attempt.query(&self.attempt.command("HGETALL", "diverged")).await?;
         let divergence = |(sequence, packed): (u64, Vec<u8>)| {
             let packed = Packed::new(&packed).ok()?;
             let answers =
@@ -203,7 +204,7 @@ impl Copier<'_> {
         let (attempt, mut count) = (self.attempt, 0);
         for piece in bodies.chunks(PIECE) {
             let reads = piece.iter().map(|body| attempt.command("STRLEN", &format!("b:{}", body.name)));
-            let lengths: Vec<u64> = attempt.ask_all(reads.collect::<Vec<_>>()).await?;
+            let lengths: Vec<u64> = attempt.query_all(reads.collect::<Vec<_>>()).await?;
             let mut links = Vec::new();
             for (body, len) in piece.iter().zip(lengths) {
                 if len == body.len {
@@ -229,7 +230,7 @@ impl Copier<'_> {
             attempt.step("store", (file, format!("file:0-{count}"), bytes)).await?;
             count += 1;
         }
-        if let Some(list) = attempt.ask::<Option<Vec<u8>>>(&attempt.command("GET", "shared")).await? {
+        if let Some(list) = attempt.query::<Option<Vec<u8>>>(&attempt.command("GET", "shared")).await? {
             attempt.step("store", ("shared", format!("file:0-{count}"), list)).await?;
             count += 1;
         }

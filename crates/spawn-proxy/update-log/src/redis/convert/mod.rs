@@ -106,7 +106,7 @@ impl Attempt<'_> {
         static PROCESS: LazyLock<RandomState> = LazyLock::new(RandomState::new);
         let mut call = scripts::call(self.options, STEP);
         call.arg(step).arg(PROCESS.hash_one(&self.options.dir)).arg(self.id);
-        self.ask(call.arg(self.lock_time().as_millis() as u64).arg(arguments)).await
+        self.query(call.arg(self.lock_time().as_millis() as u64).arg(arguments)).await
     }
 
     /// A step that needs the lock.
@@ -122,11 +122,11 @@ impl Attempt<'_> {
         command
     }
 
-    async fn ask<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, StoreError> {
+    async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, StoreError> {
         command.query_async(&mut self.connection.clone()).await.map_err(|error| self.failed(&error))
     }
 
-    async fn ask_all<T: FromRedisValue>(
+    async fn query_all<T: FromRedisValue>(
         &self,
         commands: impl IntoIterator<Item = Cmd>,
     ) -> Result<Vec<T>, StoreError> {
@@ -143,7 +143,7 @@ impl Attempt<'_> {
     /// How much memory is missing for the copy, by an estimate. Asked before the lock, so that old proxies can still
     /// deliver their backlog.
     async fn lacking_memory(&self) -> Result<Option<String>, StoreError> {
-        let info: InfoDict = self.ask(redis::cmd("INFO").arg("memory")).await?;
+        let info: InfoDict = self.query(redis::cmd("INFO").arg("memory")).await?;
         let [used, most] = ["used_memory", "maxmemory"].map(|name| info.get::<u64>(name).unwrap_or_default());
         if most == 0 {
             return Ok(None);
@@ -152,7 +152,7 @@ impl Attempt<'_> {
         usage.arg("USAGE").arg(self.options.key("updates")).arg("SAMPLES").arg(100);
         let counts = [("XLEN", "updates"), ("HLEN", "names"), ("ZCARD", "keys"), ("HLEN", "dead")];
         let counts = counts.map(|(name, key)| self.command(name, key));
-        let sizes: Vec<Option<u64>> = self.ask_all([usage].into_iter().chain(counts)).await?;
+        let sizes: Vec<Option<u64>> = self.query_all([usage].into_iter().chain(counts)).await?;
         let [records, writes, nodes, keys, dead] =
             std::array::from_fn(|at| sizes.get(at).copied().flatten().unwrap_or_default());
         // The allocator rounds each file up by as much as a quarter.
@@ -163,7 +163,7 @@ impl Attempt<'_> {
 
     /// Deletes the keys of format 1, and files of earlier attempts, except those that the new log has.
     async fn delete_old_keys(&self) -> Result<(), StoreError> {
-        let kept: HashSet<Vec<u8>> = self.ask(&self.command("HVALS", "files")).await?;
+        let kept: HashSet<Vec<u8>> = self.query(&self.command("HVALS", "files")).await?;
         let prefix = self.options.key("");
         let escaped = prefix.chars().flat_map(|c| ['\\', c]);
         let pattern: String = escaped.chain(['*']).collect();
@@ -176,7 +176,7 @@ impl Attempt<'_> {
         loop {
             let mut scan = redis::cmd("SCAN");
             scan.arg(cursor).arg("MATCH").arg(&pattern).arg("COUNT").arg(4 * PIECE);
-            let (next, keys): (u64, Vec<Vec<u8>>) = self.ask(&scan).await?;
+            let (next, keys): (u64, Vec<Vec<u8>>) = self.query(&scan).await?;
             let old: Vec<&[u8]> =
                 keys.iter().filter_map(|key| key.strip_prefix(prefix.as_bytes())).filter(is_old).collect();
             if !old.is_empty() {

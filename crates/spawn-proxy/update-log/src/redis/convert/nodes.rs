@@ -38,11 +38,11 @@ pub(super) struct OldNode {
 /// The subscribed nodes, then the removed ones. `writes` are those that the log holds.
 pub(super) async fn load(attempt: &Attempt<'_>, writes: &Range<u64>) -> Result<Vec<OldNode>, StoreError> {
     let lists = [attempt.command("HVALS", "names"), attempt.command("SMEMBERS", "ended")];
-    let slots: Vec<Vec<Slot>> = attempt.ask_all(lists).await?;
+    let slots: Vec<Vec<Slot>> = attempt.query_all(lists).await?;
     let mut nodes = Vec::new();
     for slot in slots.concat() {
         let hashes = ["slot", "t", "q"].map(|kind| attempt.command("HGETALL", &format!("{kind}:{slot}")));
-        let hashes: Vec<HashMap<String, Vec<u8>>> = attempt.ask_all(hashes).await?;
+        let hashes: Vec<HashMap<String, Vec<u8>>> = attempt.query_all(hashes).await?;
         let node = OldNode::new(slot, &hashes, writes);
         nodes.push(node.ok_or_else(|| attempt.damaged(format!("the state of node {slot} is invalid")))?);
     }

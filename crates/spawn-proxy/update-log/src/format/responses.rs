@@ -11,13 +11,13 @@ use crate::codec::{Corrupt, Decoded, Input, put_bytes, put_number};
 use crate::{Digest, ResponseBody, WriteResponse};
 
 /// Responses with longer bodies are not stored.
-pub(crate) const MAX_ANSWER_BODY: usize = 64 * 1024;
+pub(crate) const MAX_RESPONSE_BODY: usize = 64 * 1024;
 /// Responses with larger headers are not stored.
-const MAX_ANSWER_HEADERS: usize = 64 * 1024;
+const MAX_RESPONSE_HEADERS: usize = 64 * 1024;
 
 /// An idempotency key and its response, stored separately so that they outlive the write.
 #[derive(Debug, Clone)]
-pub(crate) struct SavedAnswer {
+pub(crate) struct SavedResponse {
     /// Digest of method, target and key.
     pub(crate) scope: Digest,
     /// Digest of the request body.
@@ -44,14 +44,14 @@ pub(crate) enum Rank {
 }
 
 /// Whether a response is complete and small enough to store.
-pub(crate) fn keepable(answer: &WriteResponse) -> bool {
+pub(crate) fn is_storable(answer: &WriteResponse) -> bool {
     let headers: usize = answer.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
     let ResponseBody::Whole(body) = &answer.body else { return false };
-    body.len() <= MAX_ANSWER_BODY && headers <= MAX_ANSWER_HEADERS
+    body.len() <= MAX_RESPONSE_BODY && headers <= MAX_RESPONSE_HEADERS
 }
 
 /// Appends an entry: length, checksum, data.
-pub(crate) fn encode(out: &mut Vec<u8>, entry: &SavedAnswer) {
+pub(crate) fn encode(out: &mut Vec<u8>, entry: &SavedResponse) {
     let start = out.len();
     out.extend_from_slice(&[0; 8]);
     out.extend_from_slice(&entry.scope);
@@ -74,7 +74,7 @@ pub(crate) fn encode(out: &mut Vec<u8>, entry: &SavedAnswer) {
 }
 
 /// Reads the next entry.
-pub(crate) fn decode(input: &mut Input<'_>) -> Decoded<SavedAnswer> {
+pub(crate) fn decode(input: &mut Input<'_>) -> Decoded<SavedResponse> {
     let len = u32::from_le_bytes(input.array()?);
     let crc = u32::from_le_bytes(input.array()?);
     let data = input.take(len as usize)?;
@@ -99,5 +99,5 @@ pub(crate) fn decode(input: &mut Input<'_>) -> Decoded<SavedAnswer> {
             Some(Arc::new(WriteResponse { status, headers, body }))
         }
     };
-    Ok(SavedAnswer { scope, body, sequence, at_ms, rank, answer })
+    Ok(SavedResponse { scope, body, sequence, at_ms, rank, answer })
 }
