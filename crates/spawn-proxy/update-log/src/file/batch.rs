@@ -12,9 +12,9 @@ use super::frame::{self, FRAME_HEADER};
 use super::inbox::{AppendOutcome, Command, Reply};
 use super::keys::{Key, KeyLookup};
 use super::shared::Shared;
-use super::state;
+
 use crate::format::encode;
-use crate::format::record::{Append, Record, Slot};
+use crate::format::record::{Append, KeyDigests, Record, Slot, SpoolRef};
 use crate::{
     AppendError, DeliveryState, Digest, FailedAttempt, LogError, NewWrite, Tracker, Unanswered, Write,
     WriteBody,
@@ -207,12 +207,14 @@ impl Batch {
         let NewWrite { id, key, received_ms, method, target, headers, body } = write;
         let spooled = match &body {
             WriteBody::Memory(_) => None,
-            WriteBody::Spooled(spooled) => Some((String::new(), spooled.len, spooled.crc)),
+            WriteBody::Spooled(spooled) => {
+                Some(SpoolRef { name: String::new(), len: spooled.len, crc: spooled.crc })
+            }
         };
-        let key_parts = key.map(|key| (key.scope, key.body));
+        let key_parts = key.map(|key| KeyDigests { scope: key.scope, body: key.body });
         let (delete, len) = (method == http::Method::DELETE, (self.frame.len() - at) as u32);
         let append = Append { sequence, received_ms, key: key_parts, spooled, delete, len };
-        self.bytes += state::size(&append);
+        self.bytes += append.size();
         if let Some(key) = &key {
             self.scopes.insert(key.scope, self.new.len());
         }
@@ -272,7 +274,7 @@ impl Batch {
                 );
             }
             let sequence = new.append.sequence;
-            if let Some((scope, body)) = new.append.key {
+            if let Some(KeyDigests { scope, body }) = new.append.key {
                 core.keys.insert(scope, Key::new(sequence, body, at_ms));
             }
             if let WriteBody::Spooled(spooled) = &new.write.body {

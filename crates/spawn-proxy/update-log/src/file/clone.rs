@@ -13,7 +13,7 @@ use super::shared::{Shared, disk_error};
 use super::state::State;
 use super::writer::Writer;
 use crate::body_file::BodyFileGuard;
-use crate::format::record::{NoteChange, Record, Slot};
+use crate::format::record::{CloneSource, NoteChange, Record, Slot};
 use crate::{DeadLetter, DeliveryState, LogError, OngoingClone, WriteBody};
 
 /// Pause between copying two dead letters. Without it, the copying thread retakes the lock before the writer
@@ -23,7 +23,7 @@ const DEAD_LETTER_COPY_PAUSE: Duration = Duration::from_micros(100);
 impl State {
     /// The first write that is held back from a node because its data is being copied.
     pub(crate) fn held_from(&self, slot: Slot) -> Option<u64> {
-        let copies = self.live().filter(|(_, node)| node.source.is_some_and(|(from, _)| from == slot));
+        let copies = self.live().filter(|(_, node)| node.source.is_some_and(|source| source.slot == slot));
         copies.map(|(_, node)| node.since).min()
     }
 
@@ -58,7 +58,7 @@ impl Core {
             }
         };
         let filled = self.state.live().filter_map(|(_, node)| {
-            let (from, at_ms) = node.source?;
+            let CloneSource { slot: from, begun_ms: at_ms } = node.source?;
             Some((node.name.clone(), from, node.since, at_ms))
         });
         filled.map(clone).collect()
@@ -68,7 +68,7 @@ impl Core {
     fn cloned(&self, to: &NodeId) -> Result<(Slot, Slot), LogError> {
         let slot = self.state.slot(to).ok_or_else(|| LogError::Node(to.clone()))?;
         let source = self.state.node(slot).and_then(|node| node.source);
-        source.map(|(from, _)| (slot, from)).ok_or_else(|| LogError::Node(to.clone()))
+        source.map(|source| (slot, source.slot)).ok_or_else(|| LogError::Node(to.clone()))
     }
 }
 

@@ -257,7 +257,7 @@ impl Core {
     fn answered(&mut self, sequence: u64, answer: &Arc<WriteResponse>, caught_up: bool) {
         let Some((scope, key)) = self.keys.of(sequence) else { return };
         let (known, rank) = match self.unwritten_responses.get(&sequence) {
-            Some(entry) => (entry.answer.is_some(), entry.rank),
+            Some(entry) => (entry.response.is_some(), entry.rank),
             None => (key.answered, key.rank),
         };
         if rank != Rank::Interim || known && !caught_up {
@@ -265,7 +265,8 @@ impl Core {
         }
         let rank = if caught_up { Rank::Final } else { Rank::Interim };
         let answer = is_storable(answer).then(|| answer.clone());
-        let entry = SavedResponse { scope, body: key.body, sequence, at_ms: key.at_ms, rank, answer };
+        let entry =
+            SavedResponse { scope, body: key.body, sequence, at_ms: key.at_ms, rank, response: answer };
         self.unwritten_responses.insert(sequence, entry);
     }
 
@@ -287,7 +288,7 @@ impl Core {
         if (rank == Rank::Void) != (key.rank == Rank::Void) {
             self.keys.rank(sequence, rank);
             let entry =
-                SavedResponse { scope, body: key.body, sequence, at_ms: key.at_ms, rank, answer: None };
+                SavedResponse { scope, body: key.body, sequence, at_ms: key.at_ms, rank, response: None };
             self.unwritten_responses.insert(sequence, entry);
         }
     }
@@ -307,7 +308,7 @@ impl Core {
                 sequence,
                 at_ms: key.at_ms,
                 rank: key.rank,
-                answer: None,
+                response: None,
             };
             self.unwritten_responses.entry(sequence).or_insert(entry);
         }
@@ -331,7 +332,7 @@ impl Core {
     ) -> (Option<StoredResponse>, Option<Arc<Tracker>>) {
         let open = self.state.is_open(sequence);
         let (answer, rank) = match self.unwritten_responses.get(&sequence) {
-            Some(entry) => (entry.answer.clone().map(StoredResponse::Here), entry.rank),
+            Some(entry) => (entry.response.clone().map(StoredResponse::Here), entry.rank),
             None => self.keys.of(sequence).map_or((None, Rank::Interim), |(_, key)| {
                 (key.place.filter(|_| key.answered).map(StoredResponse::At), key.rank)
             }),

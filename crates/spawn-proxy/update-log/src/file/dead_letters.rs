@@ -12,8 +12,9 @@ use super::frame::{self, End, FileHead, HeadError, Kind};
 use super::journal::random;
 use crate::codec::{Corrupt, Decoded, Input, put_bytes, put_number};
 use crate::disk::{self, Disk, write_all};
+use crate::format::decode;
 use crate::format::encode::{self, WriteFields};
-use crate::format::record::{self, DecodedWrite, Slot};
+use crate::format::record::{DecodedWrite, Slot, SpoolRef};
 use crate::{DeadLetter, LogError, Progress, SpooledBody, Write, WriteBody};
 
 /// The folder of the dead letters.
@@ -206,7 +207,7 @@ pub(crate) fn read(disk: &dyn Disk, slot: Slot, sequence: u64) -> Result<StoredD
             return Ok(());
         }
         let (letter, whole) = decode(frame.payload, sequence)?;
-        let spooled = whole.head.spooled.as_ref().map_or(0, |(_, len, _)| *len);
+        let spooled = whole.head.spooled_len();
         let write = Arc::new(stored_write(disk, slot, whole));
         let bytes = bytes.len() as u64 + spooled;
         found = Some(StoredDeadLetter { letter, write, state: DeadLetterState::default(), bytes });
@@ -228,7 +229,7 @@ fn decode(payload: &[u8], sequence: u64) -> Decoded<(DeadLetter, DecodedWrite)> 
     let node = input.text()?.parse().map_err(|_| Corrupt("invalid node name"))?;
     let (attempts, status) = (input.small()?, input.small()?);
     let (error, since_ms) = (input.text()?.to_owned(), input.number()?);
-    let whole = record::decode_write(&Bytes::copy_from_slice(input.0), Sequence(sequence))?;
+    let whole = decode::decode_write(&Bytes::copy_from_slice(input.0), Sequence(sequence))?;
     let letter = DeadLetter {
         node,
         sequence: Sequence(sequence),
@@ -249,7 +250,7 @@ pub(super) fn stored_write(disk: &dyn Disk, slot: Slot, whole: DecodedWrite) -> 
     let key = whole.key();
     let body = match whole.head.spooled {
         None => WriteBody::Memory(whole.body),
-        Some((_, len, crc)) => {
+        Some(SpoolRef { len, crc, .. }) => {
             let path = disk.path(&body_name(slot, whole.head.sequence));
             WriteBody::Spooled(SpooledBody { path, len, crc, guard: None })
         }

@@ -19,9 +19,12 @@ use super::writer::MAX_UNSYNCED_RECORDS;
 use super::{OpenError, dead_letters, frame, skip, spool};
 use crate::codec::Corrupt;
 use crate::disk::{self, Disk, RealDisk};
-use crate::format::encode;
-use crate::format::record::{self, DecodedWrite, Record, Slot, Snapshot};
+use crate::format::record::{
+    CloneSource, CloneTarget, DecodedWrite, KeyDigests, ParkedNode, Record, Slot, Snapshot, SpoolRef,
+    SubscribedNode,
+};
 use crate::format::responses::{self, Rank, SavedResponse};
+use crate::format::{WRITE_HEADER, decode, encode};
 use crate::{DeadLetter, DeliveryState, Divergence, Evidence, Progress, Unanswered};
 
 /// A file ends when it has grown to this.
@@ -37,8 +40,8 @@ pub(crate) struct Subscription {
     /// The first write that it does not get, if it is parked or was removed.
     pub(crate) until: Option<u64>,
     pub(crate) is_removed: bool,
-    /// If it is a clone target: the source's slot and the start time.
-    pub(crate) source: Option<(Slot, u64)>,
+    /// If it is a clone target: where its data comes from.
+    pub(crate) source: Option<CloneSource>,
 }
 
 /// A write, and what became of it.
@@ -114,14 +117,14 @@ fn damaged(sequence: u64, error: Corrupt) -> io::Error {
 
 fn numbered(mut record: Vec<u8>, sequence: u64) -> Bytes {
     // One that is too short fails when it is decoded.
-    if record.len() > record::RECORD_HEADER + 8 {
+    if record.len() > WRITE_HEADER {
         encode::set_sequence(&mut record, sequence);
     }
     record.into()
 }
 
 fn decode(record: &Bytes, sequence: u64) -> io::Result<DecodedWrite> {
-    record::decode_write(record, Sequence(sequence)).map_err(|error| damaged(sequence, error))
+    decode::decode_write(record, Sequence(sequence)).map_err(|error| damaged(sequence, error))
 }
 
 impl Import {
@@ -142,11 +145,17 @@ impl Import {
             next_slot,
             trim: 0,
             previous: None,
-            nodes: earlier().map(|one| (one.slot, one.name.to_string(), one.since)).collect(),
-            parked: earlier()
-                .filter_map(|one| Some((one.slot, one.until.filter(|at| *at < first)?)))
+            nodes: earlier()
+                .map(|one| SubscribedNode { slot: one.slot, name: one.name.to_string(), since: one.since })
                 .collect(),
-            clones: earlier().filter_map(|one| one.source.map(|(from, at)| (one.slot, from, at))).collect(),
+            parked: earlier()
+                .filter_map(|one| {
+                    Some(ParkedNode { slot: one.slot, until: one.until.filter(|at| *at < first)? })
+                })
+                .collect(),
+            clones: earlier()
+                .filter_map(|one| one.source.map(|source| CloneTarget { slot: one.slot, source }))
+                .collect(),
         };
         Ok(Self {
             log: Journal::new(disk.clone(), LOG, 1, None),
@@ -170,7 +179,7 @@ impl Import {
         if keys.is_empty() {
             return Ok(());
         }
-        if self.answers.current().is_none_or(|(_, len)| len >= FILE_BYTES) {
+        if self.answers.current().is_none_or(|file| file.len >= FILE_BYTES) {
             self.answers.sync().map_err(io::Error::other)?;
             self.answers.begin_after(recover::answers_beginning, self.now_ms).map_err(io::Error::other)?;
         }
@@ -212,7 +221,8 @@ impl Import {
             encode::encode_unanswered(frame, &Unanswered::new(std::iter::empty(), since), sequence);
         }
         self.state.append(&head, 0, self.now_ms).map_err(corrupt)?;
-        if let Some((scope, body)) = head.key.filter(|_| !self.expected.keys.contains(&sequence)) {
+        if let Some(KeyDigests { scope, body }) = head.key.filter(|_| !self.expected.keys.contains(&sequence))
+        {
             // Its record would bring the key back for another period.
             forgotten.push(SavedResponse {
                 scope,
@@ -220,10 +230,10 @@ impl Import {
                 sequence,
                 at_ms: 0,
                 rank: Rank::Interim,
-                answer: None,
+                response: None,
             });
         }
-        if let Some((name, len, _)) = head.spooled {
+        if let Some(SpoolRef { name, len, .. }) = head.spooled {
             let file = format!("{}/{name}", spool::FOLDER);
             if name.contains('/') {
                 return Err(damaged(sequence, Corrupt("its body has an invalid name")));
@@ -259,7 +269,7 @@ impl Import {
         for Subscription { slot, name, source, .. } in self.subscriptions.iter().filter(|one| one.since == at)
         {
             records.push(Record::Subscribe { slot: *slot, name: name.to_string() });
-            records.extend(source.map(|(from, at_ms)| Record::Clone {
+            records.extend(source.map(|CloneSource { slot: from, begun_ms: at_ms }| Record::Clone {
                 slot: *slot,
                 from: Some(from),
                 at_ms,
@@ -276,7 +286,7 @@ impl Import {
 
     /// An empty frame, for a new segment if the last one is full.
     fn begin_frame(&mut self) -> io::Result<Vec<u8>> {
-        if self.log.current().is_none_or(|(_, len)| len >= FILE_BYTES) {
+        if self.log.current().is_none_or(|file| file.len >= FILE_BYTES) {
             self.log.sync().map_err(io::Error::other)?;
             let beginning = |previous| {
                 let mut frame = frame::begin();
@@ -309,7 +319,7 @@ impl Import {
             return Ok(());
         }
         let whole = decode(&numbered(letter.record, sequence), sequence)?;
-        if let Some((name, len, _)) = whole.head.spooled.clone() {
+        if let Some(SpoolRef { name, len, .. }) = whole.head.spooled.clone() {
             self.bodies.push(Body {
                 file: dead_letters::body_name(slot, sequence),
                 name,

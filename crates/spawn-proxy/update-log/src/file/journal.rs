@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::frame::{self, FILE_HEADER, FRAME_HEADER, FileHead, Kind};
 use crate::LogError;
 use crate::disk::{Disk, DiskFile, write_all};
+use crate::format::record::FileEnd;
 
 /// The folder, extension and magic bytes of one kind of file.
 #[derive(Debug, Clone, Copy)]
@@ -48,19 +49,14 @@ pub(crate) struct Journal {
     naming: FileNaming,
     next: u64,
     current: Option<OpenFile>,
-    previous: Option<(u64, u64)>,
+    previous: Option<FileEnd>,
     /// Preallocation step. A sync costs about half as much when the file does not grow.
     step: u64,
 }
 
 impl Journal {
     /// A journal whose next file is `next`. `previous` is the number and length of the last recovered file.
-    pub(crate) fn new(
-        disk: Arc<dyn Disk>,
-        naming: FileNaming,
-        next: u64,
-        previous: Option<(u64, u64)>,
-    ) -> Self {
+    pub(crate) fn new(disk: Arc<dyn Disk>, naming: FileNaming, next: u64, previous: Option<FileEnd>) -> Self {
         Self { disk, naming, next, current: None, previous, step: 0 }
     }
 
@@ -70,8 +66,8 @@ impl Journal {
     }
 
     /// The number of the file being written, and its length.
-    pub(crate) fn current(&self) -> Option<(u64, u64)> {
-        self.current.as_ref().map(|current| (current.number, current.written))
+    pub(crate) fn current(&self) -> Option<FileEnd> {
+        self.current.as_ref().map(|current| FileEnd { number: current.number, len: current.written })
     }
 
     /// Whether something was written and is not known to be durable.
@@ -80,7 +76,7 @@ impl Journal {
     }
 
     /// The number and durable length of the last closed file.
-    pub(crate) fn previous(&self) -> Option<(u64, u64)> {
+    pub(crate) fn previous(&self) -> Option<FileEnd> {
         self.previous
     }
 
@@ -91,14 +87,14 @@ impl Journal {
                 // This only frees unused space; the next file records where this one ends.
                 let _ = current.file.set_len(current.synced);
             }
-            self.previous = Some((current.number, current.synced));
+            self.previous = Some(FileEnd { number: current.number, len: current.synced });
         }
     }
 
     /// Starts a file whose first frame `make` builds from the previous file's number and length.
     pub(crate) fn begin_after(
         &mut self,
-        make: impl FnOnce(Option<(u64, u64)>) -> Vec<u8>,
+        make: impl FnOnce(Option<FileEnd>) -> Vec<u8>,
         at_ms: u64,
     ) -> Result<(u64, Arc<dyn DiskFile>), LogError> {
         self.end();

@@ -13,7 +13,7 @@ use super::writer::{FRAME_BYTES, Writer};
 use crate::LogError;
 use crate::codec::Input;
 use crate::disk;
-use crate::format::record::Record;
+use crate::format::record::{FileEnd, Record};
 use crate::format::responses;
 
 /// Maximum number of responses held in memory while the disk fails; beyond it only the keys are held.
@@ -47,7 +47,7 @@ impl Writer {
                         entry.sequence,
                         start,
                         frame.len() - start,
-                        entry.answer.is_some(),
+                        entry.response.is_some(),
                         entry.rank,
                     ));
                     if frame.len() > FRAME_BYTES {
@@ -62,13 +62,13 @@ impl Writer {
             };
             let at = self.write_answers_frame(frame)?;
             let mut core = self.shared.core();
-            let file = self.answers.current().map_or(0, |(number, _)| number) as u32;
+            let file = self.answers.current().map_or(0, |FileEnd { number, .. }| number) as u32;
             for (sequence, start, len, answered, rank) in places {
                 let offset = (at + (start - frame::FRAME_HEADER) as u64) as u32;
                 core.keys.place(sequence, ResponseLocation { file, offset, len: len as u32 }, answered, rank);
                 // A better response may have arrived meanwhile; it goes into the next frame.
                 let same = |entry: &responses::SavedResponse| {
-                    entry.answer.is_some() == answered && entry.rank == rank
+                    entry.response.is_some() == answered && entry.rank == rank
                 };
                 if core.unwritten_responses.get(&sequence).is_some_and(same) {
                     core.unwritten_responses.remove(&sequence);
@@ -81,7 +81,8 @@ impl Writer {
         let now_ms = self.clock.now_ms();
         let old = self.answers_since_ms < rotation_cutoff(now_ms, self.limits.remember_ms);
         let mut write = || {
-            if old || self.answers.current().is_none_or(|(_, len)| len > self.limits.answers_bytes) {
+            if old || self.answers.current().is_none_or(|FileEnd { len, .. }| len > self.limits.answers_bytes)
+            {
                 self.answers.sync()?;
                 let (number, _) = self.answers.begin_after(recover::answers_beginning, now_ms)?;
                 self.shared.core().keys.add_file(number as u32, EMPTY_FILE);
@@ -94,14 +95,16 @@ impl Writer {
             self.requeue_lost_keys();
             let mut core = self.shared.core();
             let excess = core.unwritten_responses.len().saturating_sub(MAX_UNWRITTEN);
-            core.unwritten_responses.values_mut().take(excess).for_each(|entry| entry.answer = None);
+            core.unwritten_responses.values_mut().take(excess).for_each(|entry| entry.response = None);
         }
         written
     }
 
     /// After a failure of the answers file: unsynced responses may be lost, but their keys are queued again.
     fn requeue_lost_keys(&mut self) {
-        let Some((file, end)) = self.answers.previous().filter(|_| self.answers.current().is_none()) else {
+        let Some(FileEnd { number: file, len: end }) =
+            self.answers.previous().filter(|_| self.answers.current().is_none())
+        else {
             return;
         };
         let mut core = self.shared.core();
@@ -121,7 +124,7 @@ impl Writer {
         } else if self.answers_since_ms < rotation_cutoff(now_ms, self.limits.remember_ms) {
             self.answers.end();
         }
-        let current = self.answers.current().map(|(number, _)| number as u32);
+        let current = self.answers.current().map(|FileEnd { number, .. }| number as u32);
         let (empty, sparse) = {
             let mut core = self.shared.core();
             let core = &mut *core;

@@ -209,7 +209,7 @@ impl FileLog {
         core.divergences = Divergences::load(&*disk);
         core.state.now_ms = clock.now_ms();
         core.restore_keys(clock.now_ms());
-        let log = Journal::new(disk.clone(), LOG, last.map_or(1, |(number, _)| number + 1), last)
+        let log = Journal::new(disk.clone(), LOG, last.map_or(1, |last| last.number + 1), last)
             .with_step((limits.segment_bytes / 16).min(4 << 20));
         let answers = Journal::new(disk.clone(), ANSWERS, next_answers, None);
         let shared = Arc::new(Shared::new(core, disk, options.max_pending_bytes, options.max_keys));

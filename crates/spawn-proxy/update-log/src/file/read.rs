@@ -11,7 +11,8 @@ use super::dead_letters;
 use super::files::LOG;
 use super::shared::{Shared, disk_error};
 use crate::disk::{self, DiskFile};
-use crate::format::record::{self, Slot};
+use crate::format::decode;
+use crate::format::record::Slot;
 use crate::{
     DeliveryState, LogError, PendingWrite, Progress, SpooledBody, Tracker, Write, WriteBody, WriteFilter,
     WriteStatus,
@@ -174,7 +175,7 @@ fn read_run(shared: &Shared, run: Vec<RecordLocation>, writes: &mut Vec<Arc<Writ
         // Copy it, so that one write held for a slow node does not pin the whole run's buffer.
         let record = Bytes::copy_from_slice(&record);
         let whole =
-            record::decode_write(&record, Sequence(place.sequence)).map_err(|error| damaged(error.0))?;
+            decode::decode_write(&record, Sequence(place.sequence)).map_err(|error| damaged(error.0))?;
         let key = whole.key();
         let body = match place.body {
             Some(spooled) => WriteBody::Spooled(spooled),

@@ -15,8 +15,8 @@ use super::spool;
 use super::state::State;
 use crate::codec::{Corrupt, Decoded, Input, put_number};
 use crate::disk::{self, Disk, DiskFile};
-use crate::format::record::{self, Record, Slot, Snapshot};
-use crate::format::responses;
+use crate::format::record::{self, FileEnd, KeyDigests, Record, Slot, Snapshot, SpoolRef};
+use crate::format::{decode, responses};
 use crate::{DeadLetter, DeliveryState, SpooledBody};
 
 /// The result of recovery.
@@ -31,7 +31,7 @@ pub(crate) struct Recovered {
     /// The dead letters that are being retried.
     pub(crate) retried: BTreeMap<(Slot, u64), RetriedDeadLetter>,
     /// Number and valid length of the last segment.
-    pub(crate) last: Option<(u64, u64)>,
+    pub(crate) last: Option<FileEnd>,
     pub(crate) next_answers: u64,
     /// Whether the log was closed cleanly, or never written to.
     pub(crate) clean: bool,
@@ -77,7 +77,7 @@ pub(crate) fn recover(disk: &Arc<dyn Disk>, remember_ms: u64) -> Result<Recovere
         disk.sync_folder(folder).map_err(|error| io_error(&**disk, "sync", folder, error))?;
     }
     let Replay { state, keys, notes, bodies, files, newest_ms, clean, outcomes, .. } = replay;
-    let bodies = bodies.into_iter().map(|(sequence, (name, len, crc))| {
+    let bodies = bodies.into_iter().map(|(sequence, SpoolRef { name, len, crc })| {
         let body = spool::kept_body(disk, &name, len, crc);
         (sequence, body)
     });
@@ -106,7 +106,7 @@ struct Replay<'a> {
     state: State,
     keys: Keys,
     notes: Notes,
-    bodies: BTreeMap<u64, (String, u64, u32)>,
+    bodies: BTreeMap<u64, SpoolRef>,
     files: HashMap<u64, Arc<dyn DiskFile>>,
     newest_ms: u64,
     clean: bool,
@@ -115,7 +115,7 @@ struct Replay<'a> {
 
 impl Replay<'_> {
     /// Replays the segments; returns the number and valid length of the last one.
-    fn segments(&mut self, numbers: &[u64]) -> Result<Option<(u64, u64)>, RecoverError> {
+    fn segments(&mut self, numbers: &[u64]) -> Result<Option<FileEnd>, RecoverError> {
         // A crash may undo the deletion of any trimmed segments, so only the last consecutive run is used.
         // Its trim shows whether an earlier segment is missing.
         let breaks = numbers.windows(2).rposition(|pair| pair[1] != pair[0] + 1);
@@ -127,7 +127,9 @@ impl Replay<'_> {
             let next = next.map(|next| Ok((*next, self.head(*next)?.previous))).transpose()?;
             let known = match next {
                 None => End::Open,
-                Some((_, Some((previous, end)))) if previous == *number => End::Exactly(end),
+                Some((_, Some(FileEnd { number: previous, len: end }))) if previous == *number => {
+                    End::Exactly(end)
+                }
                 Some((next, _)) => {
                     return Err(damaged(
                         self.disk,
@@ -149,7 +151,7 @@ impl Replay<'_> {
         }
         self.bodies = self.bodies.split_off(&self.state.first());
         self.state.take_completed();
-        Ok(Some((*last, end)))
+        Ok(Some(FileEnd { number: *last, len: end }))
     }
 
     fn remove(&self, number: u64) {
@@ -159,17 +161,21 @@ impl Replay<'_> {
 
     /// The snapshot that a segment begins with.
     fn head(&self, number: u64) -> Result<Snapshot, RecoverError> {
-        self.first_frame(LOG, number, |payload| match record::decode(&mut Input(payload))? {
+        self.first_frame(LOG, number, |payload| match decode::decode(&mut Input(payload))? {
             Record::Snapshot(found) => Ok(found),
             _ => Err(Corrupt("the file does not begin with a snapshot")),
         })
     }
 
     /// The previous answers file's number and length, as recorded in this one.
-    fn answers_before(&self, number: u64) -> Result<Option<(u64, u64)>, RecoverError> {
+    fn answers_before(&self, number: u64) -> Result<Option<FileEnd>, RecoverError> {
         self.first_frame(ANSWERS, number, |payload| {
             let mut input = Input(payload);
-            if input.is_empty() { Ok(None) } else { Ok(Some((input.number()?, input.number()?))) }
+            if input.is_empty() {
+                Ok(None)
+            } else {
+                Ok(Some(FileEnd { number: input.number()?, len: input.number()? }))
+            }
         })
     }
 
@@ -226,7 +232,7 @@ impl Replay<'_> {
         self.clean = false;
         let mut input = Input(frame.payload);
         if let Some(first) = begins {
-            let Record::Snapshot(snapshot) = record::decode(&mut input)? else {
+            let Record::Snapshot(snapshot) = decode::decode(&mut input)? else {
                 return Err(Corrupt("the file does not begin with a snapshot"));
             };
             if first {
@@ -239,7 +245,7 @@ impl Replay<'_> {
         self.state.now_ms = frame.at_ms;
         while !input.is_empty() {
             let at = frame.payload_at + (frame.payload.len() - input.0.len()) as u64;
-            let record = record::decode(&mut input)?;
+            let record = decode::decode(&mut input)?;
             self.clean = record == Record::Closed;
             match record {
                 Record::Append(append) => {
@@ -256,7 +262,7 @@ impl Replay<'_> {
 
     fn remember(&mut self, append: record::Append, at_ms: u64) {
         let sequence = append.sequence;
-        if let Some((scope, body)) = append.key {
+        if let Some(KeyDigests { scope, body }) = append.key {
             self.keys.insert(scope, Key::new(sequence, body, at_ms));
         }
         if let Some(spooled) = append.spooled {
@@ -266,11 +272,11 @@ impl Replay<'_> {
 
     /// Makes the recovered data durable by rewriting it: a killed process may have left it only in the page
     /// cache, and after a failed sync even marked as clean.
-    fn confirm(&self, log: Option<(u64, u64)>, answers: Option<u64>) -> Result<(), RecoverError> {
+    fn confirm(&self, log: Option<FileEnd>, answers: Option<u64>) -> Result<(), RecoverError> {
         if self.clean {
             return Ok(());
         }
-        let log = log.map(|(number, end)| (LOG.name(number), end as usize));
+        let log = log.map(|FileEnd { number, len: end }| (LOG.name(number), end as usize));
         let answers = answers.map(|number| (ANSWERS.name(number), usize::MAX));
         for (name, end) in log.into_iter().chain(answers) {
             let bytes = read_file(self.disk, &name)?;
@@ -361,7 +367,7 @@ impl Replay<'_> {
             let head = file_head(self.disk, ANSWERS, *number, &bytes)?;
             let end =
                 match numbers.get(index + 1).map(|next| self.answers_before(*next)).transpose()?.flatten() {
-                    Some((previous, end)) if previous == *number => End::Exactly(end),
+                    Some(FileEnd { number: previous, len: end }) if previous == *number => End::Exactly(end),
                     _ => End::Open,
                 };
             let (keys, newest) = (&mut self.keys, &mut self.newest_ms);
@@ -379,8 +385,8 @@ impl Replay<'_> {
                     let entry = responses::decode(&mut input)?;
                     let len = (before - input.0.len()) as u32;
                     let place = ResponseLocation { file: *number as u32, offset: offset as u32, len };
-                    let responses::SavedResponse { scope, body, sequence, at_ms, rank, answer } = entry;
-                    let answered = answer.is_some();
+                    let responses::SavedResponse { scope, body, sequence, at_ms, rank, response } = entry;
+                    let answered = response.is_some();
                     keys.insert(scope, Key { sequence, body, at_ms, place: Some(place), answered, rank });
                 }
                 Ok(())
@@ -392,9 +398,9 @@ impl Replay<'_> {
 }
 
 /// The first frame of an answers file: number and valid length of the previous file.
-pub(crate) fn answers_beginning(previous: Option<(u64, u64)>) -> Vec<u8> {
+pub(crate) fn answers_beginning(previous: Option<FileEnd>) -> Vec<u8> {
     let mut frame = frame::begin();
-    if let Some((number, end)) = previous {
+    if let Some(FileEnd { number, len: end }) = previous {
         put_number(&mut frame, number);
         put_number(&mut frame, end);
     }

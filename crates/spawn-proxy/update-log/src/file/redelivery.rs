@@ -10,7 +10,7 @@ use common::queue::Sequence;
 use super::core::Core;
 use super::dead_letters::{self, RetriedDeadLetter, StoredDeadLetter};
 use super::shared::{Shared, disk_error};
-use crate::format::record::Slot;
+use crate::format::record::{DeliveryKey, Slot};
 use crate::{DeadLetter, DeliveryState, FailedAttempt, LogError, NodeQueue, Progress, RetryResult};
 
 /// Interval for checking whether a dead letter is written.
@@ -33,7 +33,7 @@ impl Core {
     /// The slot of a node's dead letter that is being retried.
     pub(crate) fn retried_slot(&self, node: &NodeId, sequence: u64) -> Option<Slot> {
         let mut tried = self.retried.keys().filter(|(_, retried)| *retried == sequence);
-        let own = |key: &&(Slot, u64)| {
+        let own = |key: &&DeliveryKey| {
             self.dead_letters.get(*key).is_some_and(|dead| self.dead_letter_node(key.0, dead) == node)
         };
         tried.find(own).map(|(slot, _)| *slot)
@@ -42,7 +42,7 @@ impl Core {
     /// Whether a node has a dead letter that is not yet written to disk.
     pub(crate) fn has_unwritten_dead_letter(&self, node: &NodeId) -> bool {
         let own = self.state.slot(node);
-        let of_node = |(slot, sequence): &(Slot, u64)| {
+        let of_node = |(slot, sequence): &DeliveryKey| {
             own == Some(*slot) || self.retried_slot(node, *sequence) == Some(*slot)
         };
         self.pending_dead_letters.keys().any(of_node)
@@ -50,7 +50,7 @@ impl Core {
 
     /// A node's dead letters that are being retried, by sequence.
     pub(crate) fn retried_of(&self, node: &NodeId) -> Vec<(u64, Slot, RetriedDeadLetter)> {
-        let own = |(slot, sequence): &(Slot, u64)| {
+        let own = |(slot, sequence): &DeliveryKey| {
             self.dead_letters
                 .get(&(*slot, *sequence))
                 .is_some_and(|letter| self.dead_letter_node(*slot, letter) == node)
@@ -99,7 +99,7 @@ impl Core {
 /// Rewrites a dead letter after `change`, then updates the state in memory. False when there is none.
 fn rewrite(
     shared: &Shared,
-    (slot, sequence): (Slot, u64),
+    (slot, sequence): DeliveryKey,
     change: impl FnOnce(&mut StoredDeadLetter),
     apply: impl FnOnce(&mut Core, &StoredDeadLetter),
 ) -> Result<bool, LogError> {
@@ -186,7 +186,7 @@ pub(crate) async fn overtake(
     .await
 }
 
-fn set_overtaken(shared: &Shared, key: (Slot, u64), by: Sequence) -> Result<(), LogError> {
+fn set_overtaken(shared: &Shared, key: DeliveryKey, by: Sequence) -> Result<(), LogError> {
     rewrite(
         shared,
         key,
@@ -203,7 +203,7 @@ fn set_overtaken(shared: &Shared, key: (Slot, u64), by: Sequence) -> Result<(), 
 /// Before a node whose queue starts at `since` is renamed to `name`: marks that name's earlier dead letters
 /// as overtaken, because the node's data may include later writes.
 pub(crate) fn overtake_earlier(shared: &Shared, name: &NodeId, since: u64) -> Result<(), LogError> {
-    let earlier: Vec<(Slot, u64)> = {
+    let earlier: Vec<DeliveryKey> = {
         let core = shared.core();
         let fresh = core.dead_letters.iter().filter(|((slot, at), letter)| {
             *at < since && letter.overtaken.is_none() && core.dead_letter_node(*slot, letter) == name
@@ -217,7 +217,7 @@ pub(crate) fn overtake_earlier(shared: &Shared, name: &NodeId, since: u64) -> Re
 pub(crate) async fn failed(
     shared: Arc<Shared>,
     node: NodeId,
-    (slot, sequence): (Slot, u64),
+    (slot, sequence): DeliveryKey,
     failure: FailedAttempt,
 ) -> Result<(), LogError> {
     let FailedAttempt { attempt, failures, status, error, .. } = failure;
@@ -270,7 +270,7 @@ pub(crate) fn prepare_rename(shared: &Shared, node: &NodeId, slot: Slot) -> Resu
 }
 
 /// Deletes dead letters; false if there are none. Deleted ones are unlisted even if others cannot be removed.
-pub(crate) fn drop_dead_letters(shared: &Shared, letters: &[(Slot, u64)]) -> Result<bool, LogError> {
+pub(crate) fn drop_dead_letters(shared: &Shared, letters: &[DeliveryKey]) -> Result<bool, LogError> {
     let _files_locked = shared.lock_dead_letter_files();
     let (gone, removed) = dead_letters::remove(&*shared.disk, letters);
     let (mut core, mut found) = (shared.core(), false);

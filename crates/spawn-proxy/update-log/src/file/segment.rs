@@ -109,7 +109,7 @@ impl Segment {
         self.entries.push(WriteEntry { offset, len, received, needed, delete, rejected: false });
         self.open += u32::from(needed > 0);
         self.last_needed_ms = at_ms;
-        self.spooled += append.spooled.as_ref().map_or(0, |spooled| spooled.1);
+        self.spooled += append.spooled_len();
     }
 
     /// When a write of this segment was received.

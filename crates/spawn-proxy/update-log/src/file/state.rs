@@ -9,7 +9,9 @@ use common::queue::{Cursor, Sequence};
 
 use super::segment::Segment;
 use crate::codec::{Corrupt, Decoded};
-use crate::format::record::{Append, Record, Slot, Snapshot};
+use crate::format::record::{
+    Append, CloneSource, CloneTarget, FileEnd, ParkedNode, Record, Slot, Snapshot, SubscribedNode,
+};
 use crate::{DeliveryState, FailedAttempt, Progress};
 
 /// Number of error texts kept; those of the oldest writes are dropped.
@@ -26,8 +28,8 @@ pub(crate) struct Node {
     pub(crate) until: Option<u64>,
     /// It gets nothing for now, but is still subscribed.
     pub(crate) parked: bool,
-    /// If it is a clone target: the source's slot and the start time.
-    pub(crate) source: Option<(Slot, u64)>,
+    /// If it is a clone target: where its data comes from.
+    pub(crate) source: Option<CloneSource>,
     /// The range of sequences that rewinds have covered; the end is exclusive.
     pub(crate) rewound: (u64, u64),
     /// Which writes it has finished.
@@ -94,18 +96,18 @@ impl State {
             references: BTreeMap::new(),
             boot: String::new(),
         };
-        for (slot, name, since) in &snapshot.nodes {
+        for SubscribedNode { slot, name, since } in &snapshot.nodes {
             state.insert(*slot, name, *since)?;
         }
-        for (slot, until) in &snapshot.parked {
+        for ParkedNode { slot, until } in &snapshot.parked {
             let node =
                 state.nodes.get_mut(slot).ok_or(Corrupt("the snapshot lists an unknown node as parked"))?;
             (node.until, node.parked) = (Some(*until), true);
         }
-        for (slot, from, at_ms) in &snapshot.clones {
+        for CloneTarget { slot, source } in &snapshot.clones {
             let node =
                 state.nodes.get_mut(slot).ok_or(Corrupt("the snapshot lists an unknown node as a clone"))?;
-            node.source = Some((*from, *at_ms));
+            node.source = Some(*source);
         }
         Ok(state)
     }
@@ -125,11 +127,13 @@ impl State {
     }
 
     /// The snapshot for a segment that begins now.
-    pub(crate) fn snapshot(&self, previous: Option<(u64, u64)>) -> Snapshot {
+    pub(crate) fn snapshot(&self, previous: Option<FileEnd>) -> Snapshot {
         let known = || self.nodes.iter().filter(|(_, node)| node.until.is_none() || node.parked);
-        let parked =
-            known().filter(|(_, node)| node.parked).filter_map(|(slot, node)| Some((*slot, node.until?)));
-        let clones = known().filter_map(|(slot, node)| node.source.map(|(from, at_ms)| (*slot, from, at_ms)));
+        let parked = known()
+            .filter(|(_, node)| node.parked)
+            .filter_map(|(slot, node)| Some(ParkedNode { slot: *slot, until: node.until? }));
+        let clones =
+            known().filter_map(|(slot, node)| node.source.map(|source| CloneTarget { slot: *slot, source }));
         Snapshot {
             parked: parked.collect(),
             clones: clones.collect(),
@@ -137,7 +141,13 @@ impl State {
             next_slot: self.next_slot,
             trim: self.trim,
             previous,
-            nodes: known().map(|(slot, node)| (*slot, node.name.to_string(), node.since)).collect(),
+            nodes: known()
+                .map(|(slot, node)| SubscribedNode {
+                    slot: *slot,
+                    name: node.name.to_string(),
+                    since: node.since,
+                })
+                .collect(),
         }
     }
 
@@ -181,7 +191,7 @@ impl State {
             Record::Park { slot } => self.park(slot),
             Record::Clone { slot, from, at_ms } => {
                 if let Some(node) = self.nodes.get_mut(&slot) {
-                    node.source = from.map(|from| (from, at_ms));
+                    node.source = from.map(|from| CloneSource { slot: from, begun_ms: at_ms });
                 }
             }
             Record::Trim { segment } => self.trim = self.trim.max(segment),
@@ -211,9 +221,9 @@ impl State {
             return Err(Corrupt("write sequences are not consecutive"));
         }
         segment.append(append, offset, live, at_ms);
-        let size = size(append);
-        if let Some((_, len, _)) = &append.spooled {
-            self.spooled.insert(append.sequence, *len);
+        let size = append.size();
+        if let Some(spooled) = &append.spooled {
+            self.spooled.insert(append.sequence, spooled.len);
         }
         for node in self.nodes.values_mut().filter(|node| node.until.is_none()) {
             node.pending += 1;
@@ -416,11 +426,6 @@ impl State {
             self.errors.pop_first();
         }
     }
-}
-
-/// A write's size: its record plus a spooled body.
-pub(crate) fn size(append: &Append) -> u64 {
-    u64::from(append.len) + append.spooled.as_ref().map_or(0, |spooled| spooled.1)
 }
 
 fn pending(progress: &Progress) -> bool {

@@ -17,7 +17,7 @@ use super::pages::Pages;
 use super::shared::Shared;
 use crate::disk::DiskFile;
 use crate::format::encode;
-use crate::format::record::Record;
+use crate::format::record::{FileEnd, Record};
 use crate::{LogError, WriteBody};
 
 /// A frame is closed when it has grown to this.
@@ -334,7 +334,7 @@ impl Writer {
     fn reply(&mut self, batch: Batch, written: Result<(u64, u64), LogError>) {
         match written {
             Ok((payload_at, at_ms)) => {
-                let len = self.log.current().map(|(_, len)| len);
+                let len = self.log.current().map(|FileEnd { len, .. }| len);
                 batch.commit(&self.shared, payload_at, at_ms, len);
             }
             Err(error) => {
@@ -380,7 +380,7 @@ impl Writer {
     }
 
     fn try_write(&mut self, frame: &mut [u8], outcomes: &[Record], durable: bool) -> Result<u64, LogError> {
-        if self.log.current().is_none_or(|(_, len)| len >= self.limits.segment_bytes) {
+        if self.log.current().is_none_or(|FileEnd { len, .. }| len >= self.limits.segment_bytes) {
             self.sync_log()?;
             self.begin_segment(Vec::new())?;
         }
@@ -415,7 +415,7 @@ impl Writer {
         let mut core = self.shared.core();
         core.files.insert(number, file);
         core.state.begin_segment(number);
-        if let (Some(segment), Some((_, len))) = (core.state.last_segment(), self.log.current()) {
+        if let (Some(segment), Some(FileEnd { len, .. })) = (core.state.last_segment(), self.log.current()) {
             segment.len = len;
         }
         if let Err(error) = records.into_iter().try_for_each(|record| core.state.apply(record)) {
@@ -444,7 +444,7 @@ impl Writer {
             tracing::error!(error = error.0, "cannot apply a record that was just written: this is a bug");
         }
         core.clean_up_completed();
-        if let (Some(segment), Some((_, len))) = (core.state.last_segment(), self.log.current()) {
+        if let (Some(segment), Some(FileEnd { len, .. })) = (core.state.last_segment(), self.log.current()) {
             segment.len = len;
         }
     }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http::StatusCode;
 
+use super::decode::headers;
 use super::encode::put_headers;
-use super::record::headers;
 use crate::codec::{Corrupt, Decoded, Input, put_bytes, put_number};
 use crate::{Digest, ResponseBody, WriteResponse};
 
@@ -14,6 +14,9 @@ use crate::{Digest, ResponseBody, WriteResponse};
 pub(crate) const MAX_RESPONSE_BODY: usize = 64 * 1024;
 /// Responses with larger headers are not stored.
 const MAX_RESPONSE_HEADERS: usize = 64 * 1024;
+
+/// The length and the checksum of an entry, four bytes each.
+const ENTRY_HEADER: usize = 8;
 
 /// An idempotency key and its response, stored separately so that they outlive the write.
 #[derive(Debug, Clone)]
@@ -29,7 +32,7 @@ pub(crate) struct SavedResponse {
     /// Whether a repeated request gets this response.
     pub(crate) rank: Rank,
     /// The response, if it is stored.
-    pub(crate) answer: Option<Arc<WriteResponse>>,
+    pub(crate) response: Option<Arc<WriteResponse>>,
 }
 
 /// What a repeated request gets.
@@ -44,31 +47,36 @@ pub(crate) enum Rank {
 }
 
 /// Whether a response is complete and small enough to store.
-pub(crate) fn is_storable(answer: &WriteResponse) -> bool {
-    let headers: usize = answer.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
-    let ResponseBody::Whole(body) = &answer.body else { return false };
+pub(crate) fn is_storable(response: &WriteResponse) -> bool {
+    let headers: usize = response.headers.iter().map(|(name, value)| name.len() + value.len()).sum();
+    let ResponseBody::Whole(body) = &response.body else { return false };
     body.len() <= MAX_RESPONSE_BODY && headers <= MAX_RESPONSE_HEADERS
 }
 
 /// Appends an entry: length, checksum, data.
 pub(crate) fn encode(out: &mut Vec<u8>, entry: &SavedResponse) {
     let start = out.len();
-    out.extend_from_slice(&[0; 8]);
+    out.extend_from_slice(&[0; ENTRY_HEADER]);
+
     out.extend_from_slice(&entry.scope);
     out.extend_from_slice(&entry.body);
     put_number(out, entry.sequence);
     put_number(out, entry.at_ms);
     out.push(entry.rank as u8);
-    match entry.answer.as_deref().map(|answer| (answer, &answer.body)) {
-        Some((answer, ResponseBody::Whole(body))) => {
-            put_number(out, answer.status.as_u16().into());
-            put_headers(out, &answer.headers);
+
+    // Status 0 stands for no response.
+    match entry.response.as_deref().map(|response| (response, &response.body)) {
+        Some((response, ResponseBody::Whole(body))) => {
+            put_number(out, response.status.as_u16().into());
+            put_headers(out, &response.headers);
             put_bytes(out, body);
         }
         _ => put_number(out, 0),
     }
-    let data = start + 8;
-    let (len, crc) = ((out.len() - data) as u32, crc32c::crc32c(&out[data..]));
+
+    let data = start + ENTRY_HEADER;
+    let len = (out.len() - data) as u32;
+    let crc = crc32c::crc32c(&out[data..]);
     out[start..start + 4].copy_from_slice(&len.to_le_bytes());
     out[start + 4..data].copy_from_slice(&crc.to_le_bytes());
 }
@@ -81,16 +89,20 @@ pub(crate) fn decode(input: &mut Input<'_>) -> Decoded<SavedResponse> {
     if crc != crc32c::crc32c(data) {
         return Err(Corrupt("checksum mismatch in a stored answer"));
     }
+
     let mut data = Input(data);
-    let (scope, body) = (data.array()?, data.array()?);
-    let (sequence, at_ms) = (data.number()?, data.number()?);
+    let scope = data.array()?;
+    let body = data.array()?;
+    let sequence = data.number()?;
+    let at_ms = data.number()?;
     let rank = match data.byte()? {
         0 => Rank::Interim,
         1 => Rank::Final,
         2 => Rank::Void,
         _ => return Err(Corrupt("an answer has an unknown rank")),
     };
-    let answer = match data.small::<u16>()? {
+
+    let response = match data.small::<u16>()? {
         0 => None,
         status => {
             let status = StatusCode::from_u16(status).map_err(|_| Corrupt("invalid status code"))?;
@@ -99,5 +111,5 @@ pub(crate) fn decode(input: &mut Input<'_>) -> Decoded<SavedResponse> {
             Some(Arc::new(WriteResponse { status, headers, body }))
         }
     };
-    Ok(SavedResponse { scope, body, sequence, at_ms, rank, answer })
+    Ok(SavedResponse { scope, body, sequence, at_ms, rank, response })
 }

@@ -69,7 +69,7 @@ impl FileLog {
             StoredResponse::At(place) => {
                 let shared = self.shared.clone();
                 let entry = threads::blocking(move || maintenance::read_response(&shared, place)).await?;
-                entry.answer.filter(|_| entry.sequence == sequence.0)
+                entry.response.filter(|_| entry.sequence == sequence.0)
             }
         }
     }

@@ -122,7 +122,7 @@ impl Copier<'_> {
                     sequence: sequence?,
                     at_ms: at_ms?,
                     rank: if last == Some(1) { Rank::Final } else { Rank::Interim },
-                    answer: saved.and_then(|saved| saved.answer),
+                    response: saved.and_then(|saved| saved.response),
                 })
             };
             let count = scopes.len();

@@ -6,7 +6,7 @@ use std::ops::Range;
 use super::Attempt;
 use super::decode::Packed;
 use crate::file::import::Subscription;
-use crate::format::record::Slot;
+use crate::format::record::{CloneSource, Slot};
 use crate::redis::options::StoreError;
 use crate::{DeliveryState, Progress};
 
@@ -78,7 +78,10 @@ impl OldNode {
             since: fields.get("since")?,
             until: fields.get("until").or_else(|| fields.get("parked")),
             is_removed: fields.get::<u64>("until").is_some(),
-            source: fields.get("source").zip(fields.get("source_at")),
+            source: fields
+                .get("source")
+                .zip(fields.get("source_at"))
+                .map(|(slot, begun_ms)| CloneSource { slot, begun_ms }),
         };
         let mut resyncing = 0..0;
         for request in requests.values() {
