@@ -66,12 +66,32 @@ const RESERVE_SHARE: u64 = 20;
 
 /// Replaces a file in the root, durably and in one step.
 pub(crate) fn replace(disk: &dyn Disk, name: &str, bytes: &[u8]) -> io::Result<()> {
-    let new = format!("{name}.new");
-    let file = disk.create(&new)?;
+    create_durably(disk, "", name, bytes).map(drop)
+}
+
+/// Creates or replaces the file `name`, which is in `folder` and includes it.
+///
+/// The content is synced before the rename, so a crash leaves the old file or the whole new one under that name. It
+/// may also leave a file with the [unfinished name](unfinished_name).
+pub(crate) fn create_durably(
+    disk: &dyn Disk,
+    folder: &str,
+    name: &str,
+    bytes: &[u8],
+) -> io::Result<Arc<dyn DiskFile>> {
+    let unfinished = unfinished_name(name);
+    let file = disk.create(&unfinished)?;
     write_all(&*file, bytes, 0)?;
     file.sync()?;
-    disk.rename(&new, name)?;
-    disk.sync_folder("")
+
+    disk.rename(&unfinished, name)?;
+    disk.sync_folder(folder)?;
+    Ok(file)
+}
+
+/// The name of a file until its content is durable.
+pub(crate) fn unfinished_name(name: &str) -> String {
+    format!("{name}.new")
 }
 
 /// Writes all of `bytes` at `offset`.

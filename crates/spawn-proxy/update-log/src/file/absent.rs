@@ -11,7 +11,7 @@ use common::node::NodeId;
 use super::core::Core;
 use super::frame;
 use super::state::State;
-use super::writer::Writer;
+use super::writer::{SyncMode, Writer};
 use crate::codec::{Input, put_number};
 use crate::format::encode;
 use crate::format::record::{NoteChange, Slot};
@@ -237,7 +237,7 @@ impl Writer {
 
         let mut frame = frame::begin();
         records.iter().for_each(|record| encode::encode(&mut frame, record));
-        let written = self.write(&mut frame, records, true);
+        let written = self.write(&mut frame, records, SyncMode::Now);
 
         let mut core = self.shared.core();
         if written.is_err() {

@@ -332,9 +332,9 @@ impl Core {
     ) -> (Option<StoredResponse>, Option<Arc<Tracker>>) {
         let open = self.state.is_open(sequence);
         let (answer, rank) = match self.unwritten_responses.get(&sequence) {
-            Some(entry) => (entry.response.clone().map(StoredResponse::Here), entry.rank),
+            Some(entry) => (entry.response.clone().map(StoredResponse::InMemory), entry.rank),
             None => self.keys.of(sequence).map_or((None, Rank::Interim), |(_, key)| {
-                (key.place.filter(|_| key.answered).map(StoredResponse::At), key.rank)
+                (key.place.filter(|_| key.answered).map(StoredResponse::OnDisk), key.rank)
             }),
         };
         if rank == Rank::Final || !open {

@@ -20,14 +20,14 @@ impl Writer {
             if let Err(error) = dead_letters::write(&*self.shared.disk, slot, &letter, &write, None) {
                 let error =
                     disk_error(&*self.shared.disk, "write", &dead_letters::name(slot, sequence), error);
-                if self.dead_letters_at.replace(Instant::now() + MAINTENANCE_INTERVAL).is_none() {
+                if self.retry_dead_letters_at.replace(Instant::now() + MAINTENANCE_INTERVAL).is_none() {
                     tracing::error!(%error, "a dead letter cannot be written");
                 }
                 return Err(error);
             }
             self.shared.core().dead_letter_written(slot, sequence, letter);
         }
-        self.dead_letters_at = None;
+        self.retry_dead_letters_at = None;
         self.remove_obsolete_dead_letters();
         Ok(())
     }

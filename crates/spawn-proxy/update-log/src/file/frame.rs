@@ -4,6 +4,8 @@
 //! follow. The salt goes into every checksum, so that nothing a client sends can look like a frame.
 
 use crate::codec::{Corrupt, Input};
+use crate::format::encode;
+use crate::format::record::Record;
 
 /// The format version of every file written. Version 1 did not record which writes were unanswered,
 /// version 2 had no records for judging, and version 3 kept all notes in one file.
@@ -84,6 +86,15 @@ pub(crate) struct Frame<'a> {
 /// Starts a frame with space for its header, which [`seal`] fills in once the payload is appended.
 pub(crate) fn begin() -> Vec<u8> {
     vec![0; FRAME_HEADER]
+}
+
+/// Starts a frame with these records.
+pub(crate) fn of<'a>(records: impl IntoIterator<Item = &'a Record>) -> Vec<u8> {
+    let mut frame = begin();
+    for record in records {
+        encode::encode(&mut frame, record);
+    }
+    frame
 }
 
 /// Fills in the header of a frame from [`begin`]. `synced_to` is the file's durable length before this write.

@@ -1,4 +1,6 @@
-//! The writer's request queue, in order and bounded.
+//! The requests to the writer, and their queue.
+//!
+//! The writer gets them in the order in which they came. The queue is bounded, so callers wait when the disk is slow.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -14,26 +16,31 @@ use crate::{
     WriteResponse,
 };
 
+/// What a request other than an append counts for, in bytes of a frame.
+const SMALL_REQUEST_BYTES: usize = 64;
+
 /// The reply channel of a request.
 pub(crate) type Reply<T> = oneshot::Sender<T>;
 
 /// The result of an append.
 pub(crate) enum AppendOutcome {
     New { sequence: Sequence, tracker: Arc<Tracker> },
-    Known { sequence: Sequence, answer: Option<StoredResponse>, tracker: Option<Arc<Tracker>> },
+    Known { sequence: Sequence, response: Option<StoredResponse>, tracker: Option<Arc<Tracker>> },
     KeyReused { sequence: Sequence },
 }
 
+/// The response that a repeated request gets.
 #[derive(Clone)]
 pub(crate) enum StoredResponse {
-    Here(Arc<WriteResponse>),
-    At(ResponseLocation),
+    InMemory(Arc<WriteResponse>),
+    OnDisk(ResponseLocation),
 }
 
-/// A request to the writer.
+/// A request to the writer. The method of [`FileLog`](super::FileLog) that sends it says what it does.
 pub(crate) enum Command {
     Append {
         write: NewWrite,
+        /// Its record without the sequence, encoded by the caller to spare the writer's thread.
         encoded: Vec<u8>,
         reply: Reply<Result<AppendOutcome, AppendError>>,
     },
@@ -43,7 +50,7 @@ pub(crate) enum Command {
         failure: FailedAttempt,
         reply: Reply<Result<(), LogError>>,
     },
-    /// Makes all earlier outcomes durable.
+    /// Makes all earlier records durable.
     Flush {
         reply: Reply<Result<(), LogError>>,
     },
@@ -106,18 +113,46 @@ impl Command {
         !matches!(self, Self::Append { .. } | Self::Failed { .. } | Self::Flush { .. })
     }
 
-    fn weight(&self) -> usize {
-        if let Self::Append { encoded, .. } = self { encoded.len() } else { 64 }
+    /// About how much it adds to a frame.
+    fn bytes(&self) -> usize {
+        if let Self::Append { encoded, .. } = self { encoded.len() } else { SMALL_REQUEST_BYTES }
     }
 }
 
 #[derive(Default)]
 struct Queue {
     commands: VecDeque<Command>,
+    /// The writer is to look for work although no request has come.
     woken: bool,
     stopped: bool,
     /// The writer is waiting; only then is a wake-up worth its system call.
     asleep: bool,
+}
+
+impl Queue {
+    fn is_idle(&self) -> bool {
+        self.commands.is_empty() && !self.woken && !self.stopped
+    }
+
+    /// Takes one request that must run alone, or others until they have reached `max_bytes`.
+    fn take_batch(&mut self, max_bytes: usize) -> Vec<Command> {
+        let mut batch = Vec::new();
+        let mut bytes = 0;
+
+        while let Some(next) = self.commands.front() {
+            let must_run_alone = next.must_run_alone();
+            if !batch.is_empty() && (must_run_alone || bytes >= max_bytes) {
+                break;
+            }
+
+            bytes += next.bytes();
+            batch.extend(self.commands.pop_front());
+            if must_run_alone {
+                break;
+            }
+        }
+        batch
+    }
 }
 
 /// The queue of requests to the writer.
@@ -147,9 +182,11 @@ impl Inbox {
         if queue.stopped {
             return false;
         }
+
+        // `take` gives the permit back.
         permit.forget();
         queue.commands.push_back(command);
-        self.rouse(queue);
+        self.unlock_and_notify(queue);
         true
     }
 
@@ -157,10 +194,10 @@ impl Inbox {
     pub(crate) fn wake(&self) {
         let mut queue = self.lock();
         queue.woken = true;
-        self.rouse(queue);
+        self.unlock_and_notify(queue);
     }
 
-    fn rouse(&self, queue: MutexGuard<'_, Queue>) {
+    fn unlock_and_notify(&self, queue: MutexGuard<'_, Queue>) {
         let asleep = queue.asleep;
         drop(queue);
         if asleep {
@@ -178,32 +215,26 @@ impl Inbox {
         self.ready.notify_one();
     }
 
-    /// Waits for a request, a [`wake`](Self::wake) or the timeout `wait`, then takes the requests that can be
-    /// written together, up to `weight` bytes.
-    pub(crate) fn take(&self, wait: Option<Duration>, weight: usize) -> Work {
+    /// Waits for a request, a [`wake`](Self::wake) or the `timeout`. Then takes the requests that can be written
+    /// together, up to about `max_bytes`.
+    pub(crate) fn take(&self, timeout: Option<Duration>, max_bytes: usize) -> Work {
         let mut queue = self.lock();
-        let idle = |queue: &mut Queue| queue.commands.is_empty() && !queue.woken && !queue.stopped;
+        let is_idle = |queue: &mut Queue| queue.is_idle();
+
         queue.asleep = true;
-        queue = match wait {
-            None => self.ready.wait_while(queue, idle).unwrap_or_else(PoisonError::into_inner),
-            Some(wait) => {
-                self.ready.wait_timeout_while(queue, wait, idle).unwrap_or_else(PoisonError::into_inner).0
+        queue = match timeout {
+            None => self.ready.wait_while(queue, is_idle).unwrap_or_else(PoisonError::into_inner),
+            Some(timeout) => {
+                self.ready
+                    .wait_timeout_while(queue, timeout, is_idle)
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .0
             }
         };
         queue.asleep = false;
         queue.woken = false;
-        let (mut commands, mut taken) = (Vec::new(), 0);
-        while let Some(next) = queue.commands.front() {
-            if !commands.is_empty() && (next.must_run_alone() || taken >= weight) {
-                break;
-            }
-            let alone = next.must_run_alone();
-            taken += next.weight();
-            commands.extend(queue.commands.pop_front());
-            if alone {
-                break;
-            }
-        }
+
+        let commands = queue.take_batch(max_bytes);
         self.capacity.add_permits(commands.len());
         Work { commands, stopped: queue.stopped }
     }

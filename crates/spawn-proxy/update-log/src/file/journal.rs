@@ -1,4 +1,8 @@
-//! Appends frames to numbered files. A file is abandoned after any failed write or sync.
+//! Appends frames to numbered files.
+//!
+//! **A file that has its final name begins with a durable frame, and is never written again after a failed sync.**
+//! A failed [`write`](Journal::write) abandons the file too. The owner records in the first frame of the next file
+//! where the [previous](Journal::previous) one ends, so recovery ignores whatever follows there.
 
 use std::hash::{BuildHasher, RandomState};
 use std::io;
@@ -6,7 +10,7 @@ use std::sync::Arc;
 
 use super::frame::{self, FILE_HEADER, FRAME_HEADER, FileHead, Kind};
 use crate::LogError;
-use crate::disk::{Disk, DiskFile, write_all};
+use crate::disk::{self, Disk, DiskFile, write_all};
 use crate::format::record::FileEnd;
 
 /// The folder, extension and magic bytes of one kind of file.
@@ -37,16 +41,50 @@ struct OpenFile {
     file: Arc<dyn DiskFile>,
     number: u64,
     salt: u64,
+    /// Where the next frame goes.
     written: u64,
+    /// The length that is known to be durable.
     synced: u64,
-    /// Preallocated length; `u64::MAX` if unknown.
+    /// Preallocated length, or [`UNKNOWN_LEN`].
     allocated: u64,
+}
+
+/// The allocated length after preallocation has failed. No frame ends beyond it, so it is not tried again.
+const UNKNOWN_LEN: u64 = u64::MAX;
+
+impl OpenFile {
+    /// Makes sure that the file reaches to `end`, and then adds `step` bytes to spare.
+    fn preallocate(&mut self, end: u64, step: u64) {
+        if step == 0 || end <= self.allocated {
+            return;
+        }
+
+        // If this fails, the write itself shows whether there is space.
+        let more = end - self.allocated + step;
+        self.allocated = match self.file.allocate(self.allocated, more) {
+            Ok(()) => self.allocated + more,
+            Err(_) => UNKNOWN_LEN,
+        };
+    }
+
+    fn truncate_durably(&self, len: u64) -> io::Result<()> {
+        self.file.set_len(len)?;
+        self.file.sync()
+    }
+}
+
+/// The operation whose failure ends a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Failed {
+    Write,
+    Sync,
 }
 
 /// Writes frames.
 pub(crate) struct Journal {
     disk: Arc<dyn Disk>,
     naming: FileNaming,
+    /// The number of the next file.
     next: u64,
     current: Option<OpenFile>,
     previous: Option<FileEnd>,
@@ -83,7 +121,7 @@ impl Journal {
     /// Closes the current file, abandoning anything that is not yet durable.
     pub(crate) fn end(&mut self) {
         if let Some(current) = self.current.take() {
-            if current.allocated != u64::MAX && current.allocated > current.synced {
+            if current.allocated != UNKNOWN_LEN && current.allocated > current.synced {
                 // This only frees unused space; the next file records where this one ends.
                 let _ = current.file.set_len(current.synced);
             }
@@ -108,59 +146,51 @@ impl Journal {
         at_ms: u64,
     ) -> Result<(u64, Arc<dyn DiskFile>), LogError> {
         self.end();
-        let (number, salt) = (self.next, random());
-        let name = self.naming.name(number);
-        let new = format!("{name}.new");
+
+        let number = self.next;
+        let salt = random();
         let mut bytes = frame::file_header(self.naming.kind, FileHead { number, salt }).to_vec();
         frame::seal(&mut frame, salt, 0, at_ms);
         bytes.extend_from_slice(&frame);
-        let make = || -> io::Result<Arc<dyn DiskFile>> {
-            let file = self.disk.create(&new)?;
-            write_all(&*file, &bytes, 0)?;
-            file.sync()?;
-            self.disk.rename(&new, &name)?;
-            self.disk.sync_folder(self.naming.folder)?;
-            Ok(file)
-        };
-        match make() {
-            Ok(file) => {
-                let len = bytes.len() as u64;
-                self.next += 1;
-                let current =
-                    OpenFile { file: file.clone(), number, salt, written: len, synced: len, allocated: len };
-                self.current = Some(current);
-                Ok((number, file))
-            }
+
+        let name = self.naming.name(number);
+        let file = match disk::create_durably(&*self.disk, self.naming.folder, &name, &bytes) {
+            Ok(file) => file,
             Err(error) => {
                 // The next attempt uses the same number, so it overwrites any leftover.
-                let _ = self.disk.remove(&new);
-                Err(self.error("create", number, error))
+                let _ = self.disk.remove(&disk::unfinished_name(&name));
+                return Err(self.error("create", number, error));
             }
-        }
+        };
+
+        let len = bytes.len() as u64;
+        self.next += 1;
+        self.current =
+            Some(OpenFile { file: file.clone(), number, salt, written: len, synced: len, allocated: len });
+        Ok((number, file))
     }
 
     /// Writes a frame from [`frame::begin`]; returns the file offset of its payload.
     pub(crate) fn write(&mut self, frame: &mut [u8], at_ms: u64) -> Result<u64, LogError> {
-        self.try_write(frame, at_ms).ok_or(LogError::Closed)?.map_err(|error| self.abandon("write", error))
+        let written = self.try_write(frame, at_ms).ok_or(LogError::Closed)?;
+        written.map_err(|error| self.abandon(Failed::Write, error))
     }
 
     /// The same, but a failure leaves the file open, and the next frame takes this one's place. `None` if no
     /// file is open.
     pub(crate) fn try_write(&mut self, frame: &mut [u8], at_ms: u64) -> Option<io::Result<u64>> {
         let current = self.current.as_mut()?;
+        let start = current.written;
+        let end = start + frame.len() as u64;
+
         frame::seal(frame, current.salt, current.synced, at_ms);
-        let end = current.written + frame.len() as u64;
-        if self.step > 0 && end > current.allocated {
-            let more = end - current.allocated + self.step;
-            // If preallocation fails, the write itself shows whether there is space.
-            let result = current.file.allocate(current.allocated, more);
-            current.allocated = result.map_or(u64::MAX, |()| current.allocated + more);
+        current.preallocate(end, self.step);
+        if let Err(error) = write_all(&*current.file, frame, start) {
+            return Some(Err(error));
         }
-        Some(write_all(&*current.file, frame, current.written).map(|()| {
-            let payload_at = current.written + FRAME_HEADER as u64;
-            current.written += frame.len() as u64;
-            payload_at
-        }))
+
+        current.written = end;
+        Some(Ok(start + FRAME_HEADER as u64))
     }
 
     /// Makes durable what was written.
@@ -176,26 +206,34 @@ impl Journal {
 
     /// Takes the result of a sync that began when the open file had this length.
     pub(crate) fn synced(&mut self, len: u64, result: io::Result<()>) -> Result<(), LogError> {
-        result.map_err(|error| self.abandon("sync", error))?;
-        self.current.iter_mut().for_each(|current| current.synced = len);
+        result.map_err(|error| self.abandon(Failed::Sync, error))?;
+
+        if let Some(current) = &mut self.current {
+            current.synced = len;
+        }
         Ok(())
     }
 
     /// After a failed writeback the kernel may mark the page clean, so a second sync would succeed and prove
     /// nothing. The file is therefore truncated to its durable length and never written again.
-    fn abandon(&mut self, doing: &'static str, error: io::Error) -> LogError {
+    fn abandon(&mut self, failed: Failed, error: io::Error) -> LogError {
         let number = self.current.as_ref().map_or(self.next, |current| current.number);
+
         if let Some(current) = &mut self.current {
-            let cut = |len| current.file.set_len(len).and_then(|()| current.file.sync());
             // A failed write does not affect the data before it.
-            if doing == "write" && cut(current.written).is_ok() {
+            if failed == Failed::Write && current.truncate_durably(current.written).is_ok() {
                 current.synced = current.written;
             } else {
                 // Best effort: the next file records where this one ends, whatever follows.
-                let _ = cut(current.synced);
+                let _ = current.truncate_durably(current.synced);
             }
         }
         self.end();
+
+        let doing = match failed {
+            Failed::Write => "write",
+            Failed::Sync => "sync",
+        };
         self.error(doing, number, error)
     }
 

@@ -77,7 +77,7 @@ impl FileLog {
     /// delivery wait for the sync of other writes. False if it has to be the writer after all.
     fn write_on_this_thread(&self) -> bool {
         !self.shared.writer_is_busy.load(Relaxed)
-            && self.writer.lock().is_ok_and(|mut writer| writer.write_queued())
+            && self.writer.lock().is_ok_and(|mut writer| writer.write_without_sync())
     }
 }
 

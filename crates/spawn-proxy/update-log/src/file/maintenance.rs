@@ -192,8 +192,7 @@ impl Writer {
         let full = self.shared.core().state.last_segment().is_some_and(is_full);
 
         if old || full || short && self.shared.core().state.last_segment().is_some_and(finished) {
-            self.sync_log()?;
-            self.begin_segment(Vec::new())?;
+            self.roll_segment()?;
         }
         Ok(())
     }

@@ -5,7 +5,7 @@ use common::node::NodeId;
 use super::frame;
 use super::inbox::{Command, Reply};
 use super::redelivery;
-use super::writer::Writer;
+use super::writer::{SyncMode, Writer};
 use crate::format::encode;
 use crate::format::record::{Record, Slot};
 use crate::{Arrival, LogError, UnsubscribeError};
@@ -51,7 +51,7 @@ impl Writer {
             }
             Command::Close { reply } => self.close(reply),
             Command::Append { .. } | Command::Failed { .. } | Command::Flush { .. } => {
-                self.group(vec![command]);
+                self.commit_group(vec![command]);
             }
         }
     }
@@ -162,10 +162,10 @@ impl Writer {
             let outcomes = std::mem::take(&mut writer.shared.core().unwritten_records);
             let mut frame = frame::begin();
             outcomes.iter().for_each(|outcome| encode::encode(&mut frame, outcome));
-            writer.write(&mut frame, outcomes, true)?;
+            writer.write(&mut frame, outcomes, SyncMode::Now)?;
             let mut frame = frame::begin();
             encode::encode(&mut frame, &Record::Closed);
-            writer.write(&mut frame, Vec::new(), true)
+            writer.write(&mut frame, Vec::new(), SyncMode::Now)
         };
         let done = close(self).map(drop);
         if done.is_ok() {

@@ -16,7 +16,7 @@ use super::frame;
 use super::journal::Journal;
 use super::recover::{self, Recovered};
 use super::shared::Shared;
-use super::writer::{Limits, Writer};
+use super::writer::{LastExit, Limits, Writer};
 use crate::LogError;
 use crate::disk::{Disk, RealDisk};
 
@@ -215,7 +215,8 @@ impl FileLog {
         let shared = Arc::new(Shared::new(core, disk, options.max_pending_bytes, options.max_keys));
         let mut writer = Writer::new(shared.clone(), log, answers, clock, limits, options.boot);
         writer.pages = pages;
-        writer.start(last.is_some() && !clean).map_err(open_error)?;
+        let last_exit = if last.is_some() && !clean { LastExit::Unclean } else { LastExit::Clean };
+        writer.start(last_exit).map_err(open_error)?;
         let skipped = writer.skip_to(next.0).map_err(open_error)?;
         let writer = Arc::new(Mutex::new(writer));
         let own = writer.clone();

@@ -1,4 +1,6 @@
 //! State shared between the log's callers and its writer thread.
+//!
+//! A thread that needs both locks takes that of the dead-letter files first, and then the core's.
 
 use std::io;
 use std::sync::atomic::AtomicBool;
@@ -12,6 +14,9 @@ use super::inbox::Inbox;
 use crate::disk::Disk;
 use crate::{AppendError, LogError};
 
+/// Maximum number of requests that wait for the writer.
+const INBOX_CAPACITY: usize = 1024;
+
 /// The shared state of a file log.
 pub(crate) struct Shared {
     core: Mutex<Core>,
@@ -20,6 +25,7 @@ pub(crate) struct Shared {
     pub(crate) inbox: Inbox,
     /// The writer holds its lock for something that takes a sync or longer.
     pub(crate) writer_is_busy: AtomicBool,
+    /// The sequence of the next write. Readers wait for it to change.
     pub(crate) tail: watch::Sender<Sequence>,
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) max_pending_bytes: u64,
@@ -30,11 +36,10 @@ impl Shared {
     /// Wraps the recovered state, with an empty inbox.
     pub(crate) fn new(core: Core, disk: Arc<dyn Disk>, max_pending_bytes: u64, max_keys: u64) -> Self {
         let tail = watch::Sender::new(Sequence(core.state.next()));
-        let (core, dead_letter_files, inbox) = (Mutex::new(core), Mutex::new(()), Inbox::new(1024));
         Self {
-            core,
-            dead_letter_files,
-            inbox,
+            core: Mutex::new(core),
+            dead_letter_files: Mutex::new(()),
+            inbox: Inbox::new(INBOX_CAPACITY),
             writer_is_busy: AtomicBool::new(false),
             tail,
             disk,
@@ -68,6 +73,7 @@ impl Shared {
             self.inbox.wake();
             return Err(self.disk_full_error());
         }
+
         let mut core = self.core();
         let pending_bytes = core.state.pending_bytes();
         if pending_bytes.saturating_add(bytes) > self.max_pending_bytes {

@@ -5,7 +5,7 @@ use http::Method;
 use http1::Fields;
 
 use super::frame::{self, FRAME_HEADER};
-use super::writer::Writer;
+use super::writer::{SyncMode, Writer};
 use crate::format::encode::{self, WriteFields};
 use crate::format::record::{Append, Record};
 use crate::{LogError, WriteBody};
@@ -37,7 +37,7 @@ impl Writer {
                 frame.extend_from_slice(&encoded);
                 encode::encode(&mut frame, &Record::Rejected { sequence, status: 0 });
             }
-            let payload_at = self.write(&mut frame, Vec::new(), true)?;
+            let payload_at = self.write(&mut frame, Vec::new(), SyncMode::Now)?;
             for (sequence, at) in places {
                 let len = encoded.len() as u32;
                 let append = Append { sequence, received_ms, key: None, spooled: None, delete: false, len };

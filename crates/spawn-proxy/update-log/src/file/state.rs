@@ -155,6 +155,12 @@ impl State {
         self.segments.push_back(Segment::new(number, self.next));
     }
 
+    pub(crate) fn set_last_segment_len(&mut self, len: u64) {
+        if let Some(segment) = self.segments.back_mut() {
+            segment.len = len;
+        }
+    }
+
     /// Applies any record but an append, a snapshot or a note.
     pub(crate) fn apply(&mut self, record: Record) -> Decoded<()> {
         match record {

@@ -36,8 +36,8 @@ impl FileLog {
         Ok(match outcome {
             AppendOutcome::New { sequence, tracker } => Appended::New { sequence, tracker },
             AppendOutcome::KeyReused { sequence } => Appended::KeyReused { sequence },
-            AppendOutcome::Known { sequence, answer, tracker } => {
-                let answer = match answer {
+            AppendOutcome::Known { sequence, response, tracker } => {
+                let answer = match response {
                     Some(stored) => self.load_response(stored, sequence).await,
                     None => None,
                 };
@@ -65,8 +65,8 @@ impl FileLog {
 
     async fn load_response(&self, stored: StoredResponse, sequence: Sequence) -> Option<Arc<WriteResponse>> {
         match stored {
-            StoredResponse::Here(answer) => Some(answer),
-            StoredResponse::At(place) => {
+            StoredResponse::InMemory(response) => Some(response),
+            StoredResponse::OnDisk(place) => {
                 let shared = self.shared.clone();
                 let entry = threads::blocking(move || maintenance::read_response(&shared, place)).await?;
                 entry.response.filter(|_| entry.sequence == sequence.0)
