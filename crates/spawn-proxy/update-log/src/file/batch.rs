@@ -11,17 +11,14 @@ use std::time::Instant;
 use common::node::NodeId;
 use common::queue::Sequence;
 
-use super::core::{Core, clip};
+use super::core::{Core, RepeatResult, clip};
 use super::frame::{self, FRAME_HEADER};
 use super::inbox::{AppendOutcome, Command, Reply};
 use super::keys::{Key, KeyLookup};
 use super::shared::Shared;
 use crate::format::encode;
 use crate::format::record::{Append, KeyDigests, Record, Slot, SpoolRef};
-use crate::{
-    AppendError, DeliveryState, Digest, FailedAttempt, LogError, NewWrite, Tracker, Unanswered, Write,
-    WriteBody,
-};
+use crate::{AppendError, Digest, FailedAttempt, LogError, NewWrite, Tracker, Unanswered, Write, WriteBody};
 
 type AppendReply = Reply<Result<AppendOutcome, AppendError>>;
 type DoneReply = Reply<Result<(), LogError>>;
@@ -177,7 +174,7 @@ impl Batch {
             KeyLookup::Nothing => return Some(reply),
             KeyLookup::Other(sequence) => AppendOutcome::KeyReused { sequence: Sequence(sequence) },
             KeyLookup::Same(sequence) => {
-                let (response, tracker) = core.result_for_repeat(sequence);
+                let RepeatResult { response, tracker } = core.result_for_repeat(sequence);
                 AppendOutcome::Known { sequence: Sequence(sequence), response, tracker }
             }
         };
@@ -298,11 +295,7 @@ impl Batch {
         failure.error = clip(failure.error);
 
         // The write may have been discarded or rejected during the attempt.
-        if core
-            .state
-            .progress(slot, sequence)
-            .is_some_and(|progress| progress.state == DeliveryState::Pending)
-        {
+        if core.state.is_pending(slot, sequence) {
             let FailedAttempt { attempt, failures, status, error, .. } = failure.clone();
             let record = Record::Failed { slot, sequence, attempts: attempt, failures, status, error };
             encode::encode(&mut self.frame, &record);

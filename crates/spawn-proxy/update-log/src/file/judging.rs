@@ -8,46 +8,15 @@ use common::node::NodeId;
 use common::queue::Sequence;
 
 use super::FileLog;
-use super::core::Core;
+
 use super::inbox::Command;
 use super::packed::PackedMap;
 use super::state::State;
-use super::writer::MAX_UNSYNCED_RECORDS;
+
 use crate::format::record::{NoteChange, Record, Slot};
 use crate::{DeliveryState, Evidence, LogError, LogFuture, NodeOutcome, WriteResponse};
 
 impl State {
-    pub(super) fn sending(&mut self, slot: Slot, sequence: u64, sent: bool) {
-        if !sent {
-            self.announced.remove(&(slot, sequence));
-        } else if self.progress(slot, sequence).is_some_and(|own| own.state == DeliveryState::Pending) {
-            self.announced.insert((slot, sequence));
-        }
-    }
-
-    pub(super) fn change_evidence(&mut self, slot: Slot, sequence: u64, change: impl FnOnce(&mut Evidence)) {
-        let Some(mut progress) = self.progress(slot, sequence) else { return };
-        change(&mut progress.evidence);
-        self.set(slot, sequence, progress);
-    }
-
-    /// The results of the attempts in flight to these nodes will never be known.
-    pub(super) fn doubt_announced(&mut self, to: impl Fn(Slot) -> bool) {
-        let lost: Vec<_> = self.announced.extract_if(|(slot, _)| to(*slot)).collect();
-        for (slot, sequence) in lost {
-            self.change_evidence(slot, sequence, |evidence| evidence.in_doubt = true);
-        }
-    }
-
-    /// Any node may have received as many writes as records can have been lost.
-    pub(super) fn doubt_unsynced(&mut self) {
-        for slot in self.live().map(|(slot, _)| slot).collect::<Vec<_>>() {
-            for sequence in self.pending(slot, 0, MAX_UNSYNCED_RECORDS) {
-                self.change_evidence(slot, sequence, |evidence| evidence.in_doubt = true);
-            }
-        }
-    }
-
     fn unjudged(&self, slot: Slot) -> Vec<Sequence> {
         let cells = self.segments().iter().flat_map(|segment| (segment.first..).zip(segment.cells(slot)));
         let unjudged = cells.filter(|(_, cell)| {
@@ -55,20 +24,6 @@ impl State {
             evidence.open || evidence.in_doubt && cell.state == DeliveryState::Pending
         });
         unjudged.map(|(sequence, _)| Sequence(sequence)).collect()
-    }
-}
-
-impl Core {
-    /// Applies a record at once, and queues it for the writer.
-    pub(super) fn queue_record(&mut self, record: Record) {
-        let applied = self.state.apply(record.clone());
-        debug_assert!(applied.is_ok(), "the state takes {record:?}");
-        self.unwritten_records.push(record);
-    }
-
-    pub(super) fn change_notes(&mut self, slot: Slot, change: NoteChange) {
-        let version = self.notes.change(slot, change.clone());
-        self.unwritten_records.push(Record::Note { version, slot, change });
     }
 }
 
@@ -157,7 +112,7 @@ impl FileLog {
     pub fn assume_delivered(&self, node: &NodeId, end: Sequence) -> usize {
         let mut core = self.shared.core();
         let Some(slot) = core.state.slot(node) else { return 0 };
-        let mut pending = core.state.pending(slot, 0, usize::MAX);
+        let mut pending = core.state.all_pending(slot);
         pending.retain(|sequence| *sequence < end.0);
         for &sequence in &pending {
             let (state, error) = (DeliveryState::Delivered, String::new());

@@ -7,8 +7,8 @@ use super::journal::EMPTY_FILE;
 use super::keys::ResponseLocation;
 use super::pages;
 use super::recover;
-use super::segment::Segment;
 use super::shared::{Shared, disk_error};
+use super::state::Segment;
 use super::writer::{FRAME_BYTES, Writer};
 use crate::LogError;
 use crate::codec::Input;
@@ -185,8 +185,8 @@ impl Writer {
     /// Starts a new segment, so that the last one can be deleted: when it is old, when the bodies that are stored beside
     /// it would fill it, or when the disk is `short` of space and no node needs it.
     fn rotate_segment(&mut self, now_ms: u64, short: bool) -> Result<(), LogError> {
-        let finished = |segment: &mut Segment| segment.open == 0 && !segment.entries.is_empty();
-        let is_full = |segment: &mut Segment| segment.spooled >= self.limits.segment_bytes;
+        let finished = |segment: &Segment| segment.open == 0 && !segment.entries.is_empty();
+        let is_full = |segment: &Segment| segment.spooled >= self.limits.segment_bytes;
         let old =
             self.shared.core().state.last_segment_is_old(rotation_cutoff(now_ms, self.limits.retain_ms));
         let full = self.shared.core().state.last_segment().is_some_and(is_full);

@@ -7,7 +7,7 @@ use super::inbox::{Command, Reply};
 use super::redelivery;
 use super::writer::{SyncMode, Writer};
 use crate::format::encode;
-use crate::format::record::{Record, Slot};
+use crate::format::record::Record;
 use crate::{Arrival, LogError, UnsubscribeError};
 
 impl Writer {
@@ -125,31 +125,9 @@ impl Writer {
         let record = Record::Unsubscribe { slot };
         self.store(&record).inspect_err(|_| self.shared.core().prune_notes())?;
 
-        let discarded = self.drop_pending(slot, record);
+        let discarded = self.apply_discarding(slot, record);
         self.shared.core().doubt_attempts(slot);
         Ok(discarded)
-    }
-
-    fn discard(&mut self, node: &NodeId) -> Result<u64, LogError> {
-        let (slot, until) = {
-            let core = self.shared.core();
-            (core.state.slot(node).ok_or_else(|| LogError::Node(node.clone()))?, core.state.next())
-        };
-        redelivery::end_dead_letter_retries(&self.shared, node)?;
-        let record = Record::Discard { slot, until };
-        self.store(&record)?;
-        Ok(self.drop_pending(slot, record))
-    }
-
-    pub(super) fn drop_pending(&self, slot: Slot, record: Record) -> u64 {
-        let pending = {
-            let mut core = self.shared.core();
-            core.pending_dead_letters.retain(|(dead_slot, _), _| *dead_slot != slot);
-            core.report_discarded(slot);
-            core.state.node(slot).map_or(0, |node| node.pending)
-        };
-        self.apply(record);
-        pending
     }
 
     fn close(&mut self, reply: Reply<Result<(), LogError>>) {

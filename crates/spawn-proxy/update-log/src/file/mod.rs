@@ -22,13 +22,13 @@ mod notes;
 pub(crate) mod open;
 mod packed;
 mod pages;
-mod query;
+
 mod read;
 pub(crate) mod recover;
 mod redelivery;
 mod resume;
 mod rewind;
-mod segment;
+
 pub(crate) mod shared;
 mod skip;
 pub(crate) mod spool;

@@ -219,9 +219,7 @@ impl Replay<'_> {
         if known == End::Open && end < len {
             file.set_len(end).map_err(|error| io_error(self.disk, "truncate", &name, error))?;
         }
-        if let Some(segment) = self.state.last_segment() {
-            segment.len = end;
-        }
+        self.state.set_last_segment_len(end);
         self.files.insert(number, file);
         Ok(end)
     }

@@ -22,6 +22,19 @@ impl Core {
         self.state.node(slot).map_or(&letter.node, |node| &node.name)
     }
 
+    /// The dead letters of a name that pass `filter`, including those from its earlier subscriptions.
+    pub(crate) fn dead_letters_of(
+        &self,
+        node: &NodeId,
+        filter: impl Fn(DeliveryKey, &DeadLetter) -> bool,
+    ) -> Vec<DeliveryKey> {
+        let matching = self
+            .dead_letters
+            .iter()
+            .filter(|(key, letter)| filter(**key, letter) && self.dead_letter_node(key.0, letter) == node);
+        matching.map(|(key, _)| *key).collect()
+    }
+
     /// The slot of a node's dead letter, whether or not it is being retried.
     pub(crate) fn dead_letter_slot(&self, node: &NodeId, sequence: u64) -> Option<Slot> {
         let mut letters = self.dead_letters.iter().filter(|((_, dead), _)| *dead == sequence);

@@ -59,7 +59,7 @@ impl FileLog {
         // The answer that counts is gone then. A later one may be that of a node which applied the write twice.
         let is_answered =
             core.state.nodes_of(sequence.0).any(|(_, own)| own.state == DeliveryState::Delivered);
-        let tracker = if is_answered { None } else { core.result_for_repeat(sequence.0).1 };
+        let tracker = if is_answered { None } else { core.result_for_repeat(sequence.0).tracker };
         Ok(Some(Appended::Known { sequence, answer: None, tracker }))
     }
 

@@ -1,4 +1,7 @@
 //! The in-memory index of a segment: the offsets of its writes, and each node's progress. Pure.
+//!
+//! A node that is down must cost little, however long its queue gets. So it has cells only up to the last write that
+//! it has touched, and the attempts that a crash may have interrupted are counted once for the whole segment.
 
 use crate::format::record::{Append, Slot};
 use crate::{DeliveryState, Evidence, Progress};
@@ -11,7 +14,7 @@ pub(crate) struct WriteEntry {
     /// The length of its record.
     pub(crate) len: u32,
     /// When it was received, in milliseconds relative to the segment's first write.
-    received: i32,
+    received_offset_ms: i32,
     /// How many nodes have not finished it.
     pub(crate) needed: u16,
     /// Whether it is a DELETE.
@@ -68,7 +71,9 @@ pub(crate) struct Segment {
     pub(crate) spooled: u64,
     /// The length of the file.
     pub(crate) len: u64,
+    /// Each node's progress, indexed like `entries`.
     cells: Vec<(Slot, Vec<NodeProgress>)>,
+    /// When its first write was received.
     base_ms: u64,
     /// Attempts at each pending write that a crash may have interrupted.
     unreported: u32,
@@ -97,25 +102,48 @@ impl Segment {
         self.first + self.entries.len() as u64
     }
 
+    /// The space that it takes, including its spooled bodies.
+    pub(crate) fn disk_bytes(&self) -> u64 {
+        self.len + self.spooled
+    }
+
+    /// The entry of a write, which must be in this segment.
+    pub(crate) fn entry(&self, sequence: u64) -> &WriteEntry {
+        &self.entries[(sequence - self.first) as usize]
+    }
+
+    pub(super) fn entry_mut(&mut self, sequence: u64) -> &mut WriteEntry {
+        &mut self.entries[(sequence - self.first) as usize]
+    }
+
     /// Adds a write that is pending for `needed` nodes.
     pub(crate) fn append(&mut self, append: &Append, offset: u32, needed: u16, at_ms: u64) {
         if self.entries.is_empty() {
             self.base_ms = append.received_ms;
             self.begun_ms = at_ms;
         }
+
         let after_base = i128::from(append.received_ms) - i128::from(self.base_ms);
-        let received = after_base.clamp(i32::MIN.into(), i32::MAX.into()) as i32;
-        let (len, delete) = (append.len, append.delete);
-        self.entries.push(WriteEntry { offset, len, received, needed, delete, rejected: false });
+        let received_offset_ms = after_base.clamp(i32::MIN.into(), i32::MAX.into()) as i32;
+
+        self.entries.push(WriteEntry {
+            offset,
+            len: append.len,
+            received_offset_ms,
+            needed,
+            delete: append.delete,
+            rejected: false,
+        });
+
         self.open += u32::from(needed > 0);
         self.last_needed_ms = at_ms;
         self.spooled += append.spooled_len();
     }
 
-    /// When a write of this segment was received.
+    /// When a write of this segment was received_offset_ms.
     pub(crate) fn received_ms(&self, sequence: u64) -> Option<u64> {
         let entry = self.entries.get(sequence.checked_sub(self.first)? as usize)?;
-        Some(self.base_ms.saturating_add_signed(entry.received.into()))
+        Some(self.base_ms.saturating_add_signed(entry.received_offset_ms.into()))
     }
 
     /// A write's progress on a node.
@@ -123,6 +151,7 @@ impl Segment {
         let cells = self.cells(slot);
         let cell = cells.get((sequence - self.first) as usize).copied().unwrap_or_default();
         let unreported = if cell.state == DeliveryState::Pending { self.unreported } else { 0 };
+
         Progress {
             state: cell.state,
             attempts: cell.attempts.saturating_add(unreported),
@@ -148,16 +177,21 @@ impl Segment {
             failures: progress.failures.try_into().unwrap_or(u16::MAX),
             state: progress.state,
         };
+
         let index = (sequence - self.first) as usize;
-        let place = self.cells.iter().position(|(known, _)| *known == slot).unwrap_or_else(|| {
-            self.cells.push((slot, Vec::new()));
-            self.cells.len() - 1
-        });
-        let cells = &mut self.cells[place].1;
+        let cells = self.cells_mut(slot);
         if cells.len() <= index {
             cells.resize(index + 1, NodeProgress::default());
         }
         cells[index] = cell;
+    }
+
+    fn cells_mut(&mut self, slot: Slot) -> &mut Vec<NodeProgress> {
+        let position = self.cells.iter().position(|(known, _)| *known == slot).unwrap_or_else(|| {
+            self.cells.push((slot, Vec::new()));
+            self.cells.len() - 1
+        });
+        &mut self.cells[position].1
     }
 
     /// A node's progress per write, up to the last one that it touched.

@@ -4,8 +4,7 @@ use std::collections::VecDeque;
 
 use common::node::NodeId;
 
-use super::segment::Segment;
-use super::state::{Node, State};
+use super::{Node, Segment, State};
 use crate::format::record::Slot;
 use crate::{DeliveryState, NodeQueue, Progress};
 
@@ -40,15 +39,15 @@ impl State {
         self.nodes.get(&slot)
     }
 
-    /// The subscribed nodes.
+    /// The nodes that get new writes.
     pub(crate) fn live(&self) -> impl Iterator<Item = (Slot, &Node)> {
-        self.nodes.iter().filter(|(_, node)| node.until.is_none()).map(|(slot, node)| (*slot, node))
+        self.nodes.iter().filter(|(_, node)| node.is_live()).map(|(slot, node)| (*slot, node))
     }
 
     /// The names of the subscribed nodes, including parked ones but not clone targets.
     pub(crate) fn subscribed(&self) -> Vec<NodeId> {
-        let known = self.nodes.values().filter(|node| node.until.is_none() || node.parked);
-        known.filter(|node| node.source.is_none()).map(|node| node.name.clone()).collect()
+        let subscribed = self.nodes.values().filter(|node| node.is_subscribed() && node.source.is_none());
+        subscribed.map(|node| node.name.clone()).collect()
     }
 
     /// The segments, oldest first.
@@ -57,8 +56,8 @@ impl State {
     }
 
     /// The segment that takes the next write.
-    pub(crate) fn last_segment(&mut self) -> Option<&mut Segment> {
-        self.segments.back_mut()
+    pub(crate) fn last_segment(&self) -> Option<&Segment> {
+        self.segments.back()
     }
 
     /// The segment of a write that the log holds.
@@ -83,8 +82,7 @@ impl State {
 
     /// Whether a node still needs a write.
     pub(crate) fn is_open(&self, sequence: u64) -> bool {
-        let Some(segment) = self.segment(sequence) else { return false };
-        segment.entries[(sequence - segment.first) as usize].needed > 0
+        self.segment(sequence).is_some_and(|segment| segment.entry(sequence).needed > 0)
     }
 
     /// Whether a write is finished everywhere, and no node applied it or ever will.
@@ -95,11 +93,19 @@ impl State {
 
     /// A write's progress on a node; `None` if it was not for that node or is not in the log.
     pub(crate) fn progress(&self, slot: Slot, sequence: u64) -> Option<Progress> {
-        let node = self.nodes.get(&slot)?;
-        if sequence < node.since || node.until.is_some_and(|until| sequence >= until) {
+        if !self.nodes.get(&slot)?.gets(sequence) {
             return None;
         }
         Some(self.segment(sequence)?.progress(slot, sequence))
+    }
+
+    /// The same if the write is pending there.
+    pub(crate) fn pending_progress(&self, slot: Slot, sequence: u64) -> Option<Progress> {
+        self.progress(slot, sequence).filter(|progress| progress.state == DeliveryState::Pending)
+    }
+
+    pub(crate) fn is_pending(&self, slot: Slot, sequence: u64) -> bool {
+        self.pending_progress(slot, sequence).is_some()
     }
 
     /// Every node that a write was for.
@@ -114,64 +120,71 @@ impl State {
 
     /// Up to `max` sequences from `from` on that a node has not finished.
     pub(crate) fn pending(&self, slot: Slot, from: u64, max: usize) -> Vec<u64> {
-        let Some(node) = self.nodes.get(&slot).filter(|node| node.until.is_none()) else { return Vec::new() };
-        let from = from.max(node.cursor.low().0);
-        let begin = self.segments.partition_point(|segment| segment.end() <= from);
-        let mut found = Vec::new();
-        for segment in self.segments.iter().skip(begin) {
+        let Some(node) = self.nodes.get(&slot).filter(|node| node.is_live()) else { return Vec::new() };
+        let start = from.max(node.first_unfinished());
+        let earlier_segments = self.segments.partition_point(|segment| segment.end() <= start);
+
+        let mut pending = Vec::new();
+        for segment in self.segments.iter().skip(earlier_segments) {
             let cells = segment.cells(slot);
-            for sequence in segment.first.max(from)..segment.end() {
+            for sequence in segment.first.max(start)..segment.end() {
+                // A write without a cell is untouched, and so pending.
                 let cell = cells.get((sequence - segment.first) as usize);
                 if cell.is_some_and(|cell| cell.state != DeliveryState::Pending) {
                     continue;
                 }
-                if found.len() == max {
-                    return found;
+                if pending.len() == max {
+                    return pending;
                 }
-                found.push(sequence);
+                pending.push(sequence);
             }
         }
-        found
+        pending
+    }
+
+    /// Every sequence that a node has not finished.
+    pub(crate) fn all_pending(&self, slot: Slot) -> Vec<u64> {
+        self.pending(slot, 0, usize::MAX)
     }
 
     /// The queue of a subscribed node.
     pub(crate) fn queue(&self, slot: Slot) -> Option<NodeQueue> {
         let node = self.nodes.get(&slot)?;
-        let low = node.cursor.low().0;
-        // Writes after a node's parking are not for it.
-        let segment = self.segment(low).filter(|_| node.pending > 0);
-        let oldest_ms = segment.and_then(|segment| segment.received_ms(low));
-        let Node { cursor, pending, deletes, bytes, .. } = node;
-        Some(NodeQueue {
-            cursor: cursor.clone(),
-            pending: *pending,
-            deletes: *deletes,
-            bytes: *bytes,
-            oldest_ms,
-        })
-    }
 
-    /// The writes that became finished everywhere since the last call.
-    pub(crate) fn take_completed(&mut self) -> Vec<u64> {
-        std::mem::take(&mut self.completed)
+        // The cursor of a parked node points at a write that is not for it.
+        let oldest = node.first_unfinished();
+        let segment = self.segment(oldest).filter(|_| node.pending > 0);
+
+        Some(NodeQueue {
+            cursor: node.cursor.clone(),
+            pending: node.pending,
+            deletes: node.deletes,
+            bytes: node.bytes,
+            oldest_ms: segment.and_then(|segment| segment.received_ms(oldest)),
+        })
     }
 
     /// Segments numbered below the result can be removed: no node needs them, and they exceed the retention
     /// time or size.
     pub(crate) fn trimmable(&self, now_ms: u64, retain_ms: u64, retain_bytes: u64) -> u64 {
-        let done =
-            || self.segments.iter().take(self.segments.len().saturating_sub(1)).take_while(|s| s.open == 0);
-        let mut kept: u64 = done().map(|segment| segment.len + segment.spooled).sum();
-        let mut before = self.trim;
-        for segment in done() {
-            let old = segment.last_needed_ms.saturating_add(retain_ms) < now_ms;
-            if !old && kept <= retain_bytes {
+        let mut retained_bytes: u64 = self.unneeded_segments().map(Segment::disk_bytes).sum();
+        let mut first_kept = self.trim;
+
+        for segment in self.unneeded_segments() {
+            let has_expired = segment.last_needed_ms.saturating_add(retain_ms) < now_ms;
+            if !has_expired && retained_bytes <= retain_bytes {
                 break;
             }
-            kept -= segment.len + segment.spooled;
-            before = segment.number + 1;
+            retained_bytes -= segment.disk_bytes();
+            first_kept = segment.number + 1;
         }
-        before
+        first_kept
+    }
+
+    /// The oldest segments, up to the first that a node needs. The last segment is never among them.
+    fn unneeded_segments(&self) -> impl Iterator<Item = &Segment> {
+        let closed = self.segments.iter().take(self.segments.len().saturating_sub(1));
+        closed.take_while(|segment| segment.open == 0)
     }
 
     /// Whether the last segment should end because its first write was appended before `before_ms`. Not while a
@@ -182,9 +195,10 @@ impl State {
             && newest_first.all(|segment| segment.open == 0)
     }
 
+    /// A write's record plus its spooled body, in bytes.
     pub(super) fn size(&self, sequence: u64) -> u64 {
         let Some(segment) = self.segment(sequence) else { return 0 };
         let spooled = self.spooled.get(&sequence).copied().unwrap_or_default();
-        u64::from(segment.entries[(sequence - segment.first) as usize].len) + spooled
+        u64::from(segment.entry(sequence).len) + spooled
     }
 }
