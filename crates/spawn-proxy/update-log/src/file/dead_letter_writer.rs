@@ -1,4 +1,7 @@
 //! The writer's work on dead letters: each is copied to a file of its own, which is deleted when it is obsolete.
+//!
+//! **The file is durable before the write counts as finished.** A crash in between leaves a file for a write that is
+//! still pending, and recovery then finishes the write.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -6,8 +9,16 @@ use std::time::Instant;
 use super::dead_letters;
 use super::shared::disk_error;
 use super::writer::{MAINTENANCE_INTERVAL, Writer};
-use crate::format::record;
+use crate::format::record::Slot;
 use crate::{DeadLetter, LogError, Write};
+
+/// A dead letter that is about to get its file.
+struct NextDeadLetter {
+    slot: Slot,
+    sequence: u64,
+    letter: DeadLetter,
+    write: Arc<Write>,
+}
 
 impl Writer {
     /// Copies dead letters to their files, and only then releases the writes in the log.
@@ -16,17 +27,24 @@ impl Writer {
             // The lock makes a concurrent drop happen either before the lookup, or after the dead letter is
             // marked as written.
             let _files_locked = self.shared.lock_dead_letter_files();
-            let Some((slot, sequence, letter, write)) = self.next_dead() else { break };
-            if let Err(error) = dead_letters::write(&*self.shared.disk, slot, &letter, &write, None) {
-                let error =
-                    disk_error(&*self.shared.disk, "write", &dead_letters::name(slot, sequence), error);
-                if self.retry_dead_letters_at.replace(Instant::now() + MAINTENANCE_INTERVAL).is_none() {
+            let Some(NextDeadLetter { slot, sequence, letter, write }) = self.next_dead_letter() else {
+                break;
+            };
+
+            let disk = &*self.shared.disk;
+            if let Err(cause) = dead_letters::write(disk, slot, &letter, &write, None) {
+                let error = disk_error(disk, "write", &dead_letters::name(slot, sequence), cause);
+                let is_first_failure = self.retry_dead_letters_at.is_none();
+                self.retry_dead_letters_at = Some(Instant::now() + MAINTENANCE_INTERVAL);
+                if is_first_failure {
                     tracing::error!(%error, "a dead letter cannot be written");
                 }
                 return Err(error);
             }
+
             self.shared.core().dead_letter_written(slot, sequence, letter);
         }
+
         self.retry_dead_letters_at = None;
         self.remove_obsolete_dead_letters();
         Ok(())
@@ -34,21 +52,22 @@ impl Writer {
 
     /// Deletes the files of obsolete dead letters. Leftovers are removed when the log is opened.
     pub(super) fn remove_obsolete_dead_letters(&self) {
-        let gone = std::mem::take(&mut self.shared.core().obsolete_dead_letters);
-        if !gone.is_empty() {
+        let obsolete = std::mem::take(&mut self.shared.core().obsolete_dead_letters);
+        if !obsolete.is_empty() {
             let _files_locked = self.shared.lock_dead_letter_files();
-            let _ = dead_letters::remove(&*self.shared.disk, &gone);
+            let _ = dead_letters::remove(&*self.shared.disk, &obsolete);
         }
     }
 
-    fn next_dead(&self) -> Option<(record::Slot, u64, DeadLetter, Arc<Write>)> {
+    fn next_dead_letter(&self) -> Option<NextDeadLetter> {
         let core = self.shared.core();
-        let ((slot, sequence), dead_letter) = core.pending_dead_letters.first_key_value()?;
-        let known = core.dead_letters.get(&(*slot, *sequence));
-        let node =
-            core.state.node(*slot).map(|node| &node.name).or(known.map(|letter| &letter.node))?.clone();
-        let mut letter = dead_letters::letter(node, dead_letter, self.clock.now_ms());
-        letter.overtaken = known.and_then(|letter| letter.overtaken);
-        Some((*slot, *sequence, letter, dead_letter.write.clone()))
+        let (&(slot, sequence), pending) = core.pending_dead_letters.first_key_value()?;
+        // If a retry has failed, there is a dead letter already, and the state may have forgotten its slot.
+        let earlier = core.dead_letters.get(&(slot, sequence));
+        let node = core.state.node(slot).map(|node| &node.name).or(earlier.map(|letter| &letter.node))?;
+
+        let mut letter = pending.to_letter(node.clone(), self.clock.now_ms());
+        letter.overtaken = earlier.and_then(|letter| letter.overtaken);
+        Some(NextDeadLetter { slot, sequence, letter, write: pending.write.clone() })
     }
 }

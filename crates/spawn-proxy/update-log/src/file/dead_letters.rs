@@ -1,25 +1,33 @@
 //! Dead-letter storage: one file per write and node, so that the write's segment can be deleted.
+//!
+//! **The `.dead` file decides whether a dead letter exists.** Its spooled body is put in place before it and removed
+//! after it, so a crash leaves at worst a body that belongs to nothing, which [`load`] removes. Every change
+//! replaces the whole file.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use common::node::NodeId;
+
 use common::queue::Sequence;
 
 use super::files::{self, RecoverError};
 use super::frame::{self, End, FileHead, HeadError, Kind};
 use super::journal::random;
-use crate::codec::{Corrupt, Decoded, Input, put_bytes, put_number};
+use crate::format::dead_letter::{self, DeadLetterState, RetryCounts};
+
 use crate::disk::{self, Disk, write_all};
-use crate::format::decode;
+
 use crate::format::encode::{self, WriteFields};
-use crate::format::record::{DecodedWrite, Slot, SpoolRef};
+use crate::format::record::{DecodedWrite, DeliveryKey, Slot, SpoolRef};
 use crate::{DeadLetter, LogError, Progress, SpooledBody, Write, WriteBody};
 
 /// The folder of the dead letters.
 pub(crate) const FOLDER: &str = "dead";
 const KIND: Kind = *b"MUSTERDL";
+/// Bytes of a body that are copied at once.
+const COPY_BYTES: usize = 1 << 20;
 
 /// The file of a dead letter.
 pub(crate) fn name(slot: Slot, sequence: u64) -> String {
@@ -29,16 +37,6 @@ pub(crate) fn name(slot: Slot, sequence: u64) -> String {
 /// The file of its body, if that is spooled.
 pub(crate) fn body_name(slot: Slot, sequence: u64) -> String {
     format!("{FOLDER}/{slot:010}-{sequence:020}.body")
-}
-
-/// The mutable state of a dead letter: a second frame in its file, which is rewritten on each change.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct DeadLetterState {
-    /// The first later, conflicting write that the node accepted.
-    pub(crate) overtaken: Option<u64>,
-    /// While it is being retried: total attempts, and the failures since the retry that count towards the
-    /// limit.
-    pub(crate) retrying: Option<(u32, u32)>,
 }
 
 /// What a dead letter's file holds.
@@ -67,68 +65,85 @@ pub(crate) struct RetriedDeadLetter {
     pub(crate) received_ms: u64,
 }
 
-impl RetriedDeadLetter {
-    /// After `attempts` attempts in all; `failures` of those since the retry began count towards the limit.
-    pub(crate) fn new(stored: &StoredDeadLetter, attempts: u32, failures: u32) -> Self {
-        let progress = Progress { attempts, failures, status: stored.letter.status, ..Progress::default() };
-        let delete = stored.write.method == http::Method::DELETE;
-        Self { progress, bytes: stored.bytes, delete, received_ms: stored.write.received_ms }
+impl PendingDeadLetter {
+    /// The dead letter that it becomes.
+    pub(crate) fn to_letter(&self, node: NodeId, since_ms: u64) -> DeadLetter {
+        DeadLetter {
+            node,
+            sequence: self.write.sequence,
+            id: self.write.id.to_string(),
+            method: self.write.method.clone(),
+            target: self.write.target.to_string(),
+            attempts: self.attempts,
+            status: self.status,
+            error: self.error.clone(),
+            since_ms,
+            overtaken: None,
+        }
     }
 }
 
-fn parse_name(file: &str) -> Option<(Slot, u64)> {
-    let (slot, sequence) =
-        file.strip_suffix(".dead").or_else(|| file.strip_suffix(".body"))?.split_once('-')?;
+impl RetriedDeadLetter {
+    pub(crate) fn new(stored: &StoredDeadLetter, RetryCounts { attempts, failures }: RetryCounts) -> Self {
+        Self {
+            progress: Progress { attempts, failures, status: stored.letter.status, ..Progress::default() },
+            bytes: stored.bytes,
+            delete: stored.write.method == http::Method::DELETE,
+            received_ms: stored.write.received_ms,
+        }
+    }
+}
+
+/// The slot and sequence in the name of either file.
+fn parse_name(file: &str) -> Option<DeliveryKey> {
+    let stem = file.strip_suffix(".dead").or_else(|| file.strip_suffix(".body"))?;
+    let (slot, sequence) = stem.split_once('-')?;
     Some((slot.parse().ok()?, sequence.parse().ok()?))
 }
 
-/// Writes a dead letter; durable when this returns.
+/// Writes or replaces a dead letter; durable when this returns.
 pub(crate) fn write(
     disk: &dyn Disk,
     slot: Slot,
     letter: &DeadLetter,
     write: &Write,
-    retrying: Option<(u32, u32)>,
+    retrying: Option<RetryCounts>,
 ) -> io::Result<()> {
-    let state = DeadLetterState { overtaken: letter.overtaken.map(|by| by.0), retrying };
     let sequence = letter.sequence.0;
+
     let mut body = write.body.clone();
     if let WriteBody::Spooled(spooled) = &mut body {
-        let to = body_name(slot, sequence);
-        copy_body(disk, spooled, &to)?;
-        spooled.path = disk.path(&to);
+        let own_file = body_name(slot, sequence);
+        copy_body(disk, spooled, &own_file)?;
+        spooled.path = disk.path(&own_file);
     }
-    let mut write = encode::encode_append(&WriteFields { body: &body, ..WriteFields::from(write) })
+
+    let mut record = encode::encode_append(&WriteFields { body: &body, ..WriteFields::from(write) })
         .ok_or_else(|| io::Error::other("the write is too large for a record"))?;
-    encode::set_sequence(&mut write, sequence);
-    let mut payload = frame::begin();
-    put_bytes(&mut payload, letter.node.as_str().as_bytes());
-    put_number(&mut payload, letter.attempts.into());
-    put_number(&mut payload, letter.status.into());
-    put_bytes(&mut payload, letter.error.as_bytes());
-    put_number(&mut payload, letter.since_ms);
-    payload.extend_from_slice(&write);
+    encode::set_sequence(&mut record, sequence);
+
+    // The sync of the folder makes the body's name durable too.
+    let content = file_content(letter, &record, retrying);
+    disk::create_durably(disk, FOLDER, &name(slot, sequence), &content).map(drop)
+}
+
+fn file_content(letter: &DeadLetter, record: &[u8], retrying: Option<RetryCounts>) -> Vec<u8> {
     let salt = random();
-    frame::seal(&mut payload, salt, 0, letter.since_ms);
-    let mut bytes = frame::file_header(KIND, FileHead { number: sequence, salt }).to_vec();
-    bytes.extend_from_slice(&payload);
+    let mut content = frame::file_header(KIND, FileHead { number: letter.sequence.0, salt }).to_vec();
+
+    let mut letter_frame = frame::begin();
+    dead_letter::encode(&mut letter_frame, letter, record);
+    frame::seal(&mut letter_frame, salt, 0, letter.since_ms);
+    content.extend_from_slice(&letter_frame);
+
+    let state = DeadLetterState { overtaken: letter.overtaken.map(|by| by.0), retrying };
     if state != DeadLetterState::default() {
-        let mut payload = frame::begin();
-        put_number(&mut payload, state.overtaken.unwrap_or_default());
-        let (attempts, failures) =
-            state.retrying.map_or((0, 0), |(sent, failed)| (u64::from(sent) + 1, failed));
-        put_number(&mut payload, attempts);
-        put_number(&mut payload, failures.into());
-        frame::seal(&mut payload, salt, 0, letter.since_ms);
-        bytes.extend_from_slice(&payload);
+        let mut state_frame = frame::begin();
+        dead_letter::encode_state(&mut state_frame, state);
+        frame::seal(&mut state_frame, salt, 0, letter.since_ms);
+        content.extend_from_slice(&state_frame);
     }
-    let name = name(slot, sequence);
-    let new = format!("{name}.new");
-    let file = disk.create(&new)?;
-    write_all(&*file, &bytes, 0)?;
-    file.sync()?;
-    disk.rename(&new, &name)?;
-    disk.sync_folder(FOLDER)
+    content
 }
 
 /// Hard-links the body's file, or copies it if that fails.
@@ -137,53 +152,68 @@ fn copy_body(disk: &dyn Disk, spooled: &SpooledBody, to: &str) -> io::Result<()>
         // Already in place: the dead letter is being rewritten.
         return Ok(());
     }
+
     let from = spooled.guard.as_ref().map(|guard| guard.name()).ok_or(io::ErrorKind::NotFound)?;
     let _ = disk.remove(to);
     if disk.link(from, to).is_ok() {
         return Ok(());
     }
-    let (from, to) = (disk.open(from)?, disk.create(to)?);
-    let mut at = 0;
-    while at < spooled.len {
-        let chunk = disk::read(&*from, at, 1 << 20)?;
+
+    let original = disk.open(from)?;
+    let copy = disk.create(to)?;
+    let mut copied = 0;
+    while copied < spooled.len {
+        let chunk = disk::read(&*original, copied, COPY_BYTES)?;
         if chunk.is_empty() {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        write_all(&*to, &chunk, at)?;
-        at += chunk.len() as u64;
+        write_all(&*copy, &chunk, copied)?;
+        copied += chunk.len() as u64;
     }
-    to.sync()
+    copy.sync()
+}
+
+/// What [`remove`] has achieved.
+pub(crate) struct Removal {
+    /// The dead letters that have no file any more.
+    pub(crate) removed: Vec<DeliveryKey>,
+    /// `Ok` if that holds for all, and is durable.
+    pub(crate) result: io::Result<()>,
 }
 
 /// Removes dead letters, or the remains of an earlier partial removal. One failure does not stop the others.
-/// Returns those that are gone, and `Ok` if all were removed durably.
-pub(crate) fn remove(disk: &dyn Disk, letters: &[(Slot, u64)]) -> (Vec<(Slot, u64)>, io::Result<()>) {
-    let (mut gone, mut removed) = (Vec::new(), Ok(()));
-    for letter @ (slot, sequence) in letters {
-        match disk.remove(&name(*slot, *sequence)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => removed = Err(error),
+pub(crate) fn remove(disk: &dyn Disk, letters: &[DeliveryKey]) -> Removal {
+    let mut removed = Vec::new();
+    let mut result = Ok(());
+
+    for &(slot, sequence) in letters {
+        match disk.remove(&name(slot, sequence)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => result = Err(error),
             _ => {
-                let _ = disk.remove(&body_name(*slot, *sequence));
-                gone.push(*letter);
+                let _ = disk.remove(&body_name(slot, sequence));
+                removed.push((slot, sequence));
             }
         }
     }
+
     // A single sync for all: the writer may be waiting for this, and all writes wait for the writer.
-    (gone, removed.and(disk.sync_folder(FOLDER)))
+    let synced = disk.sync_folder(FOLDER);
+    Removal { removed, result: result.and(synced) }
 }
 
 /// Reads all dead letters, and removes what a crash left of unfinished ones.
-pub(crate) fn load(disk: &dyn Disk) -> Result<BTreeMap<(Slot, u64), StoredDeadLetter>, RecoverError> {
-    let failed = |error| files::io_error(disk, "read", FOLDER, error);
-    let files = disk.list(FOLDER).map_err(failed)?;
+pub(crate) fn load(disk: &dyn Disk) -> Result<BTreeMap<DeliveryKey, StoredDeadLetter>, RecoverError> {
+    let files = disk.list(FOLDER).map_err(|error| files::io_error(disk, "read", FOLDER, error))?;
+
     let mut letters = BTreeMap::new();
     for file in files.iter().filter(|file| file.ends_with(".dead")) {
         let Some((slot, sequence)) = parse_name(file) else { continue };
         letters.insert((slot, sequence), read(disk, slot, sequence)?);
     }
+
     for file in files {
         let has_letter = parse_name(&file).is_some_and(|key| letters.contains_key(&key));
-        if file.ends_with(".new") || file.ends_with(".body") && !has_letter {
+        if file.ends_with(".new") || (file.ends_with(".body") && !has_letter) {
             let _ = disk.remove(&format!("{FOLDER}/{file}"));
         }
     }
@@ -198,95 +228,53 @@ pub(crate) fn read(disk: &dyn Disk, slot: Slot, sequence: u64) -> Result<StoredD
         HeadError::Newer(found) => RecoverError::Newer { path: disk.path(&name), found },
         HeadError::Bad => files::damaged(disk, &name, 0, "invalid file header"),
     })?;
+
+    // The file got its name after its sync, so it cannot have a torn tail.
     let mut found: Option<StoredDeadLetter> = None;
     let end = End::Exactly(bytes.len() as u64);
     frame::scan(&bytes, head.salt, end, |frame| {
         if let Some(stored) = &mut found {
-            stored.state = decode_state(frame.payload)?;
+            stored.state = dead_letter::decode_state(frame.payload)?;
             stored.letter.overtaken = stored.state.overtaken.map(Sequence);
             return Ok(());
         }
-        let (letter, whole) = decode(frame.payload, sequence)?;
-        let spooled = whole.head.spooled_len();
-        let write = Arc::new(stored_write(disk, slot, whole));
-        let bytes = bytes.len() as u64 + spooled;
-        found = Some(StoredDeadLetter { letter, write, state: DeadLetterState::default(), bytes });
+
+        let (letter, decoded) = dead_letter::decode(frame.payload, Sequence(sequence))?;
+        found = Some(StoredDeadLetter {
+            letter,
+            bytes: bytes.len() as u64 + decoded.head.spooled_len(),
+            write: Arc::new(stored_write(disk, slot, decoded)),
+            state: DeadLetterState::default(),
+        });
         Ok(())
     })
     .map_err(|damage| files::damaged(disk, &name, damage.offset, damage.what))?;
     found.ok_or_else(|| files::damaged(disk, &name, 0, "the file is empty"))
 }
 
-fn decode_state(payload: &[u8]) -> Decoded<DeadLetterState> {
-    let mut input = Input(payload);
-    let (overtaken, attempts, failures) = (input.number()?, input.small::<u32>()?, input.small()?);
-    let retrying = attempts.checked_sub(1).map(|attempts| (attempts, failures));
-    Ok(DeadLetterState { overtaken: (overtaken != 0).then_some(overtaken), retrying })
-}
-
-fn decode(payload: &[u8], sequence: u64) -> Decoded<(DeadLetter, DecodedWrite)> {
-    let mut input = Input(payload);
-    let node = input.text()?.parse().map_err(|_| Corrupt("invalid node name"))?;
-    let (attempts, status) = (input.small()?, input.small()?);
-    let (error, since_ms) = (input.text()?.to_owned(), input.number()?);
-    let whole = decode::decode_write(&Bytes::copy_from_slice(input.0), Sequence(sequence))?;
-    let letter = DeadLetter {
-        node,
-        sequence: Sequence(sequence),
-        id: whole.id.to_string(),
-        method: whole.method.clone(),
-        target: whole.target.to_string(),
-        attempts,
-        status,
-        error,
-        since_ms,
-        overtaken: None,
-    };
-    Ok((letter, whole))
-}
-
 /// The write of a dead letter, with a spooled body in the dead letter's own file.
-pub(super) fn stored_write(disk: &dyn Disk, slot: Slot, whole: DecodedWrite) -> Write {
-    let key = whole.key();
-    let body = match whole.head.spooled {
-        None => WriteBody::Memory(whole.body),
+pub(super) fn stored_write(disk: &dyn Disk, slot: Slot, decoded: DecodedWrite) -> Write {
+    let key = decoded.key();
+    let body = match decoded.head.spooled {
+        None => WriteBody::Memory(decoded.body),
         Some(SpoolRef { len, crc, .. }) => {
-            let path = disk.path(&body_name(slot, whole.head.sequence));
+            let path = disk.path(&body_name(slot, decoded.head.sequence));
             WriteBody::Spooled(SpooledBody { path, len, crc, guard: None })
         }
     };
+
     Write {
-        sequence: Sequence(whole.head.sequence),
-        id: whole.id,
+        sequence: Sequence(decoded.head.sequence),
+        id: decoded.id,
         key,
-        received_ms: whole.head.received_ms,
-        method: whole.method,
-        target: whole.target,
-        headers: whole.headers,
+        received_ms: decoded.head.received_ms,
+        method: decoded.method,
+        target: decoded.target,
+        headers: decoded.headers,
         body,
-        unanswered: whole.unanswered,
+        unanswered: decoded.unanswered,
         appended: None,
         tracker: None,
-    }
-}
-
-/// Builds the metadata of a new dead letter.
-pub(crate) fn letter(
-    node: common::node::NodeId,
-    dead_letter: &PendingDeadLetter,
-    since_ms: u64,
-) -> DeadLetter {
-    DeadLetter {
-        node,
-        sequence: dead_letter.write.sequence,
-        id: dead_letter.write.id.to_string(),
-        method: dead_letter.write.method.clone(),
-        target: dead_letter.write.target.to_string(),
-        attempts: dead_letter.attempts,
-        status: dead_letter.status,
-        error: dead_letter.error.clone(),
-        since_ms,
-        overtaken: None,
     }
 }
 

@@ -19,6 +19,7 @@ use super::writer::MAX_UNSYNCED_RECORDS;
 use super::{OpenError, dead_letters, frame, skip, spool};
 use crate::codec::Corrupt;
 use crate::disk::{self, Disk, RealDisk};
+use crate::format::dead_letter::RetryCounts;
 use crate::format::record::{
     CloneSource, CloneTarget, DecodedWrite, KeyDigests, ParkedNode, Record, Slot, Snapshot, SpoolRef,
     SubscribedNode,
@@ -68,8 +69,8 @@ pub(crate) struct ImportedLetter {
     pub(crate) error: String,
     pub(crate) since_ms: u64,
     pub(crate) overtaken: Option<Sequence>,
-    /// Attempts and failures, if it is being retried.
-    pub(crate) retrying: Option<(u32, u32)>,
+    /// Set if it is being retried.
+    pub(crate) retrying: Option<RetryCounts>,
 }
 
 /// A file with a large body, which the caller has to supply.

@@ -99,7 +99,7 @@ impl Writer {
 
         redelivery::prepare_rename(&self.shared, old, slot)?;
         redelivery::overtake_earlier(&self.shared, new, since)?;
-        self.drop_earlier_dead_letters(new, slot, since)?;
+        redelivery::drop_earlier_dead_letters(&self.shared, new, slot, since)?;
 
         let record = Record::Rename { slot, name: new.to_string() };
         self.store(&record)?;

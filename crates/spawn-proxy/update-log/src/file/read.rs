@@ -65,8 +65,8 @@ fn plan(core: &Core, node: &NodeId, from: Sequence, max: usize) -> Result<Vec<(I
     let pending = pending.into_iter().take_while(|sequence| *sequence < end);
     let mut pending: Vec<(u64, Slot)> = pending.map(|sequence| (sequence, slot)).collect();
     if !core.retried.is_empty() {
-        let retried = core.retried_of(node).into_iter().filter(|(sequence, ..)| *sequence >= from.0);
-        pending.extend(retried.map(|(sequence, slot, _)| (sequence, slot)));
+        let retried = core.retried_of(node).into_iter().filter(|((_, sequence), _)| *sequence >= from.0);
+        pending.extend(retried.map(|((slot, sequence), _)| (sequence, slot)));
         pending.sort_unstable();
     }
     for (sequence, slot) in pending {

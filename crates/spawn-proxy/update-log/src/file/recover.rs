@@ -15,6 +15,7 @@ use super::spool;
 use super::state::State;
 use crate::codec::{Corrupt, Decoded, Input, put_number};
 use crate::disk::{self, Disk, DiskFile};
+use crate::format::dead_letter::RetryCounts;
 use crate::format::record::{self, FileEnd, KeyDigests, Record, Slot, Snapshot, SpoolRef};
 use crate::format::{decode, responses};
 use crate::{DeadLetter, DeliveryState, SpooledBody};
@@ -334,7 +335,7 @@ impl Replay<'_> {
         let mut found = BTreeMap::new();
         for (key @ (slot, sequence), stored) in dead {
             let name = self.state.node(*slot).map_or(&stored.letter.node, |node| &node.name);
-            let Some((mut attempts, failures)) =
+            let Some(RetryCounts { mut attempts, failures }) =
                 stored.state.retrying.filter(|_| self.state.slot(name).is_some())
             else {
                 continue;
@@ -346,13 +347,13 @@ impl Replay<'_> {
                     *slot,
                     &stored.letter,
                     &stored.write,
-                    Some((attempts, failures)),
+                    Some(RetryCounts { attempts, failures }),
                 )
                 .map_err(|error| {
                     io_error(self.disk, "write", &dead_letters::name(*slot, *sequence), error)
                 })?;
             }
-            found.insert(*key, RetriedDeadLetter::new(stored, attempts, failures));
+            found.insert(*key, RetriedDeadLetter::new(stored, RetryCounts { attempts, failures }));
         }
         Ok(found)
     }

@@ -2,6 +2,7 @@
 //!
 //! Logs of earlier releases must still open, so no number or layout in here may change its meaning.
 
+pub(crate) mod dead_letter;
 pub(crate) mod decode;
 pub(crate) mod encode;
 mod layout;

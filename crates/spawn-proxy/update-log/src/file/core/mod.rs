@@ -7,6 +7,7 @@
 //! the records in the order in which they took effect, and a replay arrives at the same state.
 
 mod cache;
+mod dead_letters;
 mod deliveries;
 mod responses;
 

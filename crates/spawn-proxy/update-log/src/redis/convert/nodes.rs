@@ -6,6 +6,7 @@ use std::ops::Range;
 use super::Attempt;
 use super::decode::Packed;
 use crate::file::import::Subscription;
+use crate::format::dead_letter::RetryCounts;
 use crate::format::record::{CloneSource, Slot};
 use crate::redis::options::StoreError;
 use crate::{DeliveryState, Progress};
@@ -31,8 +32,8 @@ pub(super) struct OldNode {
     interruptions: Vec<u64>,
     /// The writes that an unfinished sync has yet to make pending.
     pub(super) resyncing: Range<u64>,
-    /// The dead letters that are being retried, by their field in `dead`: attempts and failures.
-    pub(super) retried: BTreeMap<String, (u32, u32)>,
+    /// The dead letters that are being retried, by their field in `dead`.
+    pub(super) retried: BTreeMap<String, RetryCounts>,
 }
 
 /// The subscribed nodes, then the removed ones. `writes` are those that the log holds.
@@ -94,7 +95,13 @@ impl OldNode {
         }
         let retried = retried.values().map(|packed| {
             let packed = Packed::new(packed).ok()?;
-            Some((packed.get(0)?, (packed.get::<u32>(1)? + u32::from(is_held), packed.get(2)?)))
+            Some((
+                packed.get(0)?,
+                RetryCounts {
+                    attempts: packed.get::<u32>(1)? + u32::from(is_held),
+                    failures: packed.get(2)?,
+                },
+            ))
         });
         Some(Self {
             subscription,
