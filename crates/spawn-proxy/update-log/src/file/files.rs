@@ -1,16 +1,20 @@
-//! Names, lists and reads the log's numbered files; recovery errors.
+//! Names, lists and reads the log's numbered files, and says why they cannot be used.
 
 use std::io;
 use std::path::PathBuf;
 
-use super::frame::{self, FileHead, HeadError};
-use super::journal::FileNaming;
+use super::frame::{self, End, FileHead, HeadError};
+use super::journal::{EMPTY_FILE, FileNaming};
+use crate::codec::Decoded;
 use crate::disk::{self, Disk};
 
 /// Segment files.
 pub(crate) const LOG: FileNaming = FileNaming { folder: "log", suffix: "log", kind: *b"MUSTERUP" };
 /// Answers files: idempotency keys and first responses.
 pub(crate) const ANSWERS: FileNaming = FileNaming { folder: "answers", suffix: "ans", kind: *b"MUSTERAN" };
+
+/// Upper bound for the first frame of a file. That of a segment is the largest, and only lists the nodes.
+const MAX_FIRST_FRAME: u32 = 64 << 20;
 
 /// Why a log cannot be opened.
 #[derive(Debug)]
@@ -26,6 +30,7 @@ pub(crate) fn numbered(disk: &dyn Disk, naming: FileNaming) -> Result<Vec<u64>, 
     for unfinished in files.iter().filter(|file| file.ends_with(".new")) {
         let _ = disk.remove(&format!("{}/{unfinished}", naming.folder));
     }
+
     let mut numbers: Vec<u64> = files.iter().filter_map(|file| naming.number(file)).collect();
     numbers.sort_unstable();
     Ok(numbers)
@@ -45,6 +50,33 @@ pub(crate) fn file_head(
         Err(HeadError::Newer(found)) => Err(RecoverError::Newer { path: disk.path(&name), found }),
         Err(HeadError::Bad) => Err(damaged(disk, &name, 0, "invalid file header")),
     }
+}
+
+/// Decodes the payload of a file's first frame, without reading the rest.
+pub(crate) fn decode_first_frame<T>(
+    disk: &dyn Disk,
+    naming: FileNaming,
+    number: u64,
+    decode: impl Fn(&[u8]) -> Decoded<T>,
+) -> Result<T, RecoverError> {
+    let name = naming.name(number);
+    let file = disk.open(&name).map_err(|error| io_error(disk, "open", &name, error))?;
+    let read =
+        |offset, len| disk::read(&*file, offset, len).map_err(|error| io_error(disk, "read", &name, error));
+
+    let mut bytes = read(0, EMPTY_FILE as usize)?;
+    let head = file_head(disk, naming, number, &bytes)?;
+    // No checksum has vouched for this length yet.
+    let payload_len = frame::first_payload_len(&bytes).min(MAX_FIRST_FRAME);
+    bytes.extend(read(EMPTY_FILE, payload_len as usize)?);
+
+    let mut decoded = None;
+    frame::scan(&bytes, head.salt, End::Exactly(bytes.len() as u64), |frame| {
+        decoded = Some(decode(frame.payload)?);
+        Ok(())
+    })
+    .map_err(|damage| damaged(disk, &name, damage.offset, damage.what))?;
+    decoded.ok_or_else(|| damaged(disk, &name, 0, "the file is empty"))
 }
 
 /// A whole file.

@@ -1,7 +1,15 @@
 //! File framing, which distinguishes a torn tail from corruption. Pure.
 //!
-//! A file starts with a header that names its kind, version, number and a random salt. Frames
-//! follow. The salt goes into every checksum, so that nothing a client sends can look like a frame.
+//! A file starts with a header that names its kind, version, number and a random salt. Frames follow. The salt goes
+//! into every checksum, so that nothing a client sends can look like a frame.
+//!
+//! **Each frame says how much of the file was durable when it was written.** A crash can spoil only what was not. So
+//! a bad frame is damage if a later one says that it was durable, and may be a torn tail otherwise.
+//!
+//! | header | fields, with their lengths in bytes |
+//! | --- | --- |
+//! | file | kind (8), version (4), number (8), salt (8), checksum of these (4) |
+//! | frame | magic (4), payload length (4), durable length (8), time (8), checksums of payload (4) and header (4) |
 
 use crate::codec::{Corrupt, Input};
 use crate::format::encode;
@@ -14,6 +22,8 @@ pub(crate) const VERSION: u32 = 4;
 pub(crate) const FILE_HEADER: usize = 32;
 /// The length of a frame's header.
 pub(crate) const FRAME_HEADER: usize = 32;
+/// Where the checksum of either header begins. It covers the bytes before it.
+const HEADER_CRC_AT: usize = 28;
 const MAGIC: [u8; 4] = *b"\xf5UP\x1a";
 
 /// The magic bytes at the start of a file.
@@ -44,32 +54,38 @@ pub(crate) fn file_header(kind: Kind, head: FileHead) -> [u8; FILE_HEADER] {
     out[8..12].copy_from_slice(&VERSION.to_le_bytes());
     out[12..20].copy_from_slice(&head.number.to_le_bytes());
     out[20..28].copy_from_slice(&head.salt.to_le_bytes());
-    let crc = crc32c::crc32c(&out[..28]);
-    out[28..].copy_from_slice(&crc.to_le_bytes());
+
+    let crc = crc32c::crc32c(&out[..HEADER_CRC_AT]);
+    out[HEADER_CRC_AT..].copy_from_slice(&crc.to_le_bytes());
     out
 }
 
 /// Parses the output of [`file_header`].
 pub(crate) fn parse_file_header(kind: Kind, bytes: &[u8]) -> Result<FileHead, HeadError> {
-    let head = bytes.get(..FILE_HEADER).ok_or(HeadError::Bad)?;
-    let mut input = Input(head);
-    let mut read = || -> Result<_, Corrupt> {
-        Ok((
-            input.array::<8>()?,
-            u32::from_le_bytes(input.array()?),
-            u64::from_le_bytes(input.array()?),
-            u64::from_le_bytes(input.array()?),
-            u32::from_le_bytes(input.array()?),
-        ))
-    };
-    let (found, version, number, salt, crc) = read().map_err(|_| HeadError::Bad)?;
-    if found != kind || crc != crc32c::crc32c(&head[..28]) {
+    let header = bytes.get(..FILE_HEADER).ok_or(HeadError::Bad)?;
+    let bad = |_: Corrupt| HeadError::Bad;
+
+    let mut input = Input(header);
+    let found_kind: Kind = input.array().map_err(bad)?;
+    let version = u32::from_le_bytes(input.array().map_err(bad)?);
+    let number = u64::from_le_bytes(input.array().map_err(bad)?);
+    let salt = u64::from_le_bytes(input.array().map_err(bad)?);
+    let crc = u32::from_le_bytes(input.array().map_err(bad)?);
+
+    // The checksum first, so that a flipped bit in the version is not taken for a newer format.
+    if found_kind != kind || crc != crc32c::crc32c(&header[..HEADER_CRC_AT]) {
         return Err(HeadError::Bad);
     }
     if version > VERSION {
         return Err(HeadError::Newer(version));
     }
     Ok(FileHead { number, salt })
+}
+
+/// The length that the first frame of a file gives for its payload, unchecked; 0 if `file` ends before it.
+pub(crate) fn first_payload_len(file: &[u8]) -> u32 {
+    let field = file.get(FILE_HEADER + MAGIC.len()..).and_then(|rest| rest.first_chunk());
+    field.map_or(0, |bytes| u32::from_le_bytes(*bytes))
 }
 
 /// A frame read from a file.
@@ -81,6 +97,18 @@ pub(crate) struct Frame<'a> {
     pub(crate) at_ms: u64,
     /// Its records.
     pub(crate) payload: &'a [u8],
+}
+
+impl Frame<'_> {
+    /// Whether it is the first in its file.
+    pub(crate) fn is_first(&self) -> bool {
+        self.payload_at == (FILE_HEADER + FRAME_HEADER) as u64
+    }
+
+    /// Where in the file the unread `rest` of its payload begins.
+    pub(crate) fn offset_of(&self, rest: Input<'_>) -> u64 {
+        self.payload_at + (self.payload.len() - rest.0.len()) as u64
+    }
 }
 
 /// Starts a frame with space for its header, which [`seal`] fills in once the payload is appended.
@@ -105,8 +133,9 @@ pub(crate) fn seal(frame: &mut [u8], salt: u64, synced_to: u64, at_ms: u64) {
     head[8..16].copy_from_slice(&synced_to.to_le_bytes());
     head[16..24].copy_from_slice(&at_ms.to_le_bytes());
     head[24..28].copy_from_slice(&salted(salt, payload).to_le_bytes());
-    let crc = salted(salt, &head[..28]);
-    head[28..].copy_from_slice(&crc.to_le_bytes());
+
+    let crc = salted(salt, &head[..HEADER_CRC_AT]);
+    head[HEADER_CRC_AT..].copy_from_slice(&crc.to_le_bytes());
 }
 
 /// The checksum of `bytes` in a file with this salt.
@@ -114,28 +143,29 @@ fn salted(salt: u64, bytes: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&salt.to_le_bytes()), bytes)
 }
 
-struct Head {
-    len: usize,
+struct FrameHead {
+    payload_len: usize,
     synced_to: u64,
     at_ms: u64,
-    crc: u32,
+    payload_crc: u32,
 }
 
 /// The frame header at `at`, if it is complete and valid.
-fn head(bytes: &[u8], at: usize, salt: u64) -> Option<Head> {
-    let head = bytes.get(at..at + FRAME_HEADER)?;
-    let mut input = Input(&head[4..]);
-    if head[..4] != MAGIC {
-        return None;
-    }
-    let found = Head {
-        len: u32::from_le_bytes(input.array().ok()?) as usize,
+fn frame_head(bytes: &[u8], at: usize, salt: u64) -> Option<FrameHead> {
+    let header = bytes.get(at..at + FRAME_HEADER)?;
+    let mut input = Input(header.strip_prefix(&MAGIC)?);
+
+    let head = FrameHead {
+        payload_len: u32::from_le_bytes(input.array().ok()?) as usize,
         synced_to: u64::from_le_bytes(input.array().ok()?),
         at_ms: u64::from_le_bytes(input.array().ok()?),
-        crc: u32::from_le_bytes(input.array().ok()?),
+        payload_crc: u32::from_le_bytes(input.array().ok()?),
     };
-    let crc = u32::from_le_bytes(input.array().ok()?);
-    (crc == salted(salt, &head[..28]) && found.synced_to <= at as u64).then_some(found)
+    let header_crc = u32::from_le_bytes(input.array().ok()?);
+
+    // No frame can know of a sync that covers the frame itself.
+    let is_valid = header_crc == salted(salt, &header[..HEADER_CRC_AT]) && head.synced_to <= at as u64;
+    is_valid.then_some(head)
 }
 
 /// Where a file is known to end.
@@ -173,34 +203,45 @@ pub(crate) fn scan<'a>(
             .and_then(|len| bytes.get(..len))
             .ok_or(Damage { offset: bytes.len() as u64, what: "the file is truncated" })?,
     };
+
     let mut at = FILE_HEADER;
     loop {
-        if at == bytes.len() && at > FILE_HEADER {
+        let is_first = at == FILE_HEADER;
+        if at == bytes.len() && !is_first {
             return Ok(at as u64);
         }
-        let Some((head, payload)) = whole(bytes, at, salt) else {
-            let torn = end == End::Open && at > FILE_HEADER && !claimed(bytes, at, salt);
-            let what = "a synced frame is corrupt";
-            return if torn { Ok(at as u64) } else { Err(Damage { offset: at as u64, what }) };
+
+        let Some(frame) = valid_frame(bytes, at, salt) else {
+            let is_torn_tail = end == End::Open && !is_first && !is_claimed_durable(bytes, at, salt);
+            if is_torn_tail {
+                return Ok(at as u64);
+            }
+            return Err(Damage { offset: at as u64, what: "a synced frame is corrupt" });
         };
-        let frame = Frame { payload_at: (at + FRAME_HEADER) as u64, at_ms: head.at_ms, payload };
+
         each(frame).map_err(|corrupt| Damage { offset: at as u64, what: corrupt.0 })?;
-        at += FRAME_HEADER + payload.len();
+        at += FRAME_HEADER + frame.payload.len();
     }
 }
 
-fn whole(bytes: &[u8], at: usize, salt: u64) -> Option<(Head, &[u8])> {
-    let head = head(bytes, at, salt)?;
-    let payload = bytes.get(at + FRAME_HEADER..)?.get(..head.len)?;
-    (head.crc == salted(salt, payload)).then_some((head, payload))
+/// The frame at `at`, if it is complete and both of its checksums are right.
+fn valid_frame(bytes: &[u8], at: usize, salt: u64) -> Option<Frame<'_>> {
+    let head = frame_head(bytes, at, salt)?;
+    let payload_at = at + FRAME_HEADER;
+    let payload = bytes.get(payload_at..)?.get(..head.payload_len)?;
+
+    let frame = Frame { payload_at: payload_at as u64, at_ms: head.at_ms, payload };
+    (head.payload_crc == salted(salt, payload)).then_some(frame)
 }
 
-/// Whether a later frame claims that the byte at `bad` was durable.
-fn claimed(bytes: &[u8], bad: usize, salt: u64) -> bool {
+/// Whether a later frame claims that the byte at `bad` was durable. The length of the bad frame cannot be trusted,
+/// so a header is looked for at every later byte.
+fn is_claimed_durable(bytes: &[u8], bad: usize, salt: u64) -> bool {
     let mut at = bad + 1;
-    while let Some(found) = bytes.get(at..).and_then(|rest| rest.iter().position(|byte| *byte == MAGIC[0])) {
-        at += found;
-        if head(bytes, at, salt).is_some_and(|head| head.synced_to > bad as u64) {
+    while let Some(skipped) = bytes.get(at..).and_then(|rest| rest.iter().position(|byte| *byte == MAGIC[0]))
+    {
+        at += skipped;
+        if frame_head(bytes, at, salt).is_some_and(|head| head.synced_to > bad as u64) {
             return true;
         }
         at += 1;
@@ -282,8 +323,8 @@ mod tests {
         assert_eq!(parse_file_header(KIND, &head), Ok(FileHead { number: 3, salt: 9 }));
         head[8] = 5;
         assert_eq!(parse_file_header(KIND, &head), Err(HeadError::Bad));
-        let crc = crc32c::crc32c(&head[..28]);
-        head[28..].copy_from_slice(&crc.to_le_bytes());
+        let crc = crc32c::crc32c(&head[..HEADER_CRC_AT]);
+        head[HEADER_CRC_AT..].copy_from_slice(&crc.to_le_bytes());
         assert_eq!(parse_file_header(KIND, &head), Err(HeadError::Newer(5)));
         assert_eq!(parse_file_header(*b"another\0", &head), Err(HeadError::Bad));
     }

@@ -1,4 +1,6 @@
-//! Opening a file log: options and errors.
+//! Opens a file log: recovers it, begins a new segment, and starts the writer's thread.
+//!
+//! No file of an earlier process is appended to, because a sync of it may have failed.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -14,14 +16,21 @@ use super::divergences::Divergences;
 use super::files::{ANSWERS, LOG, RecoverError};
 use super::frame;
 use super::journal::Journal;
-use super::recover::{self, Recovered};
+use super::recover;
 use super::shared::Shared;
 use super::writer::{LastExit, Limits, Writer};
 use crate::LogError;
 use crate::disk::{Disk, RealDisk};
+use crate::format::record::FileEnd;
 
 /// Base name of the directory's format file.
 pub(crate) const PURPOSE: &str = "update-log";
+
+/// Offsets in a segment have 32 bits, and the frame that fills a segment may itself have 1 GiB.
+const MAX_SEGMENT_BYTES: u64 = 1 << 30;
+const MAX_ANSWERS_BYTES: u64 = 64 << 20;
+/// Segments are preallocated in steps of a sixteenth, and at most this.
+const MAX_PREALLOCATION: u64 = 4 << 20;
 
 /// Settings of a [`FileLog`].
 #[derive(Debug, Clone)]
@@ -155,6 +164,7 @@ impl FileLog {
         let dir = StateDir::open(&options.dir)?;
         dir.raise_format(PURPOSE, frame::VERSION)?;
         dir.restrict(|name| recover::FOLDERS.contains(&name));
+
         let disk = Arc::new(RealDisk::new(&options.dir));
         Self::open_on(disk, options, Some(dir))
     }
@@ -175,59 +185,73 @@ impl FileLog {
         dir: Option<StateDir>,
         next: Sequence,
     ) -> Result<(Arc<Self>, u64), OpenError> {
-        let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-        let limits = Limits {
-            segment_bytes: options.segment_bytes.clamp(1, (disk.largest_file() / 2).min(1 << 30)),
-            answers_bytes: disk.largest_file().min(128 << 20) / 2,
-            retain_ms: ms(options.retain),
-            retain_bytes: options.retain_bytes,
-            remember_ms: ms(options.remember),
-            outcome_delay: options.outcome_delay,
-        };
-        let recovered = recover::recover(&disk, limits.remember_ms)?;
-        let clock = LogClock::new(recovered.newest_ms);
-        let Recovered {
-            state,
-            keys,
-            notes,
-            pages,
-            files,
-            bodies,
-            dead,
-            retried,
-            last,
-            next_answers,
-            clean,
-            outcomes,
-            ..
-        } = recovered;
-        let mut core = Core::new(state, keys, options.cache_bytes);
-        (core.files, core.bodies, core.dead_letters, core.unwritten_records) =
-            (files, bodies, dead, outcomes);
-        (core.retried, core.notes) = (retried, notes);
-        core.prune_notes();
-        core.divergences = Divergences::load(&*disk);
-        core.state.now_ms = clock.now_ms();
-        core.restore_keys(clock.now_ms());
-        let log = Journal::new(disk.clone(), LOG, last.map_or(1, |last| last.number + 1), last)
-            .with_step((limits.segment_bytes / 16).min(4 << 20));
-        let answers = Journal::new(disk.clone(), ANSWERS, next_answers, None);
-        let shared = Arc::new(Shared::new(core, disk, options.max_pending_bytes, options.max_keys));
-        let mut writer = Writer::new(shared.clone(), log, answers, clock, limits, options.boot);
-        writer.pages = pages;
-        let last_exit = if last.is_some() && !clean { LastExit::Unclean } else { LastExit::Clean };
-        writer.start(last_exit).map_err(open_error)?;
+        let limits = limits(&options, &*disk);
+        let mut writer = recover_writer(disk, &options, limits)?;
         let skipped = writer.skip_to(next.0).map_err(open_error)?;
+
+        let shared = writer.shared.clone();
+        let clock = writer.clock;
         let writer = Arc::new(Mutex::new(writer));
-        let own = writer.clone();
-        let thread = threads::spawn("update-log", move || Writer::run(&own));
-        let thread = thread.map_err(|source| OpenError::Io {
-            doing: "start a thread for",
-            path: options.dir.clone(),
-            source,
+        let thread_writer = writer.clone();
+        let thread = threads::spawn("update-log", move || Writer::run(&thread_writer)).map_err(|source| {
+            OpenError::Io { doing: "start a thread for", path: options.dir.clone(), source }
         })?;
+
         Ok((Arc::new(Self { shared, clock, writer, thread: Some(thread), _dir: dir }), skipped))
     }
+}
+
+fn limits(options: &FileLogOptions, disk: &dyn Disk) -> Limits {
+    let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+    // A file ends only after the frame that reaches its limit, so half is left for that frame.
+    let largest_limit = disk.largest_file() / 2;
+
+    Limits {
+        segment_bytes: options.segment_bytes.clamp(1, largest_limit.min(MAX_SEGMENT_BYTES)),
+        answers_bytes: largest_limit.min(MAX_ANSWERS_BYTES),
+        retain_ms: ms(options.retain),
+        retain_bytes: options.retain_bytes,
+        remember_ms: ms(options.remember),
+        outcome_delay: options.outcome_delay,
+    }
+}
+
+/// Recovers the log, and returns a writer that has begun its first segment.
+fn recover_writer(
+    disk: Arc<dyn Disk>,
+    options: &FileLogOptions,
+    limits: Limits,
+) -> Result<Writer, OpenError> {
+    let recovered = recover::recover(&disk, limits.remember_ms)?;
+    let clock = LogClock::new(recovered.newest_ms);
+
+    let mut core = Core::new(recovered.state, recovered.keys, options.cache_bytes);
+    core.files = recovered.files;
+    core.bodies = recovered.bodies;
+    core.dead_letters = recovered.dead_letters;
+    core.retried = recovered.retried;
+    core.notes = recovered.notes;
+    core.unwritten_records = recovered.inferred_records;
+
+    core.prune_notes();
+    core.divergences = Divergences::load(&*disk);
+    core.state.now_ms = clock.now_ms();
+    core.restore_keys(clock.now_ms());
+
+    let log = segment_journal(disk.clone(), recovered.last_segment, limits);
+    let answers = Journal::new(disk.clone(), ANSWERS, recovered.next_answers, None);
+    let shared = Arc::new(Shared::new(core, disk, options.max_pending_bytes, options.max_keys));
+    let mut writer = Writer::new(shared, log, answers, clock, limits, options.boot.clone());
+    writer.pages = recovered.pages;
+
+    let was_interrupted = recovered.last_segment.is_some() && !recovered.clean;
+    writer.start(if was_interrupted { LastExit::Unclean } else { LastExit::Clean }).map_err(open_error)?;
+    Ok(writer)
+}
+
+fn segment_journal(disk: Arc<dyn Disk>, last: Option<FileEnd>, limits: Limits) -> Journal {
+    let next_number = last.map_or(1, |last| last.number + 1);
+    Journal::new(disk, LOG, next_number, last).with_step((limits.segment_bytes / 16).min(MAX_PREALLOCATION))
 }
 
 fn open_error(error: LogError) -> OpenError {

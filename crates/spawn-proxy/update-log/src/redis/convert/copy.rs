@@ -11,10 +11,10 @@ use super::decode::{self, CHUNK, Packed};
 use super::nodes::{self, Fields, OldNode};
 use super::{Attempt, PIECE};
 use crate::codec::Input;
-use crate::file::import::{Body, Import, ImportedLetter, ImportedWrite};
+use crate::file::import::{Body, Import, ImportedDelivery, ImportedFiles, ImportedLetter, ImportedWrite};
 use crate::format::responses::{self, Rank, SavedResponse};
 use crate::redis::options::StoreError;
-use crate::{DeliveryState, Divergence, Progress};
+use crate::{DeliveryState, Divergence};
 
 /// What a term opens the log with while Redis has lost nothing.
 const BOOT: &str = "redis 0";
@@ -75,7 +75,7 @@ pub(super) async fn copy(attempt: &Attempt<'_>, now_ms: u64) -> Result<(usize, u
     import = copy.dead_letters(import, &nodes).await?;
     let divergences = copy.divergences().await?;
     import = copy.add(import, move |import| import.add_divergences(divergences)).await?;
-    let (files, bodies) = copy.on_disk(move || import.finish()).await?;
+    let ImportedFiles { files, bodies } = copy.on_disk(move || import.finish()).await?;
     Ok((copy.link(&bodies).await? + copy.store(files).await?, token))
 }
 
@@ -155,14 +155,23 @@ impl Copier<'_> {
                 let (slot, cell) =
                     (node.subscription.slot, decode::cell(cells.as_deref().unwrap_or_default(), sequence));
                 let progress = node.progress(sequence, cell, record.is_some() && !is_refused)?;
-                Some((slot, progress, errors.remove(&format!("{sequence}:{slot}")).unwrap_or_default()))
+                Some(ImportedDelivery {
+                    slot,
+                    progress,
+                    error: errors.remove(&format!("{sequence}:{slot}")).unwrap_or_default(),
+                })
             };
-            let nodes: Vec<(_, Progress, _)> = nodes.iter().zip(&cells).filter_map(of_node).collect();
-            let any = |state| nodes.iter().any(|(_, progress, _)| progress.state == state);
+            let nodes: Vec<ImportedDelivery> = nodes.iter().zip(&cells).filter_map(of_node).collect();
+            let any = |state| nodes.iter().any(|delivery| delivery.progress.state == state);
             // The first release had no flag for it.
             let is_rejected = is_refused || any(DeliveryState::Rejected) && !any(DeliveryState::Delivered);
             let unanswered = fields.get("u").and_then(|count| str::from_utf8(count).ok()?.parse().ok());
-            ImportedWrite { record, unanswered: unanswered.unwrap_or_default(), is_rejected, nodes }
+            ImportedWrite {
+                record,
+                unanswered: unanswered.unwrap_or_default(),
+                is_rejected,
+                deliveries: nodes,
+            }
         };
         Ok(range.map(write).collect())
     }

@@ -1,5 +1,10 @@
 //! Writes the files of a log from the state of another one. The caller gives results, and this makes up the
 //! records that lead to them.
+//!
+//! **The new log is recovered once, and must then contain what was added.** Its directory is only a scratch copy,
+//! so nothing here has to survive a crash.
+
+mod history;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -13,20 +18,17 @@ use common::queue::Sequence;
 use super::divergences::{self, Divergences};
 use super::files::{ANSWERS, LOG};
 use super::journal::Journal;
-use super::recover::{self, FOLDERS};
+use super::recover::{self, FOLDERS, Recovered};
 use super::state::State;
-use super::writer::MAX_UNSYNCED_RECORDS;
+
 use super::{OpenError, dead_letters, frame, skip, spool};
 use crate::codec::Corrupt;
 use crate::disk::{self, Disk, RealDisk};
 use crate::format::dead_letter::RetryCounts;
-use crate::format::record::{
-    CloneSource, CloneTarget, DecodedWrite, KeyDigests, ParkedNode, Record, Slot, Snapshot, SpoolRef,
-    SubscribedNode,
-};
+use crate::format::record::{CloneSource, DecodedWrite, KeyDigests, Record, Slot, SpoolRef};
 use crate::format::responses::{self, Rank, SavedResponse};
 use crate::format::{WRITE_HEADER, decode, encode};
-use crate::{DeadLetter, DeliveryState, Divergence, Evidence, Progress, Unanswered};
+use crate::{DeadLetter, DeliveryState, Divergence, Progress, Unanswered};
 
 /// A file ends when it has grown to this.
 const FILE_BYTES: u64 = 4 << 20;
@@ -53,8 +55,16 @@ pub(crate) struct ImportedWrite {
     pub(crate) unanswered: u64,
     /// No node is to get it again.
     pub(crate) is_rejected: bool,
-    /// The progress and last error of each node that it is for.
-    pub(crate) nodes: Vec<(Slot, Progress, String)>,
+    /// One for each node that it is for.
+    pub(crate) deliveries: Vec<ImportedDelivery>,
+}
+
+/// How far one node is with a write.
+pub(crate) struct ImportedDelivery {
+    pub(crate) slot: Slot,
+    pub(crate) progress: Progress,
+    /// The last error; empty if there was none.
+    pub(crate) error: String,
 }
 
 /// A dead letter, without what its record says.
@@ -82,6 +92,13 @@ pub(crate) struct Body {
     pub(crate) len: u64,
     /// False if the write is only retained.
     pub(crate) is_needed: bool,
+}
+
+/// The log that an import has made.
+pub(crate) struct ImportedFiles {
+    /// The names of the files in its directory, without the bodies.
+    pub(crate) files: Vec<String>,
+    pub(crate) bodies: Vec<Body>,
 }
 
 /// What a log must contain, or does.
@@ -116,7 +133,7 @@ fn damaged(sequence: u64, error: Corrupt) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("write {sequence}: {}", error.0))
 }
 
-fn numbered(mut record: Vec<u8>, sequence: u64) -> Bytes {
+fn with_sequence(mut record: Vec<u8>, sequence: u64) -> Bytes {
     // One that is too short fails when it is decoded.
     if record.len() > WRITE_HEADER {
         encode::set_sequence(&mut record, sequence);
@@ -140,24 +157,8 @@ impl Import {
     ) -> io::Result<Self> {
         let disk: Arc<dyn Disk> = Arc::new(RealDisk::new(dir));
         [""].into_iter().chain(FOLDERS).try_for_each(|folder| disk.make_folder(folder))?;
-        let earlier = || subscriptions.iter().filter(|one| one.since < first);
-        let snapshot = Snapshot {
-            next: first,
-            next_slot,
-            trim: 0,
-            previous: None,
-            nodes: earlier()
-                .map(|one| SubscribedNode { slot: one.slot, name: one.name.to_string(), since: one.since })
-                .collect(),
-            parked: earlier()
-                .filter_map(|one| {
-                    Some(ParkedNode { slot: one.slot, until: one.until.filter(|at| *at < first)? })
-                })
-                .collect(),
-            clones: earlier()
-                .filter_map(|one| one.source.map(|source| CloneTarget { slot: one.slot, source }))
-                .collect(),
-        };
+        let snapshot = history::first_snapshot(first, next_slot, &subscriptions);
+
         Ok(Self {
             log: Journal::new(disk.clone(), LOG, 1, None),
             answers: Journal::new(disk.clone(), ANSWERS, 1, None),
@@ -170,7 +171,7 @@ impl Import {
         })
     }
 
-    /// Adds clients' keys with their first answers.
+    /// Adds clients' keys with their first responses.
     pub(crate) fn add_keys(&mut self, keys: &[SavedResponse]) -> io::Result<()> {
         self.expected.keys.extend(keys.iter().map(|key| key.sequence));
         self.write_keys(keys)
@@ -180,10 +181,12 @@ impl Import {
         if keys.is_empty() {
             return Ok(());
         }
+
         if self.answers.current().is_none_or(|file| file.len >= FILE_BYTES) {
             self.answers.sync().map_err(io::Error::other)?;
             self.answers.begin_after(recover::answers_beginning, self.now_ms).map_err(io::Error::other)?;
         }
+
         let mut frame = frame::begin();
         keys.iter().for_each(|key| responses::encode(&mut frame, key));
         self.answers.write(&mut frame, self.now_ms).map(drop).map_err(io::Error::other)
@@ -191,92 +194,90 @@ impl Import {
 
     /// Adds the next writes.
     pub(crate) fn add_writes(&mut self, writes: Vec<ImportedWrite>) -> io::Result<()> {
-        let (mut frame, mut forgotten) = (self.begin_frame()?, Vec::new());
+        let mut frame = self.begin_frame()?;
+        let mut expired_keys = Vec::new();
         for write in writes {
             self.change_subscriptions(&mut frame)?;
-            self.add_write(&mut frame, write, &mut forgotten)?;
+            expired_keys.extend(self.add_write(&mut frame, write)?);
         }
+
         self.log.write(&mut frame, self.now_ms).map_err(io::Error::other)?;
         self.state.take_completed();
-        self.write_keys(&forgotten)
+        self.write_keys(&expired_keys)
     }
 
-    fn add_write(
-        &mut self,
-        frame: &mut Vec<u8>,
-        write: ImportedWrite,
-        forgotten: &mut Vec<SavedResponse>,
-    ) -> io::Result<()> {
+    /// Adds the records of one write. Returns an entry for its key, if the old log has forgotten that.
+    fn add_write(&mut self, frame: &mut Vec<u8>, write: ImportedWrite) -> io::Result<Option<SavedResponse>> {
         let sequence = self.expected.next;
         self.expected.next += 1;
-        let is_open = write.nodes.iter().any(|(_, progress, _)| progress.state == DeliveryState::Pending);
-        if is_open && write.record.is_none() {
+
+        let is_open =
+            write.deliveries.iter().any(|delivery| delivery.progress.state == DeliveryState::Pending);
+        let is_lost = write.record.is_none();
+        if is_open && is_lost {
             return Err(damaged(sequence, Corrupt("it is pending, but missing")));
         }
-        let is_rejected = write.record.is_none() || write.is_rejected && !is_open;
-        let record = numbered(write.record.unwrap_or_else(|| skip::stand_in(self.now_ms)), sequence);
+
+        let record = with_sequence(write.record.unwrap_or_else(|| skip::stand_in(self.now_ms)), sequence);
         let head = decode(&record, sequence)?.head;
         frame.extend_from_slice(&record);
         if write.unanswered > 0 {
             let since = sequence.saturating_sub(write.unanswered);
             encode::encode_unanswered(frame, &Unanswered::new(std::iter::empty(), since), sequence);
         }
+        // No write is read through this state, so its offset does not matter.
         self.state.append(&head, 0, self.now_ms).map_err(corrupt)?;
-        if let Some(KeyDigests { scope, body }) = head.key.filter(|_| !self.expected.keys.contains(&sequence))
-        {
-            // Its record would bring the key back for another period.
-            forgotten.push(SavedResponse {
-                scope,
-                body,
-                sequence,
-                at_ms: 0,
-                rank: Rank::Interim,
-                response: None,
-            });
+
+        if let Some(spooled) = head.spooled {
+            self.add_placeholder(sequence, spooled, is_open)?;
         }
-        if let Some(SpoolRef { name, len, .. }) = head.spooled {
-            let file = format!("{}/{name}", spool::FOLDER);
-            if name.contains('/') {
-                return Err(damaged(sequence, Corrupt("its body has an invalid name")));
-            }
-            // Recovery checks the length, and a file with a hole takes no space.
-            self.disk.create(&file)?.set_len(len)?;
-            self.bodies.push(Body { file, name, len, is_needed: is_open });
+        for delivery in write.deliveries {
+            self.add_delivery(frame, sequence, delivery)?;
         }
-        for (slot, progress, error) in write.nodes {
-            let mut place = 0;
-            if progress.state == DeliveryState::Pending {
-                let pending = self.expected.pending.entry(slot).or_default();
-                *pending += 1;
-                place = *pending;
-            }
-            let may_be_in_flight = place <= MAX_UNSYNCED_RECORDS as u64;
-            for record in records(slot, sequence, progress, error, may_be_in_flight) {
-                self.record(frame, record)?;
-            }
-        }
-        if is_rejected {
+        if is_lost || (write.is_rejected && !is_open) {
             self.record(frame, Record::Rejected { sequence, status: 0 })?;
         }
+
+        let forgotten_key = head.key.filter(|_| !self.expected.keys.contains(&sequence));
+        Ok(forgotten_key.map(|key| expired_entry(key, sequence)))
+    }
+
+    /// Creates a file in place of a spooled body. Recovery checks its length, and a file with a hole takes no space.
+    fn add_placeholder(
+        &mut self,
+        sequence: u64,
+        SpoolRef { name, len, .. }: SpoolRef,
+        is_needed: bool,
+    ) -> io::Result<()> {
+        if name.contains('/') {
+            return Err(damaged(sequence, Corrupt("its body has an invalid name")));
+        }
+
+        let file = format!("{}/{name}", spool::FOLDER);
+        self.disk.create(&file)?.set_len(len)?;
+        self.bodies.push(Body { file, name, len, is_needed });
         Ok(())
     }
 
-    /// Records the subscriptions that end or begin before the next write. A name is free before it is used again.
+    fn add_delivery(
+        &mut self,
+        frame: &mut Vec<u8>,
+        sequence: u64,
+        delivery: ImportedDelivery,
+    ) -> io::Result<()> {
+        let records = if delivery.progress.state == DeliveryState::Pending {
+            let queue_len = self.expected.pending.entry(delivery.slot).or_default();
+            *queue_len += 1;
+            history::of_pending(sequence, delivery, *queue_len)
+        } else {
+            history::of_finished(sequence, delivery)
+        };
+        records.into_iter().try_for_each(|record| self.record(frame, record))
+    }
+
+    /// Records the subscriptions that end or begin before the next write.
     fn change_subscriptions(&mut self, frame: &mut Vec<u8>) -> io::Result<()> {
-        let at = self.expected.next;
-        let ending = || self.subscriptions.iter().filter(|one| one.until == Some(at));
-        let removed = ending().filter(|one| one.is_removed);
-        let mut records: Vec<_> = removed.map(|one| Record::Unsubscribe { slot: one.slot }).collect();
-        for Subscription { slot, name, source, .. } in self.subscriptions.iter().filter(|one| one.since == at)
-        {
-            records.push(Record::Subscribe { slot: *slot, name: name.to_string() });
-            records.extend(source.map(|CloneSource { slot: from, begun_ms: at_ms }| Record::Clone {
-                slot: *slot,
-                from: Some(from),
-                at_ms,
-            }));
-        }
-        records.extend(ending().filter(|one| !one.is_removed).map(|one| Record::Park { slot: one.slot }));
+        let records = history::of_subscriptions(&self.subscriptions, self.expected.next);
         records.into_iter().try_for_each(|record| self.record(frame, record))
     }
 
@@ -289,11 +290,7 @@ impl Import {
     fn begin_frame(&mut self) -> io::Result<Vec<u8>> {
         if self.log.current().is_none_or(|file| file.len >= FILE_BYTES) {
             self.log.sync().map_err(io::Error::other)?;
-            let beginning = |previous| {
-                let mut frame = frame::begin();
-                encode::encode(&mut frame, &Record::Snapshot(self.state.snapshot(previous)));
-                frame
-            };
+            let beginning = |previous| frame::of([&Record::Snapshot(self.state.snapshot(previous))]);
             let (number, _) = self.log.begin_after(beginning, self.now_ms).map_err(io::Error::other)?;
             self.state.begin_segment(number);
         }
@@ -311,31 +308,42 @@ impl Import {
 
     /// Adds a dead letter, unless a sync has made its write pending again.
     pub(crate) fn add_dead_letter(&mut self, letter: ImportedLetter) -> io::Result<()> {
-        let ImportedLetter { slot, node, sequence, attempts, status, error, since_ms, overtaken, .. } =
-            letter;
-        let state_at = |slot| self.state.progress(slot, sequence).map(|progress| progress.state);
-        if state_at(slot).is_some_and(|state| state != DeliveryState::Dead)
-            || self.state.slot(&node).and_then(state_at) == Some(DeliveryState::Pending)
-        {
+        if self.is_obsolete(&letter) {
             return Ok(());
         }
-        let whole = decode(&numbered(letter.record, sequence), sequence)?;
-        if let Some(SpoolRef { name, len, .. }) = whole.head.spooled.clone() {
-            self.bodies.push(Body {
-                file: dead_letters::body_name(slot, sequence),
-                name,
-                len,
-                is_needed: true,
-            });
+        let ImportedLetter { slot, sequence, retrying, .. } = letter;
+
+        let decoded = decode(&with_sequence(letter.record, sequence), sequence)?;
+        if let Some(SpoolRef { name, len, .. }) = decoded.head.spooled.clone() {
+            let file = dead_letters::body_name(slot, sequence);
+            self.bodies.push(Body { file, name, len, is_needed: true });
         }
         self.expected.dead.insert((slot, sequence));
-        self.expected.retried += usize::from(letter.retrying.is_some());
-        let write = dead_letters::stored_write(&*self.disk, slot, whole);
-        let (id, method, target) = (write.id.to_string(), write.method.clone(), write.target.to_string());
-        let sequence = write.sequence;
-        let dead =
-            DeadLetter { node, sequence, id, method, target, attempts, status, error, since_ms, overtaken };
-        dead_letters::write(&*self.disk, slot, &dead, &write, letter.retrying)
+        self.expected.retried += usize::from(retrying.is_some());
+
+        let write = dead_letters::stored_write(&*self.disk, slot, decoded);
+        let dead_letter = DeadLetter {
+            node: letter.node,
+            sequence: write.sequence,
+            id: write.id.to_string(),
+            method: write.method.clone(),
+            target: write.target.to_string(),
+            attempts: letter.attempts,
+            status: letter.status,
+            error: letter.error,
+            since_ms: letter.since_ms,
+            overtaken: letter.overtaken,
+        };
+        dead_letters::write(&*self.disk, slot, &dead_letter, &write, retrying)
+    }
+
+    /// Whether the records contradict a dead letter, under its own slot or under the present one of its node.
+    fn is_obsolete(&self, letter: &ImportedLetter) -> bool {
+        let own_progress = self.state.progress(letter.slot, letter.sequence);
+        let is_pending_again =
+            self.state.slot(&letter.node).is_some_and(|slot| self.state.is_pending(slot, letter.sequence));
+
+        own_progress.is_some_and(|progress| progress.state != DeliveryState::Dead) || is_pending_again
     }
 
     /// Adds the list of divergences.
@@ -348,67 +356,52 @@ impl Import {
         self.expected.pending.get(&slot).copied().unwrap_or_default()
     }
 
-    /// Reads the log back as the engine will, and compares it with what was added. Returns the names of its files,
-    /// and the bodies that it needs besides.
-    pub(crate) fn finish(self) -> io::Result<(Vec<String>, Vec<Body>)> {
+    /// Reads the log back as the engine will, and compares it with what was added.
+    pub(crate) fn finish(self) -> io::Result<ImportedFiles> {
         let Self { disk, expected, bodies, state, .. } = self;
+        // Recovery builds another one, which is as large.
         drop(state);
-        let log =
+
+        let recovered =
             recover::recover(&disk, u64::MAX).map_err(|error| io::Error::other(OpenError::from(error)))?;
-        let pending = log.state.live().map(|(slot, node)| (slot, node.pending));
-        let found = Contents {
-            next: log.state.next(),
-            pending: pending.filter(|(_, pending)| *pending > 0).collect(),
-            dead: log.dead.keys().copied().collect(),
-            retried: log.retried.len(),
-            keys: expected.keys.iter().copied().filter(|sequence| log.keys.of(*sequence).is_some()).collect(),
-        };
+        let found = Contents::of(&recovered, &expected.keys);
         if found != expected {
             let what = format!("the copy has {} instead of {}", found.summary(), expected.summary());
             return Err(io::Error::new(io::ErrorKind::InvalidData, what));
         }
+
         let mut files = vec![divergences::FILE.to_owned()];
         for folder in FOLDERS.into_iter().filter(|folder| *folder != spool::FOLDER) {
             files.extend(disk.list(folder)?.iter().map(|file| format!("{folder}/{file}")));
         }
-        Ok((files, bodies))
+        Ok(ImportedFiles { files, bodies })
     }
 }
 
 impl Contents {
+    /// What a log contains. Of its keys, only those of these writes are looked for.
+    fn of(log: &Recovered, keyed_writes: &BTreeSet<u64>) -> Self {
+        let pending = log.state.live().map(|(slot, node)| (slot, node.pending));
+        Self {
+            next: log.state.next(),
+            pending: pending.filter(|(_, count)| *count > 0).collect(),
+            dead: log.dead_letters.keys().copied().collect(),
+            retried: log.retried.len(),
+            keys: keyed_writes.iter().copied().filter(|sequence| log.keys.of(*sequence).is_some()).collect(),
+        }
+    }
+
     fn summary(&self) -> String {
         let Self { next, pending, dead, retried, keys } = self;
-        let (dead, keys) = (dead.len(), keys.len());
         format!(
-            "next write {next}, pending by slot {pending:?}, {dead} dead letters ({retried} retried), {keys} keys"
+            "next write {next}, pending by slot {pending:?}, {} dead letters ({retried} retried), {} keys",
+            dead.len(),
+            keys.len()
         )
     }
 }
 
-/// The records that take a write on a node from untouched to `progress`.
-fn records(
-    slot: Slot,
-    sequence: u64,
-    progress: Progress,
-    error: String,
-    may_be_in_flight: bool,
-) -> Vec<Record> {
-    let Progress { state, attempts, failures, first_status, status, digest, .. } = progress;
-    let failed =
-        |attempts, status, error| Record::Failed { slot, sequence, attempts, failures, status, error };
-    let mut records = Vec::new();
-    if state != DeliveryState::Pending {
-        if attempts > 1 && first_status != 0 {
-            records.push(failed(1, first_status, String::new()));
-        }
-        records.push(Record::Finished { slot, sequence, state, attempts, status, digest, error });
-    } else if attempts > 0 {
-        // Only a record of attempt 1 sets the first status, and one without a status puts the write in doubt.
-        records.push(failed(1, first_status, String::new()));
-        records.push(failed(if attempts > 1 { attempts } else { 0 }, status, error));
-        if !may_be_in_flight {
-            records.push(Record::Evidence { slot, sequence, evidence: Evidence::default() });
-        }
-    }
-    records
+/// An entry that has expired already. Without it, the write's record would bring the key back for another period.
+fn expired_entry(KeyDigests { scope, body }: KeyDigests, sequence: u64) -> SavedResponse {
+    SavedResponse { scope, body, sequence, at_ms: 0, rank: Rank::Interim, response: None }
 }
