@@ -22,6 +22,20 @@ pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
+/// The length of the checksum with which a small file begins.
+const FILE_CRC_BYTES: usize = 4;
+
+/// Begins a small file with space for its checksum, which [`seal_file`] fills in.
+pub(crate) fn begin_file() -> Vec<u8> {
+    vec![0; FILE_CRC_BYTES]
+}
+
+pub(crate) fn seal_file(mut bytes: Vec<u8>) -> Vec<u8> {
+    let crc = crc32c::crc32c(&bytes[FILE_CRC_BYTES..]);
+    bytes[..FILE_CRC_BYTES].copy_from_slice(&crc.to_le_bytes());
+    bytes
+}
+
 /// Reads what the functions above wrote.
 #[derive(Clone, Copy)]
 pub(crate) struct Input<'a>(pub(crate) &'a [u8]);
@@ -55,9 +69,12 @@ impl<'a> Input<'a> {
         for shift in (0..64).step_by(7) {
             let byte = self.byte()?;
             let bits = u64::from(byte & 0x7f);
+
+            // The tenth byte has room for one bit.
             if shift == 63 && bits > 1 {
                 break;
             }
+
             number |= bits << shift;
             if byte & 0x80 == 0 {
                 return Ok(number);

@@ -13,7 +13,7 @@ use super::frame;
 use super::state::State;
 use super::writer::{SyncMode, Writer};
 use crate::codec::{Input, put_number};
-use crate::format::encode;
+
 use crate::format::record::{NoteChange, Slot};
 use crate::{Arrival, DeliveryState, LogError, Progress};
 
@@ -63,7 +63,7 @@ impl State {
         match self.node(slot) {
             // Parking has discarded writes, and the cursor does not say which.
             Some(node) if node.parked => node.since,
-            Some(node) if node.source.is_none() => node.cursor.low().0,
+            Some(node) if node.source.is_none() => node.first_unfinished(),
             // A clone that did not finish may have overwritten any of its data.
             _ => 1,
         }
@@ -85,7 +85,7 @@ impl State {
 
     /// See [`FileLog::is_answered_by_absent_node`](crate::FileLog::is_answered_by_absent_node).
     pub(super) fn is_answered_by_absent_node(&self, sequence: u64) -> bool {
-        let has_ended = |slot| self.node(slot).is_some_and(|node| node.until.is_some() && !node.parked);
+        let has_ended = |slot| self.node(slot).is_some_and(|node| !node.is_subscribed());
         self.nodes_of(sequence).any(|(slot, progress)| {
             progress.state == DeliveryState::Delivered && progress.evidence.told && has_ended(slot)
         })
@@ -107,8 +107,10 @@ impl Core {
     }
 
     pub(super) fn absences(&self) -> Vec<(NodeId, Absence)> {
-        let decode =
-            |(name, absence)| Some((str::from_utf8(name).ok()?.parse().ok()?, Absence::decode(absence)?));
+        let decode = |(key, value)| {
+            let node = str::from_utf8(key).ok()?.parse().ok()?;
+            Some((node, Absence::decode(value)?))
+        };
         self.notes.of(REGISTRY).iter().filter_map(decode).collect()
     }
 
@@ -231,17 +233,20 @@ impl Writer {
 
         let mut core = self.shared.core();
         let before: Vec<_> = changes.iter().map(|(node, _)| (*node, core.absence(node))).collect();
-        changes.iter().for_each(|(node, absence)| core.set_absence(node, *absence));
+        for (node, absence) in changes {
+            core.set_absence(node, *absence);
+        }
         let records = std::mem::take(&mut core.unwritten_records);
         drop(core);
 
-        let mut frame = frame::begin();
-        records.iter().for_each(|record| encode::encode(&mut frame, record));
-        let written = self.write(&mut frame, records, SyncMode::Now);
+        let written = self.write(&mut frame::of(&records), records, SyncMode::Now);
 
         let mut core = self.shared.core();
         if written.is_err() {
-            before.into_iter().for_each(|(node, absence)| core.set_absence(node, absence));
+            // The records are queued again, and will be written. So they are undone by later ones.
+            for (node, absence) in before {
+                core.set_absence(node, absence);
+            }
         }
         core.prune_notes();
         written.map(drop)

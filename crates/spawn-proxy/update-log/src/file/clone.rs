@@ -11,6 +11,7 @@ use common::queue::Sequence;
 
 use super::core::Core;
 use super::dead_letters;
+use super::members::Departure;
 use super::redelivery;
 use super::shared::{Shared, disk_error};
 use super::state::{Node, State};
@@ -151,13 +152,13 @@ impl Writer {
         let source = usable.ok_or_else(|| LogError::Node(from.clone()))?;
         drop(core);
 
-        self.subscribe(to.clone(), false)?;
+        self.subscribe(to.clone(), None)?;
         let target = self.shared.core().slot_of(to)?;
 
         let record = Record::Clone { slot: target, from: Some(source), at_ms: self.clock.now_ms() };
         if let Err(error) = self.store(&record) {
             // If this fails too, the next start removes the queue, since it belongs to no active node.
-            let _ = self.unsubscribe(to, true, false);
+            let _ = self.unsubscribe(to, Departure { discard: true, is_awaited: false });
             return Err(error);
         }
         self.apply(record);

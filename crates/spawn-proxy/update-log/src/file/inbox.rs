@@ -11,9 +11,10 @@ use common::queue::Sequence;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::keys::ResponseLocation;
+use super::members::Departure;
 use crate::{
-    AppendError, DeadLetter, FailedAttempt, LogError, NewWrite, RewindError, Tracker, UnsubscribeError,
-    WriteResponse,
+    AppendError, Arrival, DeadLetter, FailedAttempt, LogError, NewWrite, RewindError, Tracker,
+    UnsubscribeError, WriteResponse,
 };
 
 /// What a request other than an append counts for, in bytes of a frame.
@@ -56,13 +57,13 @@ pub(crate) enum Command {
     },
     Subscribe {
         node: NodeId,
-        notes_arrival: bool,
+        /// What to note if the log does not know the node.
+        arrival: Option<Arrival>,
         reply: Reply<Result<(), LogError>>,
     },
     Unsubscribe {
         node: NodeId,
-        discard: bool,
-        is_awaited: bool,
+        departure: Departure,
         reply: Reply<Result<u64, UnsubscribeError>>,
     },
     Rename {

@@ -1,9 +1,15 @@
 //! The index of idempotency keys and the locations of their first responses. Pure.
+//!
+//! **A key is remembered for the configured time, and beyond that for as long as a node needs its write.** The index
+//! also counts the live keys of each answers file, so that a file can be deleted when it has none.
 
 use std::collections::{BTreeMap, HashMap};
 
 use crate::format::responses::Rank;
 use crate::{ClientKey, Digest};
+
+/// Assumed size of a stored response, for estimating how empty a file is.
+const MEAN_RESPONSE_BYTES: u64 = 256;
 
 /// Where a key and its response are stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,7 +34,7 @@ pub(crate) struct Key {
     /// Its entry in an answers file, if any.
     pub(crate) place: Option<ResponseLocation>,
     /// Whether the entry at `place` has a response.
-    pub(crate) answered: bool,
+    pub(crate) has_response: bool,
     /// What a repeated request gets.
     pub(crate) rank: Rank,
 }
@@ -36,16 +42,26 @@ pub(crate) struct Key {
 impl Key {
     /// A key that is so far stored only in its write's record.
     pub(crate) fn new(sequence: u64, body: Digest, at_ms: u64) -> Self {
-        Self { sequence, body, at_ms, place: None, answered: false, rank: Rank::Interim }
+        Self { sequence, body, at_ms, place: None, has_response: false, rank: Rank::Interim }
     }
 }
 
 /// Usage of one answers file.
 #[derive(Debug, Default, Clone, Copy)]
 struct AnswersFile {
+    /// The number of keys whose newest entry is in it.
     live: u64,
     len: u64,
+    /// When the newest write was appended that has had an entry in it.
     newest_ms: u64,
+}
+
+impl AnswersFile {
+    /// Whether its keys have had their time, and the few that are left take less than about a quarter of it.
+    fn is_sparse(&self, now_ms: u64, remember_ms: u64) -> bool {
+        let is_old = self.newest_ms.saturating_add(remember_ms) < now_ms;
+        is_old && self.live > 0 && self.live * 4 * MEAN_RESPONSE_BYTES < self.len
+    }
 }
 
 /// What [`Keys::find`] found.
@@ -66,15 +82,20 @@ pub(crate) struct Keys {
     by_sequence: BTreeMap<u64, Digest>,
     files: BTreeMap<u32, AnswersFile>,
     /// Keys of writes before this sequence have passed their retention time.
-    passed: u64,
+    expired_before: u64,
     remember_ms: u64,
 }
 
 impl Keys {
     /// An empty index that retains keys for `remember_ms`.
     pub(crate) fn new(remember_ms: u64) -> Self {
-        let (by_scope, by_sequence, files) = Default::default();
-        Self { by_scope, by_sequence, files, passed: 0, remember_ms }
+        Self {
+            by_scope: HashMap::new(),
+            by_sequence: BTreeMap::new(),
+            files: BTreeMap::new(),
+            expired_before: 0,
+            remember_ms,
+        }
     }
 
     /// How many are remembered.
@@ -82,15 +103,18 @@ impl Keys {
         self.by_scope.len() as u64
     }
 
-    /// Looks a key up. `open` tells whether a node still needs a write.
-    pub(crate) fn find(&self, request: &ClientKey, now_ms: u64, open: impl Fn(u64) -> bool) -> KeyLookup {
-        match self.by_scope.get(&request.scope) {
-            Some(key) if (key.rank == Rank::Void || self.is_old(key, now_ms)) && !open(key.sequence) => {
-                KeyLookup::Nothing
-            }
-            Some(key) if request.repeats(&key.body) => KeyLookup::Same(key.sequence),
-            Some(key) => KeyLookup::Other(key.sequence),
-            None => KeyLookup::Nothing,
+    /// Looks a key up. `is_open` tells whether a node still needs a write.
+    pub(crate) fn find(&self, request: &ClientKey, now_ms: u64, is_open: impl Fn(u64) -> bool) -> KeyLookup {
+        let Some(key) = self.by_scope.get(&request.scope) else { return KeyLookup::Nothing };
+
+        // While a node may still get the first write, a second one could be applied besides.
+        let is_free_again = (key.rank == Rank::Void || self.is_old(key, now_ms)) && !is_open(key.sequence);
+        if is_free_again {
+            KeyLookup::Nothing
+        } else if request.repeats(&key.body) {
+            KeyLookup::Same(key.sequence)
+        } else {
+            KeyLookup::Other(key.sequence)
         }
     }
 
@@ -106,14 +130,20 @@ impl Keys {
             Some(old) if old < key.sequence => self.forget(old),
             _ => {}
         }
-        let mut kept = Key::new(key.sequence, key.body, key.at_ms);
-        if let Some(old) = self.by_scope.get(&scope) {
-            (kept.place, kept.answered, kept.rank) = (old.place, old.answered, old.rank);
+
+        // Recovery meets a write's key again in each of its entries. The earlier place stays until `set_place`
+        // has released it.
+        let mut merged = Key::new(key.sequence, key.body, key.at_ms);
+        if let Some(earlier) = self.by_scope.get(&scope) {
+            merged.place = earlier.place;
+            merged.has_response = earlier.has_response;
+            merged.rank = earlier.rank;
         }
         self.by_sequence.insert(key.sequence, scope);
-        self.by_scope.insert(scope, kept);
+        self.by_scope.insert(scope, merged);
+
         if let Some(place) = key.place {
-            self.place(key.sequence, place, key.answered, key.rank);
+            self.set_place(key.sequence, place, key.has_response, key.rank);
         }
     }
 
@@ -124,15 +154,21 @@ impl Keys {
     }
 
     /// Notes where a key is stored.
-    pub(crate) fn place(&mut self, sequence: u64, place: ResponseLocation, answered: bool, rank: Rank) {
-        let key = self.by_sequence.get(&sequence).and_then(|scope| self.by_scope.get_mut(scope));
-        let Some(key) = key else { return };
-        let (old, at_ms) = (key.place.replace(place), key.at_ms);
-        key.answered = answered;
+    pub(crate) fn set_place(
+        &mut self,
+        sequence: u64,
+        place: ResponseLocation,
+        has_response: bool,
+        rank: Rank,
+    ) {
+        let Some(key) = self.key_mut(sequence) else { return };
+        let at_ms = key.at_ms;
+        key.has_response = has_response;
         key.rank = rank;
-        if let Some(old) = old {
-            self.leave(old);
+        if let Some(earlier) = key.place.replace(place) {
+            self.release(earlier);
         }
+
         let file = self.files.entry(place.file).or_default();
         file.live += 1;
         file.newest_ms = file.newest_ms.max(at_ms);
@@ -150,7 +186,8 @@ impl Keys {
         let mut lost = Vec::new();
         for key in self.by_scope.values_mut() {
             if key.place.is_some_and(|place| place.file == file && u64::from(place.offset) >= end) {
-                (key.place, key.answered) = (None, false);
+                key.place = None;
+                key.has_response = false;
                 // A void key stays void even if its entry is lost.
                 if key.rank == Rank::Final {
                     key.rank = Rank::Interim;
@@ -158,39 +195,42 @@ impl Keys {
                 lost.push(key.sequence);
             }
         }
-        if let Some(file) = self.files.get_mut(&file) {
-            file.live = file.live.saturating_sub(lost.len() as u64);
+
+        if let Some(usage) = self.files.get_mut(&file) {
+            usage.live = usage.live.saturating_sub(lost.len() as u64);
         }
         lost
     }
 
     /// Forgets expired keys, except those of writes that are still pending.
-    pub(crate) fn expire(&mut self, now_ms: u64, open: impl Fn(u64) -> bool) {
-        let mut gone = Vec::new();
-        for (sequence, scope) in self.by_sequence.range(self.passed..) {
+    pub(crate) fn expire(&mut self, now_ms: u64, is_open: impl Fn(u64) -> bool) {
+        let mut expired = Vec::new();
+        for (sequence, scope) in self.by_sequence.range(self.expired_before..) {
             if self.by_scope.get(scope).is_some_and(|key| !self.is_old(key, now_ms)) {
                 break;
             }
-            self.passed = sequence + 1;
-            if !open(*sequence) {
-                gone.push(*sequence);
+
+            // Each key is looked at once. One that is still needed is forgotten by `completed`.
+            self.expired_before = sequence + 1;
+            if !is_open(*sequence) {
+                expired.push(*sequence);
             }
         }
-        gone.into_iter().for_each(|sequence| self.forget(sequence));
+
+        expired.into_iter().for_each(|sequence| self.forget(sequence));
     }
 
     /// Called when every node has finished a write: forgets its key if that has already expired.
     pub(crate) fn completed(&mut self, sequence: u64) {
-        if sequence < self.passed {
+        if sequence < self.expired_before {
             self.forget(sequence);
         }
     }
 
     /// Changes the result that a repeated request with this key gets. A void key is kept as long as any
     /// other, because an older entry of it may still be on disk.
-    pub(crate) fn rank(&mut self, sequence: u64, rank: Rank) {
-        let scope = self.by_sequence.get(&sequence);
-        if let Some(key) = scope.and_then(|scope| self.by_scope.get_mut(scope)) {
+    pub(crate) fn set_rank(&mut self, sequence: u64, rank: Rank) {
+        if let Some(key) = self.key_mut(sequence) {
             key.rank = rank;
         }
     }
@@ -223,27 +263,32 @@ impl Keys {
 
     /// Writes whose keys pin an old, mostly empty file: rewriting those keys frees it.
     pub(crate) fn sparse(&self, now_ms: u64, current: Option<u32>, max: usize) -> Vec<u64> {
-        let sparse = |(file, state): &(&u32, &AnswersFile)| {
-            let old = state.newest_ms.saturating_add(self.remember_ms) < now_ms;
-            old && Some(**file) != current
-                && state.live > 0
-                && state.live * 4 * MEAN_RESPONSE_BYTES < state.len
+        let mut closed_files = self.files.iter().filter(|(file, _)| Some(**file) != current);
+        let Some((file, _)) = closed_files.find(|(_, usage)| usage.is_sparse(now_ms, self.remember_ms))
+        else {
+            return Vec::new();
         };
-        let Some((file, _)) = self.files.iter().find(sparse) else { return Vec::new() };
-        let kept = self.by_sequence.range(..self.passed).filter(|(_, scope)| {
-            self.by_scope.get(*scope).and_then(|key| key.place).is_some_and(|place| place.file == *file)
-        });
-        kept.map(|(sequence, _)| *sequence).take(max).collect()
+
+        let is_in_file = |scope| {
+            self.by_scope.get(scope).and_then(|key: &Key| key.place).is_some_and(|place| place.file == *file)
+        };
+        let overdue = self.by_sequence.range(..self.expired_before);
+        overdue.filter(|(_, scope)| is_in_file(*scope)).map(|(sequence, _)| *sequence).take(max).collect()
+    }
+
+    fn key_mut(&mut self, sequence: u64) -> Option<&mut Key> {
+        self.by_scope.get_mut(self.by_sequence.get(&sequence)?)
     }
 
     fn forget(&mut self, sequence: u64) {
         let Some(scope) = self.by_sequence.remove(&sequence) else { return };
         if let Some(place) = self.by_scope.remove(&scope).and_then(|key| key.place) {
-            self.leave(place);
+            self.release(place);
         }
     }
 
-    fn leave(&mut self, place: ResponseLocation) {
+    /// Notes that an entry no longer counts.
+    fn release(&mut self, place: ResponseLocation) {
         if let Some(file) = self.files.get_mut(&place.file) {
             file.live = file.live.saturating_sub(1);
         }
@@ -253,6 +298,3 @@ impl Keys {
         key.at_ms.saturating_add(self.remember_ms) < now_ms
     }
 }
-
-/// Assumed size of a stored response, for estimating how empty a file is.
-const MEAN_RESPONSE_BYTES: u64 = 256;

@@ -1,29 +1,42 @@
 //! Commands that the writer runs one at a time: nodes are added, removed and renamed, and the log is closed.
+//!
+//! Each checks the state, stores its record, and only then applies it. No append runs in between, so what was checked
+//! still holds, and a queue begins and ends at an exact sequence.
 
 use common::node::NodeId;
 
 use super::frame;
-use super::inbox::{Command, Reply};
+use super::inbox::Command;
 use super::redelivery;
 use super::writer::{SyncMode, Writer};
-use crate::format::encode;
+
 use crate::format::record::Record;
 use crate::{Arrival, LogError, UnsubscribeError};
+
+/// How a node's queue ends.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Departure {
+    /// Pending writes are discarded. Otherwise they prevent the departure.
+    pub(crate) discard: bool,
+    /// The node is expected back, and is then to get the writes that it has missed.
+    pub(crate) is_awaited: bool,
+}
 
 impl Writer {
     /// Runs a command that must be written alone.
     pub(super) fn run_alone(&mut self, command: Command) {
         // Send errors are ignored: the caller may be gone.
         match command {
-            Command::Subscribe { node, notes_arrival, reply } => {
+            Command::Subscribe { node, arrival, reply } => {
                 let resumable = self.shared.core().resumable_absence(&node);
-                let _ = reply.send(match resumable {
+                let subscribed = match resumable {
                     Some(absence) => self.resume(&node, absence),
-                    None => self.subscribe(node, notes_arrival),
-                });
+                    None => self.subscribe(node, arrival),
+                };
+                let _ = reply.send(subscribed);
             }
-            Command::Unsubscribe { node, discard, is_awaited, reply } => {
-                let _ = reply.send(self.unsubscribe(&node, discard, is_awaited));
+            Command::Unsubscribe { node, departure, reply } => {
+                let _ = reply.send(self.unsubscribe(&node, departure));
             }
             Command::Rename { old, new, reply } => {
                 let _ = reply.send(self.rename(&old, &new));
@@ -49,32 +62,33 @@ impl Writer {
             Command::FinishClone { to, letters, reply } => {
                 let _ = reply.send(self.finish_clone(&to, letters));
             }
-            Command::Close { reply } => self.close(reply),
+            Command::Close { reply } => {
+                let _ = reply.send(self.close());
+            }
             Command::Append { .. } | Command::Failed { .. } | Command::Flush { .. } => {
                 self.commit_group(vec![command]);
             }
         }
     }
 
-    /// Gives a node a new queue, which begins with the next write.
-    pub(super) fn subscribe(&mut self, node: NodeId, notes_arrival: bool) -> Result<(), LogError> {
-        let (known, slot, count) = {
-            let core = self.shared.core();
-            (core.state.slot(&node).is_some(), core.state.next_slot(), core.state.subscribed().len())
-        };
-        if known {
+    /// Gives a node a new queue, which begins with the next write. `arrival` is noted if the log does not know the node.
+    pub(super) fn subscribe(&mut self, node: NodeId, arrival: Option<Arrival>) -> Result<(), LogError> {
+        let core = self.shared.core();
+        if core.state.slot(&node).is_some() {
             return Ok(());
         }
         // The number of nodes that still need a write is stored in 16 bits.
-        if count >= usize::from(u16::MAX) {
+        if core.state.subscribed().len() >= usize::from(u16::MAX) {
             return Err(LogError::Node(node));
         }
+        let slot = core.state.next_slot();
+        drop(core);
 
         // The notes go into the same frame as the record, so a crash leaves both or neither.
         let mut core = self.shared.core();
         core.prepare_return(&node, slot);
-        if notes_arrival && core.absence(&node).is_none() {
-            core.set_arrival(slot, Some(Arrival::New));
+        if arrival.is_some() && core.absence(&node).is_none() {
+            core.set_arrival(slot, arrival);
         }
         drop(core);
 
@@ -97,6 +111,7 @@ impl Writer {
         drop(core);
         let Some(slot) = slot else { return self.rename_absent(old, new) };
 
+        // The dead letters' files first, so that no crash leaves the new name with stale ones.
         redelivery::prepare_rename(&self.shared, old, slot)?;
         redelivery::overtake_earlier(&self.shared, new, since)?;
         redelivery::drop_earlier_dead_letters(&self.shared, new, slot, since)?;
@@ -108,20 +123,22 @@ impl Writer {
         Ok(())
     }
 
+    /// Ends a node's queue, and returns how many writes were discarded.
     pub(super) fn unsubscribe(
         &mut self,
         node: &NodeId,
-        discard: bool,
-        is_awaited: bool,
+        departure: Departure,
     ) -> Result<u64, UnsubscribeError> {
-        let slot = self.shared.core().state.slot(node).ok_or_else(|| LogError::Node(node.clone()))?;
-        let pending = self.shared.core().state.node(slot).map_or(0, |node| node.pending);
-        if pending > 0 && !discard {
+        let slot = self.shared.core().slot_of(node)?;
+        let pending = self.shared.core().pending_count(slot);
+        if pending > 0 && !departure.discard {
             return Err(UnsubscribeError::Pending(pending));
         }
         redelivery::end_dead_letter_retries(&self.shared, node)?;
 
-        self.shared.core().begin_absence(node, slot, is_awaited);
+        // The absence is queued first, so that no crash leaves the notes without an owner. If the node stays after
+        // all, pruning takes it back.
+        self.shared.core().begin_absence(node, slot, departure.is_awaited);
         let record = Record::Unsubscribe { slot };
         self.store(&record).inspect_err(|_| self.shared.core().prune_notes())?;
 
@@ -130,26 +147,21 @@ impl Writer {
         Ok(discarded)
     }
 
-    fn close(&mut self, reply: Reply<Result<(), LogError>>) {
-        let close = |writer: &mut Self| {
-            writer.write_dead_letters()?;
-            writer.write_divergences();
-            writer.write_responses()?;
-            writer.answers.sync()?;
-            // Sync everything else first, so that the `Closed` record vouches for it.
-            let outcomes = std::mem::take(&mut writer.shared.core().unwritten_records);
-            let mut frame = frame::begin();
-            outcomes.iter().for_each(|outcome| encode::encode(&mut frame, outcome));
-            writer.write(&mut frame, outcomes, SyncMode::Now)?;
-            let mut frame = frame::begin();
-            encode::encode(&mut frame, &Record::Closed);
-            writer.write(&mut frame, Vec::new(), SyncMode::Now)
-        };
-        let done = close(self).map(drop);
-        if done.is_ok() {
-            self.ended = true;
-            self.shared.inbox.stop();
-        }
-        let _ = reply.send(done);
+    /// Makes everything durable and stops the writer. After an error, the log stays open.
+    fn close(&mut self) -> Result<(), LogError> {
+        self.write_dead_letters()?;
+        self.write_divergences();
+        self.write_responses()?;
+        self.answers.sync()?;
+
+        let unwritten = std::mem::take(&mut self.shared.core().unwritten_records);
+        self.write(&mut frame::of(&unwritten), unwritten, SyncMode::Now)?;
+
+        // In a frame of its own, which says that all before it is durable. So damage there is no torn tail.
+        self.write(&mut frame::of([&Record::Closed]), Vec::new(), SyncMode::Now)?;
+
+        self.ended = true;
+        self.shared.inbox.stop();
+        Ok(())
     }
 }

@@ -1,6 +1,16 @@
 //! The engine: a write-ahead log in files, which are in a local directory or in Redis.
+//!
+//! `docs/design/update-log.md` lists its invariants. A write takes this way:
+//!
+//! 1. A method in [`api`] puts it into the [`inbox`].
+//! 2. The [`writer`] makes a [`batch`] of all that wait, and appends it to a [`journal`] as one [`frame`].
+//! 3. After the sync, the write enters the [`state`] in the [`core`], and deliverers can [`read`] it.
+//! 4. Once every node has it, [`maintenance`] deletes its segment.
+//!
+//! At a start, [`recover`] replays the segments into a new state.
 
 mod absent;
+mod answers_writer;
 mod api;
 mod batch;
 mod clock;
@@ -14,7 +24,7 @@ pub(crate) mod frame;
 pub(crate) mod import;
 mod inbox;
 pub(crate) mod journal;
-mod judging;
+
 mod keys;
 mod maintenance;
 mod members;
@@ -84,12 +94,13 @@ impl Drop for FileLog {
 }
 
 impl FileLog {
+    /// Sends a command to the writer, and waits for its reply.
     async fn request<T>(&self, command: impl FnOnce(Reply<T>) -> Command) -> Result<T, LogError> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, replied) = oneshot::channel();
         if !self.shared.inbox.push(command(reply)).await {
             return Err(LogError::Closed);
         }
-        answer.await.map_err(|_| LogError::Closed)
+        replied.await.map_err(|_| LogError::Closed)
     }
 
     /// Flushes everything and marks the log as closed cleanly. Appends fail afterwards.

@@ -30,9 +30,11 @@ fn size(key: &[u8], value: &[u8]) -> u64 {
     (key.len() + value.len() + 3) as u64
 }
 
+/// The notes of all nodes.
 #[derive(Debug, Default)]
 pub(crate) struct Notes {
     by_slot: HashMap<Slot, PackedMap>,
+    /// The number of changes so far, of all nodes together.
     pub(super) version: u64,
     /// The [`size`] of all notes.
     pub(super) bytes: u64,
@@ -50,13 +52,15 @@ impl Notes {
         self.by_slot.get(&slot)?.get(key)
     }
 
+    /// Applies an entry that the pages have already.
     pub(super) fn put(&mut self, Entry { slot, key, value }: Entry) {
-        let own = self.by_slot.entry(slot).or_default();
-        self.bytes -= own.get(&key).map_or(0, |old| size(&key, old));
+        let notes = self.by_slot.entry(slot).or_default();
+        self.bytes -= notes.get(&key).map_or(0, |old| size(&key, old));
         self.bytes += value.as_ref().map_or(0, |value| size(&key, value));
-        own.set(&key, value.as_deref());
+        notes.set(&key, value.as_deref());
     }
 
+    /// Sets or removes a note, which the pages then lack.
     pub(super) fn set(&mut self, slot: Slot, key: Bytes, value: Option<Bytes>) {
         self.unsaved.insert((slot, key.clone()));
         self.put(Entry { slot, key, value });
@@ -68,10 +72,15 @@ impl Notes {
             NoteChange::Set { key, value } => self.set(slot, key, Some(value)),
             NoteChange::Remove { key } => self.set(slot, key, None),
             NoteChange::CopyOf(from) => {
-                self.of(slot).to_vec().into_iter().for_each(|(key, _)| self.set(slot, key, None));
-                self.of(from).to_vec().into_iter().for_each(|(key, value)| self.set(slot, key, Some(value)));
+                for (key, _) in self.of(slot).to_vec() {
+                    self.set(slot, key, None);
+                }
+                for (key, value) in self.of(from).to_vec() {
+                    self.set(slot, key, Some(value));
+                }
             }
         }
+
         self.version += 1;
         self.version
     }
@@ -87,7 +96,8 @@ impl Notes {
         Ok(())
     }
 
-    /// Needs no entries in the pages, since a slot without notes is never used again.
+    /// Drops the notes of other slots. That needs no entries in the pages, since
+    /// a slot without notes is never used again.
     pub(crate) fn retain(&mut self, keep: impl Fn(Slot) -> bool) {
         for (_, dropped) in self.by_slot.extract_if(|slot, _| !keep(*slot)) {
             self.bytes -= dropped.iter().map(|(key, value)| size(key, value)).sum::<u64>();
@@ -98,7 +108,7 @@ impl Notes {
     /// Has the entries of a page that is to be deleted saved again, unless they are outdated.
     pub(super) fn save_again(&mut self, entries: Vec<Entry>) {
         for Entry { slot, key, value } in entries {
-            if self.by_slot.get(&slot).is_some_and(|own| own.get(&key) == value.as_deref()) {
+            if self.by_slot.get(&slot).is_some_and(|notes| notes.get(&key) == value.as_deref()) {
                 self.unsaved.insert((slot, key));
             }
         }

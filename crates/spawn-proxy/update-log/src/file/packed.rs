@@ -29,18 +29,46 @@ struct Shard {
     unused: usize,
 }
 
-fn entry(data: &[u8], start: u32) -> (&[u8], &[u8]) {
-    let mut input = Input(&data[start as usize..]);
-    let mut next = || input.bytes().expect("`append` wrote it");
-    (next(), next())
+impl Shard {
+    /// Unlists an entry. Its bytes stay until the next compaction.
+    fn remove(&mut self, key: &[u8], hash: u64) {
+        if let Ok(found) = self.starts.find_entry(hash, |start| entry(&self.data, *start).0 == key) {
+            let (start, _) = found.remove();
+            let (_, value) = entry(&self.data, start);
+            self.unused += key.len() + value.len() + 2;
+        }
+    }
+
+    fn compact_if_wasteful(&mut self) {
+        if self.unused <= self.data.len() / 2 {
+            return;
+        }
+
+        let old_data = std::mem::take(&mut self.data);
+        for start in self.starts.iter_mut() {
+            *start = append(&mut self.data, entry(&old_data, *start));
+        }
+        self.unused = 0;
+    }
 }
 
+/// The key and the value that begin at `start`.
+fn entry(data: &[u8], start: u32) -> (&[u8], &[u8]) {
+    let mut input = Input(&data[start as usize..]);
+    let key = input.bytes().expect("`append` wrote it");
+    let value = input.bytes().expect("`append` wrote it");
+    (key, value)
+}
+
+/// Adds an entry, and returns where it begins.
 fn append(data: &mut Vec<u8>, (key, value): (&[u8], &[u8])) -> u32 {
-    let (start, room) = (data.len(), key.len() + value.len() + 8);
-    if data.capacity() - start < room {
+    let start = data.len();
+    let needed = key.len() + value.len() + 8;
+    if data.capacity() - start < needed {
         // Doubling would waste a third of the memory.
-        data.reserve_exact(room + start / 16);
+        data.reserve_exact(needed + start / 16);
     }
+
     put_bytes(data, key);
     put_bytes(data, value);
     u32::try_from(start).expect("all notes of a node are below 256 GiB")
@@ -68,16 +96,12 @@ impl PackedMap {
     /// Sets or removes a value.
     pub(super) fn set(&mut self, key: &[u8], value: Option<&[u8]>) {
         let (number, hash) = self.place(key);
-        let Shard { data, starts, unused } = Arc::make_mut(&mut self.shards[number]);
-        if let Ok(old) = starts.find_entry(hash, |start| entry(data, *start).0 == key) {
-            *unused += key.len() + entry(data, old.remove().0).1.len() + 2;
-        }
-        if *unused > data.len() / 2 {
-            let old = std::mem::take(data);
-            starts.iter_mut().for_each(|start| *start = append(data, entry(&old, *start)));
-            *unused = 0;
-        }
+        let shard = Arc::make_mut(&mut self.shards[number]);
+        shard.remove(key, hash);
+        shard.compact_if_wasteful();
+
         if let Some(value) = value {
+            let Shard { data, starts, .. } = shard;
             let start = append(data, (key, value));
             starts.insert_unique(hash, start, |start| self.hasher.hash_one(entry(data, *start).0));
         }
@@ -96,6 +120,7 @@ impl PackedMap {
                 &self.0.data
             }
         }
+
         let mut all = Vec::with_capacity(self.shards.iter().map(|shard| shard.starts.len()).sum());
         for shard in &self.shards {
             let data = Bytes::from_owner(Data(shard.clone()));

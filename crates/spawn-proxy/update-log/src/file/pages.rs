@@ -2,13 +2,16 @@
 //!
 //! A save writes new pages with what has changed, and then replaces the index, so its cost does not grow with the
 //! number of notes. It also takes over what still counts of the oldest pages, once half of all entries are outdated.
+//!
+//! **A page is durable before an index lists it, and is deleted only when the durable index no longer does.** So a
+//! crash leaves the notes of one version or the next, and perhaps pages that nothing lists.
 
 use std::io;
 
 use super::files::{RecoverError, damaged, read_file};
 use super::notes::{Entry, Notes};
 use super::shared::Shared;
-use crate::codec::{Corrupt, Decoded, Input, put_bytes, put_number};
+use crate::codec::{Corrupt, Decoded, Input, begin_file, put_bytes, put_number, seal_file};
 use crate::disk::{self, Disk};
 
 /// The index. Up to format 3 it held the notes themselves.
@@ -17,9 +20,9 @@ pub(crate) const FILE: &str = "notes";
 const HAS_PAGES: u64 = u64::MAX;
 const PAGE_PREFIX: &str = "notes-";
 /// A page ends after this size.
-const FULL: u64 = 512 << 10;
+const FULL_PAGE_BYTES: u64 = 512 << 10;
 /// A smaller last page is written again with the next, so that frequent saves do not leave countless files.
-const SMALL: u64 = 64 << 10;
+const SMALL_PAGE_BYTES: u64 = 64 << 10;
 
 #[derive(Debug, Clone, Copy)]
 struct Page {
@@ -35,26 +38,35 @@ fn name(number: u64) -> String {
 #[derive(Debug, Default)]
 pub(crate) struct Pages {
     listed: Vec<Page>,
-    /// That of the notes which they hold.
+    /// The version of the notes that they hold.
     version: u64,
     /// While the index on disk may still be an earlier one: the pages that only it needs.
     replaced: Option<Vec<Page>>,
 }
 
+/// Which of the listed pages a save keeps, and which it replaces.
+struct Compaction {
+    kept: Vec<Page>,
+    replaced: Vec<Page>,
+}
+
 impl Pages {
     /// Reads the notes.
     pub(crate) fn load(disk: &dyn Disk) -> Result<(Self, Notes), RecoverError> {
-        let (mut notes, mut listed) = (Notes::default(), Vec::new());
+        let mut notes = Notes::default();
+        // There is no index before the first trim. If it was lost later, the replay notices a gap in the versions.
         let numbers = match read_checked(disk, FILE, |input| decode_index(input, &mut notes)) {
-            Err(RecoverError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => Vec::new(),
-            numbers => numbers?,
+            Err(error) if is_not_found(&error) => Vec::new(),
+            other => other?,
         };
+
+        let mut listed = Vec::new();
         for number in numbers {
             let entries = match read_page(disk, number) {
-                Err(RecoverError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
+                Err(error) if is_not_found(&error) => {
                     return Err(damaged(disk, &name(number), 0, "the file is missing"));
                 }
-                entries => entries?,
+                other => other?,
             };
             listed.push(Page { number, bytes: entries.iter().map(Entry::size).sum() });
             entries.into_iter().for_each(|entry| notes.put(entry));
@@ -65,100 +77,152 @@ impl Pages {
     /// Removes the pages that a crash has left. Only once the replay has shown that the index is the newest.
     pub(crate) fn remove_unlisted(&self, disk: &dyn Disk) {
         let files = disk.list("").unwrap_or_default();
-        let found = files.iter().filter_map(|file| file.strip_prefix(PAGE_PREFIX)?.parse().ok());
-        for left in
-            found.filter(|number| self.listed.binary_search_by_key(number, |page| page.number).is_err())
-        {
-            let _ = disk.remove(&name(left));
+        for number in files.iter().filter_map(|file| file.strip_prefix(PAGE_PREFIX)?.parse().ok()) {
+            let is_listed = self.listed.binary_search_by_key(&number, |page| page.number).is_ok();
+            if !is_listed {
+                let _ = disk.remove(&name(number));
+            }
         }
     }
 
     /// Makes the notes durable as they are now. They are not locked during an access to the disk.
     pub(crate) fn save(&mut self, shared: &Shared) -> io::Result<()> {
         let disk = &*shared.disk;
+        // The last save may have failed at its last step.
         self.write_index(disk)?;
-        let (version, unsaved, live) = {
-            let notes = &shared.core().notes;
-            (notes.version, notes.unsaved.len(), notes.bytes)
-        };
-        if (version, unsaved) == (self.version, 0) {
+
+        let core = shared.core();
+        let changes = core.notes.unsaved.len();
+        let live_bytes = core.notes.bytes;
+        if core.notes.version == self.version && changes == 0 {
             return Ok(());
         }
-        let (mut kept, mut replaced) = (self.listed.clone(), Vec::new());
-        let mut take_over = |page: Page, is_oldest: bool| {
-            let mut entries = read_page(disk, page.number).map_err(into_io)?;
-            // Before the oldest page there is nothing to remove.
-            entries.retain(|entry| entry.value.is_some() || !is_oldest);
-            shared.core().notes.save_again(entries);
-            replaced.push(page);
-            io::Result::Ok(())
-        };
-        if let Some(last) = kept.pop_if(|last| last.bytes < SMALL) {
-            take_over(last, kept.is_empty())?;
-        }
-        // In proportion to the changes, so that no save takes long, and outdated entries go faster than they come.
-        let mut allowance = 2 * FULL + 1024 * unsaved as u64;
-        while allowance > 0 && kept.iter().map(|page| page.bytes).sum::<u64>() > 2 * live {
-            let oldest = kept.remove(0);
-            take_over(oldest, true)?;
-            allowance = allowance.saturating_sub(oldest.bytes);
-        }
-        let (version, entries) = {
-            let notes = &mut shared.core().notes;
-            (notes.version, notes.take_unsaved())
-        };
-        let (old, first) = (kept.len(), self.listed.last().map_or(0, |last| last.number + 1));
-        if let Err(error) = write_pages(disk, &entries, first, &mut kept) {
-            kept[old..].iter().for_each(|page| drop(disk.remove(&name(page.number))));
+        drop(core);
+
+        let Compaction { mut kept, replaced } = self.compact(shared, changes, live_bytes)?;
+
+        // Under one lock, so that the entries are exactly those of this version.
+        let mut core = shared.core();
+        let version = core.notes.version;
+        let entries = core.notes.take_unsaved();
+        drop(core);
+
+        let first_number = self.listed.last().map_or(0, |last| last.number + 1);
+        let mut new_pages = Vec::new();
+        if let Err(error) = write_pages(disk, &entries, first_number, &mut new_pages) {
+            remove_pages(disk, &new_pages);
             shared.core().notes.unsaved.extend(entries.into_iter().map(|entry| (entry.slot, entry.key)));
             return Err(error);
         }
-        (self.listed, self.version, self.replaced) = (kept, version, Some(replaced));
+
+        kept.extend(new_pages);
+        self.listed = kept;
+        self.version = version;
+        self.replaced = Some(replaced);
         self.write_index(disk)
     }
 
+    /// Chooses the pages to replace, and marks what still counts of them as unsaved.
+    fn compact(&self, shared: &Shared, changes: usize, live_bytes: u64) -> io::Result<Compaction> {
+        let mut kept = self.listed.clone();
+        let mut replaced = Vec::new();
+
+        if let Some(last) = kept.pop_if(|last| last.bytes < SMALL_PAGE_BYTES) {
+            take_over(shared, last, &kept)?;
+            replaced.push(last);
+        }
+
+        // In proportion to the changes, so that no save takes long, and outdated entries go faster than they come.
+        let mut allowance = 2 * FULL_PAGE_BYTES + 1024 * changes as u64;
+        while allowance > 0 && kept.iter().map(|page| page.bytes).sum::<u64>() > 2 * live_bytes {
+            let oldest = kept.remove(0);
+            take_over(shared, oldest, &[])?;
+            replaced.push(oldest);
+            allowance = allowance.saturating_sub(oldest.bytes);
+        }
+        Ok(Compaction { kept, replaced })
+    }
+
+    /// Brings the index on disk up to date, unless it is, and then removes the pages that it no longer lists.
     fn write_index(&mut self, disk: &dyn Disk) -> io::Result<()> {
         let Some(replaced) = &self.replaced else { return Ok(()) };
-        let (mut index, numbers) = (vec![0; 4], self.listed.iter().map(|page| page.number));
-        [self.version, HAS_PAGES]
-            .into_iter()
-            .chain(numbers)
-            .for_each(|number| put_number(&mut index, number));
-        disk::replace(disk, FILE, &sealed(index))?;
-        // What stays is removed when the log is opened.
-        replaced.iter().for_each(|page| drop(disk.remove(&name(page.number))));
+
+        let mut index = begin_file();
+        put_number(&mut index, self.version);
+        put_number(&mut index, HAS_PAGES);
+        for page in &self.listed {
+            put_number(&mut index, page.number);
+        }
+        disk::replace(disk, FILE, &seal_file(index))?;
+
+        remove_pages(disk, replaced);
         self.replaced = None;
         Ok(())
     }
 }
 
-/// Adds each page to `pages` before it is created.
-fn write_pages(disk: &dyn Disk, entries: &[Entry], mut number: u64, pages: &mut Vec<Page>) -> io::Result<()> {
-    let mut entries = entries.iter().peekable();
-    while entries.peek().is_some() {
-        let (mut bytes, mut out) = (0, vec![0; 4]);
-        put_number(&mut out, number);
-        while let Some(entry) = entries.next_if(|_| bytes < FULL) {
+/// Has the entries of a page saved again, so that it can be deleted. The `older` pages stay.
+fn take_over(shared: &Shared, page: Page, older: &[Page]) -> io::Result<()> {
+    let mut entries = read_page(&*shared.disk, page.number).map_err(into_io)?;
+    // A removal is needed only while an older page may have the note.
+    entries.retain(|entry| entry.value.is_some() || !older.is_empty());
+    shared.core().notes.save_again(entries);
+    Ok(())
+}
+
+/// What stays is removed when the log is opened.
+fn remove_pages(disk: &dyn Disk, pages: &[Page]) {
+    for page in pages {
+        let _ = disk.remove(&name(page.number));
+    }
+}
+
+/// Writes durable pages. Each is added to `pages` before it is created, so that the caller can clean up.
+fn write_pages(
+    disk: &dyn Disk,
+    entries: &[Entry],
+    first_number: u64,
+    pages: &mut Vec<Page>,
+) -> io::Result<()> {
+    let mut remaining = entries.iter().peekable();
+    let mut number = first_number;
+
+    while remaining.peek().is_some() {
+        let mut content = begin_file();
+        put_number(&mut content, number);
+        let mut bytes = 0;
+        while let Some(entry) = remaining.next_if(|_| bytes < FULL_PAGE_BYTES) {
             bytes += entry.size();
-            put_number(&mut out, u64::from(entry.slot) << 1 | u64::from(entry.value.is_some()));
-            [&entry.key].into_iter().chain(&entry.value).for_each(|part| put_bytes(&mut out, part));
+            encode_entry(&mut content, entry);
         }
+
         pages.push(Page { number, bytes });
         let file = disk.create(&name(number))?;
-        disk::write_all(&*file, &sealed(out), 0)?;
+        disk::write_all(&*file, &seal_file(content), 0)?;
         file.sync()?;
         number += 1;
     }
     disk.sync_folder("")
 }
 
-/// Fills the first four bytes with the checksum of the rest.
-fn sealed(mut bytes: Vec<u8>) -> Vec<u8> {
-    let crc = crc32c::crc32c(&bytes[4..]);
-    bytes[..4].copy_from_slice(&crc.to_le_bytes());
-    bytes
+/// The slot, with a lowest bit that says whether there is a value; the key; and the value.
+fn encode_entry(out: &mut Vec<u8>, entry: &Entry) {
+    put_number(out, u64::from(entry.slot) << 1 | u64::from(entry.value.is_some()));
+    put_bytes(out, &entry.key);
+    if let Some(value) = &entry.value {
+        put_bytes(out, value);
+    }
 }
 
+fn decode_entry(input: &mut Input<'_>) -> Decoded<Entry> {
+    let tag = input.number()?;
+    let slot = (tag >> 1).try_into().map_err(|_| Corrupt("a slot is too large"))?;
+    let key = input.owned()?;
+    let value = if tag & 1 == 1 { Some(input.owned()?) } else { None };
+    Ok(Entry { slot, key, value })
+}
+
+/// Reads and decodes a file that begins with the checksum of the rest.
 fn read_checked<T>(
     disk: &dyn Disk,
     name: &str,
@@ -166,6 +230,7 @@ fn read_checked<T>(
 ) -> Result<T, RecoverError> {
     let bytes = read_file(disk, name)?;
     let mut input = Input(&bytes);
+
     let is_whole = input.array().is_ok_and(|crc| u32::from_le_bytes(crc) == crc32c::crc32c(input.0));
     let decoded = if is_whole { decode(&mut input) } else { Err(Corrupt("checksum mismatch")) };
     decoded.map_err(|corrupt| damaged(disk, name, 0, corrupt.0))
@@ -174,6 +239,7 @@ fn read_checked<T>(
 /// Returns the numbers of the pages. The notes in an index of format 3 get theirs at the next save.
 fn decode_index(input: &mut Input<'_>, notes: &mut Notes) -> Decoded<Vec<u64>> {
     notes.version = input.number()?;
+
     let mut numbers = Vec::new();
     while !input.is_empty() {
         match input.number()? {
@@ -198,15 +264,17 @@ fn read_page(disk: &dyn Disk, number: u64) -> Result<Vec<Entry>, RecoverError> {
         if input.number()? != number {
             return Err(Corrupt("the number in the file does not match its name"));
         }
+
         let mut entries = Vec::new();
         while !input.is_empty() {
-            let tag = input.number()?;
-            let slot = (tag >> 1).try_into().map_err(|_| Corrupt("a slot is too large"))?;
-            let key = input.owned()?;
-            entries.push(Entry { slot, key, value: (tag & 1 == 1).then(|| input.owned()).transpose()? });
+            entries.push(decode_entry(input)?);
         }
         Ok(entries)
     })
+}
+
+fn is_not_found(error: &RecoverError) -> bool {
+    matches!(error, RecoverError::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
 }
 
 fn into_io(error: RecoverError) -> io::Error {

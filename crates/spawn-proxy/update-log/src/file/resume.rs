@@ -33,7 +33,7 @@ impl Core {
     }
 
     fn newest_sent_at(&self, slot: Slot, from: u64, counts: &dyn Fn(Evidence) -> bool) -> Option<u64> {
-        let in_flight = self.in_flight.iter().filter(|(own, sequence)| *own == slot && *sequence >= from);
+        let in_flight = self.in_flight.iter().filter(|(owner, sequence)| *owner == slot && *sequence >= from);
         let newest_in_flight = in_flight.map(|(_, sequence)| *sequence).max();
 
         let segments = self.state.segments().iter().rev();
@@ -49,9 +49,9 @@ impl Core {
         newest_in_flight.max(newest_recorded.map(|(sequence, _)| sequence))
     }
 
-    /// The results of the attempts to a queue that has ended are not recorded.
+    /// Puts the attempts in doubt that are in flight to a queue that has ended, since their results are not recorded.
     pub(super) fn doubt_attempts(&mut self, slot: Slot) {
-        let abandoned: Vec<_> = self.in_flight.extract_if(|(own, _)| *own == slot).collect();
+        let abandoned: Vec<_> = self.in_flight.extract_if(|(owner, _)| *owner == slot).collect();
         for (_, sequence) in abandoned {
             if let Some(Progress { evidence, .. }) = self.state.progress(slot, sequence) {
                 let evidence = Evidence { in_doubt: true, ..evidence };

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::{Tracker, Unanswered};
 
 /// Maximum number tracked; older ones count as answered.
-const MOST: usize = 4096;
+const MAX_TRACKED: usize = 4096;
 
 /// Writes since startup whose result no client can know yet, by sequence.
 #[derive(Default)]
@@ -15,7 +15,7 @@ pub(crate) struct UnansweredWrites(VecDeque<(u64, Arc<Tracker>)>);
 impl UnansweredWrites {
     /// Adds the newest write.
     pub(crate) fn push(&mut self, sequence: u64, tracker: Arc<Tracker>) {
-        if self.0.len() == MOST {
+        if self.0.len() == MAX_TRACKED {
             self.0.pop_front();
         }
         self.0.push_back((sequence, tracker));

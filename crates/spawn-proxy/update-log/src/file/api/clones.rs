@@ -16,7 +16,8 @@ impl FileLog {
     /// [`LogError::Node`] when `from` is not subscribed, parked or part of another clone, or `to` is
     /// subscribed already.
     pub fn begin_clone(&self, from: &NodeId, to: &NodeId) -> LogFuture<'_, Result<(), LogError>> {
-        let (from, to) = (from.clone(), to.clone());
+        let from = from.clone();
+        let to = to.clone();
         Box::pin(async move { self.request(|reply| Command::BeginClone { from, to, reply }).await? })
     }
 

@@ -6,19 +6,20 @@ use common::node::NodeId;
 use common::queue::Sequence;
 
 use crate::file::{FileLog, dead_letters, redelivery};
-use crate::format::record;
+use crate::format::record::DeliveryKey;
 use crate::{DeadLetter, LogError, LogFuture, RetryResult, Write};
 
 impl FileLog {
     /// The dead letters, by node and sequence, except those being retried.
     pub fn dead_letters(&self, node: Option<&NodeId>) -> LogFuture<'_, Result<Vec<DeadLetter>, LogError>> {
         let core = self.shared.core();
-        let named = |((slot, _), letter): (&(record::Slot, u64), &DeadLetter)| DeadLetter {
+        let with_current_name = |((slot, _), letter): (&DeliveryKey, &DeadLetter)| DeadLetter {
             node: core.dead_letter_node(*slot, letter).clone(),
             ..letter.clone()
         };
-        let idle = core.dead_letters.iter().filter(|(key, _)| !core.retried.contains_key(*key));
-        let mut letters: Vec<_> = idle.map(named).collect();
+
+        let not_retried = core.dead_letters.iter().filter(|(key, _)| !core.retried.contains_key(*key));
+        let mut letters: Vec<_> = not_retried.map(with_current_name).collect();
         letters.retain(|letter| node.is_none_or(|node| letter.node == *node));
         letters.sort_by(|a, b| (&a.node, a.sequence).cmp(&(&b.node, b.sequence)));
         Box::pin(std::future::ready(Ok(letters)))

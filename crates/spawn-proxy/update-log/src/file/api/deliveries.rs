@@ -77,19 +77,22 @@ impl FileLog {
 
     /// Records that `node` has finished a write, and reports it to the write's [`Tracker`](crate::Tracker).
     pub fn record_outcome(&self, node: &NodeId, write: &Arc<Write>, finished: DeliveryOutcome) {
-        let dead = matches!(finished, DeliveryOutcome::Dead { .. });
+        let is_dead_letter = matches!(finished, DeliveryOutcome::Dead { .. });
+
         let mut core = self.shared.core();
-        // The first record woke the writer, which will flush the later ones in time. A caller that announces
-        // its attempts writes their records itself.
-        let announced = core
+        // A caller that announces its attempts writes their records itself. And if a record is waiting already, it
+        // has woken the writer, which will take the later ones along.
+        let is_announced = core
             .state
             .slot(node)
             .is_some_and(|slot| core.state.announced.contains(&(slot, write.sequence.0)));
-        let woken = announced || !core.unwritten_records.is_empty();
+        let will_be_written = is_announced || !core.unwritten_records.is_empty();
+
         core.record_outcome(node, write, finished);
-        let gone = !core.obsolete_dead_letters.is_empty();
+        let has_file_work = is_dead_letter || !core.obsolete_dead_letters.is_empty();
         drop(core);
-        if dead || gone || !woken {
+
+        if has_file_work || !will_be_written {
             self.shared.inbox.wake();
         }
     }

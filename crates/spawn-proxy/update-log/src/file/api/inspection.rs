@@ -2,6 +2,7 @@
 
 use common::queue::Sequence;
 
+use crate::file::state::Segment;
 use crate::file::{FileLog, read};
 use crate::{Divergence, LogError, LogFuture, LogUsage, WriteFilter, WriteStatus};
 
@@ -16,7 +17,7 @@ impl FileLog {
         Box::pin(read::list(self.shared.clone(), filter))
     }
 
-    /// The newest writes that nodes answered differently, by sequence; they outlive their writes.
+    /// The newest writes to which nodes responded differently, by sequence; they outlive their writes.
     pub fn divergences(&self) -> LogFuture<'_, Result<Vec<Divergence>, LogError>> {
         let found = self.shared.core().divergences.list();
         Box::pin(std::future::ready(Ok(found)))
@@ -26,10 +27,11 @@ impl FileLog {
     pub fn usage(&self) -> LogUsage {
         let core = self.shared.core();
         let segments = core.state.segments();
-        let log: u64 = segments.iter().map(|segment| segment.len + segment.spooled).sum();
+        let segment_bytes: u64 = segments.iter().map(Segment::disk_bytes).sum();
+
         LogUsage {
             pending_bytes: core.state.pending_bytes(),
-            disk_bytes: log + core.keys.bytes(),
+            disk_bytes: segment_bytes + core.keys.bytes(),
             segments: segments.len() as u64,
             commits: core.commits,
             appends: core.appends,

@@ -7,7 +7,7 @@ use common::queue::Sequence;
 
 use crate::file::inbox::{AppendOutcome, Command, StoredResponse};
 use crate::file::shared::disk_error;
-use crate::file::{FileLog, maintenance, read, spool};
+use crate::file::{FileLog, answers_writer, read, spool};
 use crate::format::encode;
 use crate::format::encode::WriteFields;
 use crate::{AppendError, Appended, DeliveryState, LogFuture, NewWrite, RewindError, Spool, WriteResponse};
@@ -32,6 +32,7 @@ impl FileLog {
             let error = io::Error::new(io::ErrorKind::FileTooLarge, "the write is too large for a record");
             AppendError::Log(disk_error(&*self.shared.disk, "write", "log", error))
         })?;
+
         let outcome = self.request(|reply| Command::Append { write, encoded, reply }).await??;
         Ok(match outcome {
             AppendOutcome::New { sequence, tracker } => Appended::New { sequence, tracker },
@@ -46,7 +47,7 @@ impl FileLog {
         })
     }
 
-    /// Finds the write with this id among those from `since` on, with a tracker if no node has answered it yet.
+    /// Finds the write with this id among those from `since` on, with a tracker if no node has responded to it yet.
     ///
     /// # Errors
     /// If the log cannot be read, or no longer has all of those writes.
@@ -55,20 +56,22 @@ impl FileLog {
             let first = Sequence(self.shared.core().state.first());
             return if since.max(Sequence::FIRST) < first { Err(RewindError::Gone(first)) } else { Ok(None) };
         };
+
         let mut core = self.shared.core();
-        // The answer that counts is gone then. A later one may be that of a node which applied the write twice.
-        let is_answered =
-            core.state.nodes_of(sequence.0).any(|(_, own)| own.state == DeliveryState::Delivered);
-        let tracker = if is_answered { None } else { core.result_for_repeat(sequence.0).tracker };
+        // The response that counts is gone then. A later one may be that of a node which applied the write twice.
+        let has_response =
+            core.state.nodes_of(sequence.0).any(|(_, progress)| progress.state == DeliveryState::Delivered);
+        let tracker = if has_response { None } else { core.result_for_repeat(sequence.0).tracker };
         Ok(Some(Appended::Known { sequence, answer: None, tracker }))
     }
 
     async fn load_response(&self, stored: StoredResponse, sequence: Sequence) -> Option<Arc<WriteResponse>> {
         match stored {
             StoredResponse::InMemory(response) => Some(response),
-            StoredResponse::OnDisk(place) => {
+            StoredResponse::OnDisk(location) => {
                 let shared = self.shared.clone();
-                let entry = threads::blocking(move || maintenance::read_response(&shared, place)).await?;
+                let entry =
+                    threads::blocking(move || answers_writer::read_response(&shared, location)).await?;
                 entry.response.filter(|_| entry.sequence == sequence.0)
             }
         }

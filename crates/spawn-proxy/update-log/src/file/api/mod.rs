@@ -1,4 +1,4 @@
-//! The public methods of [`FileLog`](super::FileLog), by who calls them. Those of the judge are in `judging`.
+//! The public methods of [`FileLog`](super::FileLog), by who calls them.
 
 mod absent_nodes;
 mod clones;
@@ -6,4 +6,5 @@ mod dead_letters;
 mod deliveries;
 mod inspection;
 mod intake;
+mod judging;
 mod queues;

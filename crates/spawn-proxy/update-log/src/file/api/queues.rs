@@ -5,7 +5,8 @@ use common::queue::Sequence;
 
 use crate::file::FileLog;
 use crate::file::inbox::Command;
-use crate::{Evidence, LogError, LogFuture, NodeQueue, RewindError, UnsubscribeError};
+use crate::file::members::Departure;
+use crate::{Arrival, Evidence, LogError, LogFuture, NodeQueue, RewindError, UnsubscribeError};
 
 impl FileLog {
     /// Starts queueing writes for `node`, from the next append on. Durable when it resolves. Does nothing if
@@ -13,16 +14,16 @@ impl FileLog {
     /// [would catch up](Self::would_catch_up) also gets the writes that it has missed.
     pub fn subscribe(&self, node: &NodeId) -> LogFuture<'_, Result<(), LogError>> {
         let node = node.clone();
-        Box::pin(async move {
-            self.request(|reply| Command::Subscribe { node, notes_arrival: false, reply }).await?
-        })
+        Box::pin(
+            async move { self.request(|reply| Command::Subscribe { node, arrival: None, reply }).await? },
+        )
     }
 
     /// The same for a log that has had nodes before. If this one is unknown, its [`arrival`](Self::arrival) says so.
     pub fn subscribe_late(&self, node: &NodeId) -> LogFuture<'_, Result<(), LogError>> {
         let node = node.clone();
         Box::pin(async move {
-            self.request(|reply| Command::Subscribe { node, notes_arrival: true, reply }).await?
+            self.request(|reply| Command::Subscribe { node, arrival: Some(Arrival::New), reply }).await?
         })
     }
 
@@ -32,22 +33,23 @@ impl FileLog {
     /// [`UnsubscribeError::Pending`] if writes are pending and `discard` is false; nothing is changed.
     pub fn unsubscribe(&self, node: &NodeId, discard: bool) -> LogFuture<'_, Result<u64, UnsubscribeError>> {
         let node = node.clone();
-        let command = move |reply| Command::Unsubscribe { node, discard, is_awaited: false, reply };
-        Box::pin(async move { self.request(command).await? })
+        let departure = Departure { discard, is_awaited: false };
+        Box::pin(async move { self.request(|reply| Command::Unsubscribe { node, departure, reply }).await? })
     }
 
     /// The same for a node that is expected back. It is then [awaited](Self::is_awaited), unless it is parked.
     pub fn suspend(&self, node: &NodeId, discard: bool) -> LogFuture<'_, Result<u64, UnsubscribeError>> {
         let node = node.clone();
-        let command = move |reply| Command::Unsubscribe { node, discard, is_awaited: true, reply };
-        Box::pin(async move { self.request(command).await? })
+        let departure = Departure { discard, is_awaited: true };
+        Box::pin(async move { self.request(|reply| Command::Unsubscribe { node, departure, reply }).await? })
     }
 
     /// Moves `old`'s cursor and pending writes to `new`, which must not be subscribed. Drops `new`'s dead
     /// letters, except those older than `old`'s queue, which are marked as overtaken. Durable when it
     /// resolves. `old` may be [absent](Self::absent_nodes). Its notes replace those that were kept for `new`.
     pub fn rename(&self, old: &NodeId, new: &NodeId) -> LogFuture<'_, Result<(), LogError>> {
-        let (old, new) = (old.clone(), new.clone());
+        let old = old.clone();
+        let new = new.clone();
         Box::pin(async move { self.request(|reply| Command::Rename { old, new, reply }).await? })
     }
 
@@ -59,9 +61,8 @@ impl FileLog {
 
     /// Makes all stored writes from `from` on (`None`: from the oldest) pending for `node` again, including
     /// dead letters, whatever their outcome was and even if the node was not subscribed then. Skips rejected
-    /// writes. Resumes a parked
-    /// node. Durable when it resolves; returns the number of pending writes. This process must have nothing
-    /// in flight to the node.
+    /// writes, and resumes a parked node. Durable when it resolves; returns the number of pending writes. This
+    /// process must have nothing in flight to the node.
     ///
     /// # Errors
     /// [`RewindError::Gone`] with the oldest stored write, if `from` is before it; [`LogError::Copied`].

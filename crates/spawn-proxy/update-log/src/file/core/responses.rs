@@ -24,7 +24,7 @@ impl Core {
         let Some((scope, key)) = self.keys.of(sequence) else { return };
         let unwritten = self.unwritten_responses.get(&sequence);
         let stored_rank = unwritten.map_or(key.rank, |entry| entry.rank);
-        let has_response = unwritten.map_or(key.answered, |entry| entry.response.is_some());
+        let has_response = unwritten.map_or(key.has_response, |entry| entry.response.is_some());
 
         let is_better = stored_rank == Rank::Interim && (rank == Rank::Final || !has_response);
         if is_better {
@@ -43,7 +43,7 @@ impl Core {
 
         if is_refused != was_refused {
             let rank = if is_refused { Rank::Void } else { Rank::Interim };
-            self.keys.rank(sequence, rank);
+            self.keys.set_rank(sequence, rank);
             self.unwritten_responses.insert(sequence, entry_of(scope, key, rank));
         }
     }
@@ -93,7 +93,7 @@ impl Core {
         }
 
         let Some((_, key)) = self.keys.of(sequence) else { return (None, Rank::Interim) };
-        (key.place.filter(|_| key.answered).map(StoredResponse::OnDisk), key.rank)
+        (key.place.filter(|_| key.has_response).map(StoredResponse::OnDisk), key.rank)
     }
 
     /// A new tracker for a write that has left memory. It has a report from each node that has finished the write.

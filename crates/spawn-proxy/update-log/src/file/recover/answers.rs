@@ -74,7 +74,8 @@ impl Replay<'_> {
             let len = frame.offset_of(input) - start;
 
             let place = Some(ResponseLocation { file, offset: start as u32, len: len as u32 });
-            self.keys.insert(scope, Key { sequence, body, at_ms, place, answered: response.is_some(), rank });
+            self.keys
+                .insert(scope, Key { sequence, body, at_ms, place, has_response: response.is_some(), rank });
         }
         Ok(())
     }

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use common::node::NodeId;
+use common::queue::Sequence;
 
 use super::{Node, Segment, State};
 use crate::format::record::Slot;
@@ -145,6 +146,16 @@ impl State {
     /// Every sequence that a node has not finished.
     pub(crate) fn all_pending(&self, slot: Slot) -> Vec<u64> {
         self.pending(slot, 0, usize::MAX)
+    }
+
+    /// See [`FileLog::unjudged`](crate::FileLog::unjudged).
+    pub(crate) fn unjudged(&self, slot: Slot) -> Vec<Sequence> {
+        let cells = self.segments.iter().flat_map(|segment| (segment.first..).zip(segment.cells(slot)));
+        let unjudged = cells.filter(|(_, cell)| {
+            let evidence = cell.evidence();
+            evidence.open || (evidence.in_doubt && cell.state == DeliveryState::Pending)
+        });
+        unjudged.map(|(sequence, _)| Sequence(sequence)).collect()
     }
 
     /// The queue of a subscribed node.

@@ -1,4 +1,4 @@
-//! The records for judging nodes: attempts in doubt, evidence, references and notes.
+//! What the proxy needs to judge nodes: attempts in doubt, evidence, references and notes.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -7,28 +7,16 @@ use bytes::Bytes;
 use common::node::NodeId;
 use common::queue::Sequence;
 
-use super::FileLog;
+use crate::file::FileLog;
 
-use super::inbox::Command;
-use super::packed::PackedMap;
-use super::state::State;
+use crate::file::inbox::Command;
+use crate::file::packed::PackedMap;
 
-use crate::format::record::{NoteChange, Record, Slot};
+use crate::format::record::{NoteChange, Record};
 use crate::{DeliveryState, Evidence, LogError, LogFuture, NodeOutcome, WriteResponse};
 
-impl State {
-    fn unjudged(&self, slot: Slot) -> Vec<Sequence> {
-        let cells = self.segments().iter().flat_map(|segment| (segment.first..).zip(segment.cells(slot)));
-        let unjudged = cells.filter(|(_, cell)| {
-            let evidence = cell.evidence();
-            evidence.open || evidence.in_doubt && cell.state == DeliveryState::Pending
-        });
-        unjudged.map(|(sequence, _)| Sequence(sequence)).collect()
-    }
-}
-
 impl FileLog {
-    /// Writes the queued records on the caller's thread, because a turn through the writer's would make every
+    /// Writes the queued records on the caller's thread, because going through the writer's would make every
     /// delivery wait for the sync of other writes. False if it has to be the writer after all.
     fn write_on_this_thread(&self) -> bool {
         !self.shared.writer_is_busy.load(Relaxed)
@@ -52,14 +40,16 @@ impl FileLog {
     /// Writes all records so far, as a rule without a sync and without waiting.
     pub fn write_records(&self) -> LogFuture<'_, Result<(), LogError>> {
         if self.write_on_this_thread() {
-            let kept = self.shared.disk.outlives_process();
+            // On a disk they now survive a kill. In Redis that takes a commit, which is asked for here.
+            let committed = self.shared.disk.outlives_process();
             return Box::pin(async move {
-                if let Some(kept) = kept {
-                    kept.await;
+                if let Some(committed) = committed {
+                    committed.await;
                 }
                 Ok(())
             });
         }
+
         // The caller need not wait, and the writer still gets to them.
         self.shared.inbox.wake();
         self.sync_records()
@@ -69,9 +59,10 @@ impl FileLog {
     pub fn sync_records(&self) -> LogFuture<'_, Result<(), LogError>> {
         Box::pin(async move {
             let flushed = self.request(|reply| Command::Flush { reply }).await;
+
             // Also after an error, which callers take for a full disk and go on: a deposed leader must not.
-            if let Some(kept) = self.shared.disk.outlives_process() {
-                kept.await;
+            if let Some(committed) = self.shared.disk.outlives_process() {
+                committed.await;
             }
             flushed?
         })
@@ -82,9 +73,10 @@ impl FileLog {
         let core = self.shared.core();
         for (slot, mut progress) in core.state.nodes_of(sequence.0) {
             // A name may have had earlier subscriptions.
-            let Some(node) = core.state.node(slot).filter(|node| node.until.is_none() || node.parked) else {
+            let Some(node) = core.state.node(slot).filter(|node| node.is_subscribed()) else {
                 continue;
             };
+
             if core.pending_dead_letters.contains_key(&(slot, sequence.0)) {
                 progress.state = DeliveryState::Dead;
             }
@@ -114,19 +106,21 @@ impl FileLog {
         let Some(slot) = core.state.slot(node) else { return 0 };
         let mut pending = core.state.all_pending(slot);
         pending.retain(|sequence| *sequence < end.0);
+
         for &sequence in &pending {
-            let (state, error) = (DeliveryState::Delivered, String::new());
+            // Ends any doubt about it.
             core.queue_record(Record::Evidence { slot, sequence, evidence: Evidence::default() });
             core.queue_record(Record::Finished {
                 slot,
                 sequence,
-                state,
+                state: DeliveryState::Delivered,
                 attempts: 1,
                 status: 0,
                 digest: 0,
-                error,
+                error: String::new(),
             });
         }
+
         core.clean_up_completed();
         pending.len()
     }
@@ -143,6 +137,7 @@ impl FileLog {
             else {
                 return false;
             };
+
             // Report it only once it is durable: a crash would make the write pending again. If the disk
             // fails, it is written as soon as possible and a waiting client gets 202.
             if self.sync_records().await.is_ok() {
@@ -152,7 +147,7 @@ impl FileLog {
         })
     }
 
-    /// Keeps what other nodes need of the answer to a write, as long as the log keeps the write.
+    /// Keeps what other nodes need of the response to a write, as long as the log keeps the write.
     pub fn set_reference(&self, sequence: Sequence, bytes: Bytes) {
         self.shared.core().queue_record(Record::Reference { sequence: sequence.0, bytes });
     }
