@@ -1,4 +1,4 @@
-//! The commands of one commit. Pure.
+//! The commands of one commit, which Redis applies in order, and all or none. Pure.
 
 use redis::Cmd;
 
@@ -25,7 +25,7 @@ impl Batch {
         self.changes.is_empty()
     }
 
-    /// Writes into a string.
+    /// Writes into a string. A write that continues the last change joins it, as the frames of a segment do.
     pub(super) fn write(&mut self, to: &str, at: u64, more: &[u8]) {
         self.bytes += more.len();
         match self.changes.last_mut() {
@@ -42,18 +42,20 @@ impl Batch {
         self.changes.push(Change::Other { command, key: key.to_owned(), arguments });
     }
 
-    /// Adds the changes to a call of `commit.lua`.
+    /// Adds the changes to a call of `commit.lua`: for each the number of its arguments, its command, its key, and those.
     pub(super) fn encode(self, call: &mut Cmd) {
         for change in self.changes {
             match change {
                 Change::Write { key, offset, bytes } => {
-                    call.arg(2).arg("SETRANGE").arg(key).arg(offset).arg(bytes)
+                    call.arg(2).arg("SETRANGE").arg(key).arg(offset).arg(bytes);
                 }
                 Change::Other { command, key, arguments } => {
                     call.arg(arguments.len()).arg(command).arg(key);
-                    arguments.iter().fold(&mut *call, |call, argument| call.arg(&argument[..]))
+                    for argument in &arguments {
+                        call.arg(&argument[..]);
+                    }
                 }
-            };
+            }
         }
     }
 }

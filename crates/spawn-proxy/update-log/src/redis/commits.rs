@@ -1,34 +1,22 @@
-//! Commits the batches of one term, one at a time, which also renews its lease.
+//! Where the callers of one term put their changes, and wait until the [`Committer`](super::committer) has stored them.
+//!
+//! The committer works in numbered rounds. **A caller waits for a round that begins after its request,** so that
+//! round has all of its changes and a newer view. A round that is not confirmed when the term ends never is.
 
 use std::io;
 use std::mem::take;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use redis::InfoDict;
-use redis::aio::MultiplexedConnection;
-use redis_link::Standing;
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::batch::Batch;
-use super::options::{RedisOptions, StoreError};
-use super::scripts;
 
-/// Interval for noticing changes of the view that nobody waits for.
-const VIEW_INTERVAL: Duration = Duration::from_millis(25);
-/// The longest that a commit waits for a [`Reservation`].
-const RESERVED_FOR: Duration = Duration::from_millis(1);
-const RETRY_DELAY: Duration = Duration::from_millis(50);
-/// Redis's memory is checked this often, and after each large batch.
-const MEMORY_INTERVAL: Duration = Duration::from_millis(100);
-const LARGE_BATCH: usize = 64 * 1024;
+pub(super) const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// A term whose lease has run out waits at most this long for Redis.
 const LONGEST_LAPSE: Duration = Duration::from_secs(300);
-/// After trouble with Redis, the other proxies need this long to connect again and to repeat their calls. An answer
-/// that came earlier would reach no client.
-const RECONNECTS_WAIT: Duration = Duration::from_millis(400);
 
 /// Makes the view; `None` keeps the stored one.
 pub(super) type ViewSource = Arc<dyn Fn() -> Option<Vec<u8>> + Send + Sync>;
@@ -44,57 +32,75 @@ pub struct Reservation {
 /// The changes that wait for a commit, and the callers that wait for them.
 #[derive(Default)]
 pub(super) struct Commits {
-    state: Mutex<State>,
-    asked: Notify,
-    /// The same news twice: for threads and for tasks.
-    progress: Condvar,
+    next: Mutex<NextRound>,
+    /// Wakes the committer.
+    requested: Notify,
+    /// The number of the last confirmed round.
     confirmed: watch::Sender<u64>,
-    ending: watch::Sender<Option<String>>,
+    /// Why the term is over, once it is.
+    end_reason: watch::Sender<Option<String>>,
+    /// Tells blocked threads that one of these two has changed.
+    progress: Condvar,
     /// The lease has run out, so another process may lead.
     pub(super) is_lapsed: watch::Sender<bool>,
     pub(super) is_short_of_memory: AtomicBool,
 }
 
+/// What the next round will find.
 #[derive(Default)]
-pub(super) struct State {
+pub(super) struct NextRound {
     pub(super) batch: Batch,
     pub(super) view: Option<ViewSource>,
     pub(super) may_wait: Option<MayWait>,
     /// The number of rounds that have begun.
     begun: u64,
-    is_asked: bool,
+    is_requested: bool,
     reservations: watch::Sender<()>,
 }
 
+/// A round that has begun.
+pub(super) struct Round {
+    pub(super) number: u64,
+    /// A caller waits for its confirmation.
+    pub(super) is_requested: bool,
+    pub(super) view_source: Option<ViewSource>,
+    /// Closed when all of its [`Reservation`]s have been dropped.
+    pub(super) reservations: watch::Sender<()>,
+}
+
+/// For the callers.
 impl Commits {
-    pub(super) fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn lock(&self) -> MutexGuard<'_, NextRound> {
+        self.next.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Asks for a commit of all changes so far, with a view from after now. Returns the number of its round.
-    fn ask(&self) -> u64 {
-        let mut state = self.lock();
-        state.is_asked = true;
-        self.asked.notify_one();
-        state.begun + 1
+    fn request(&self) -> u64 {
+        let mut next = self.lock();
+        next.is_requested = true;
+        self.requested.notify_one();
+        next.begun + 1
     }
 
     /// Commits, and blocks until that is confirmed. After an error the result is unknown.
     pub(super) fn commit_blocking(&self) -> io::Result<()> {
-        let round = self.ask();
-        let waits = |_: &mut State| *self.confirmed.borrow() < round && self.ending.borrow().is_none();
-        drop(self.progress.wait_while(self.lock(), waits));
-        match &*self.ending.borrow() {
-            Some(why) if *self.confirmed.borrow() < round => {
-                Err(io::Error::other(format!("the term is over: {why}")))
-            }
+        let round = self.request();
+        let is_confirmed = || *self.confirmed.borrow() >= round;
+
+        let must_wait = |_: &mut NextRound| !is_confirmed() && self.end_reason.borrow().is_none();
+        drop(self.progress.wait_while(self.lock(), must_wait));
+
+        match &*self.end_reason.borrow() {
+            Some(why) if !is_confirmed() => Err(io::Error::other(format!("the term is over: {why}"))),
             _ => Ok(()),
         }
     }
 
     /// Commits. Never resolves if the term ends first, since nothing may be said or sent then.
     pub(super) fn commit(&self) -> impl Future<Output = ()> + Send + use<> {
-        let (round, mut confirmed) = (self.ask(), self.confirmed.subscribe());
+        let round = self.request();
+        let mut confirmed = self.confirmed.subscribe();
+
         async move {
             if confirmed.wait_for(|confirmed| *confirmed >= round).await.is_err() {
                 std::future::pending::<()>().await;
@@ -108,200 +114,77 @@ impl Commits {
 
     /// Ends the term. The first reason stands.
     pub(super) fn end(&self, why: String) {
-        let mut state = self.lock();
-        let callbacks = (state.view.take(), state.may_wait.take());
-        drop(state);
-        self.ending.send_if_modified(|ending| ending.is_none() && ending.replace(why).is_none());
+        let mut next = self.lock();
+        let view = next.view.take();
+        let may_wait = next.may_wait.take();
+        drop(next);
+
+        self.end_reason.send_if_modified(|reason| {
+            let is_first = reason.is_none();
+            reason.get_or_insert(why);
+            is_first
+        });
         self.wake_threads();
+
         // They may own the log, whose writer must have woken before it is dropped.
-        drop(callbacks);
+        drop(view);
+        drop(may_wait);
     }
 
     /// Resolves to the reason when the term is over.
     pub(super) async fn ended(&self) -> String {
-        let mut ending = self.ending.subscribe();
-        ending.wait_for(Option::is_some).await.ok().and_then(|why| why.clone()).unwrap_or_default()
-    }
-
-    /// Resolves when a term without its lease should not wait any longer.
-    async fn until_waiting_ends(&self) {
-        let (patience, end) = (self.lock().may_wait.clone(), Instant::now() + LONGEST_LAPSE);
-        while patience.as_ref().is_some_and(|may_wait| may_wait()) && Instant::now() < end {
-            self.is_lapsed.send_if_modified(|is_lapsed| !std::mem::replace(is_lapsed, true));
-            sleep(RETRY_DELAY).await;
-        }
+        let mut end_reason = self.end_reason.subscribe();
+        end_reason.wait_for(Option::is_some).await.ok().and_then(|why| why.clone()).unwrap_or_default()
     }
 
     fn wake_threads(&self) {
         // With the lock, no thread is between its check and its wait.
-        let _state = self.lock();
+        let _locked = self.lock();
         self.progress.notify_all();
     }
 }
 
-/// The sending side of a term.
-pub(super) struct Committer {
-    pub(super) options: Arc<RedisOptions>,
-    pub(super) commits: Arc<Commits>,
-    pub(super) connection: Option<MultiplexedConnection>,
-    /// A random name for this term. Its number could be given out again by a server that has lost it.
-    pub(super) owner: String,
-    pub(super) term: u64,
-    pub(super) position: u64,
-    /// When the last confirmed commit was first sent. Others count the lease from later than that.
-    pub(super) renewed: Instant,
-    pub(super) memory_checked: Option<Instant>,
-}
+/// For the committer.
+impl Commits {
+    pub(super) async fn wait_for_request(&self, longest: Duration) {
+        let _ = timeout(longest, self.requested.notified()).await;
+    }
 
-impl Committer {
-    /// Commits until the term is over.
-    pub(super) async fn run(mut self) {
-        let commits = self.commits.clone();
-        tokio::select! {
-            why = self.commit_all() => commits.end(why),
-            _ = commits.ended() => {}
+    /// Later requests wait for the round after this one.
+    pub(super) fn begin_round(&self) -> Round {
+        let mut next = self.lock();
+        next.begun += 1;
+
+        Round {
+            number: next.begun,
+            is_requested: take(&mut next.is_requested),
+            view_source: next.view.clone(),
+            reservations: take(&mut next.reservations),
         }
     }
 
-    async fn commit_all(&mut self) -> String {
-        let (commits, lease) = (self.commits.clone(), self.options.lease());
-        let (mut stored_view, mut is_owed, mut quiet_until) = (None, false, Instant::now());
-        loop {
-            let _ = timeout(VIEW_INTERVAL.min(lease / 8), commits.asked.notified()).await;
-            let (round, is_asked, source, reservations) = {
-                let mut state = commits.lock();
-                state.begun += 1;
-                (state.begun, take(&mut state.is_asked), state.view.clone(), take(&mut state.reservations))
-            };
-            // First the view, so that the batch has every record that was written before it.
-            let view = source.and_then(|source| source()).filter(|view| Some(view) != stored_view.as_ref());
-            let mut batch = take(&mut commits.lock().batch);
-            if let Some(view) = view {
-                batch.push("HSET", "meta", &[b"view", &view]);
-                stored_view = Some(view);
-            }
-            // A leader that was paused for long gets no confirmation either, since a renewal is due.
-            if !batch.is_empty() || self.renewed.elapsed() >= lease / 8 {
-                let (sent, expiry, mut trouble) = (Instant::now(), self.expiry(), None);
-                let given_up = async {
-                    sleep_until(expiry).await;
-                    commits.until_waiting_ends().await;
-                };
-                let is_accepted = tokio::select! {
-                    biased;
-                    () = given_up => None,
-                    is_accepted = self.commit(batch, &mut trouble) => Some(is_accepted),
-                };
-                match is_accepted {
-                    Some(true) => self.renewed = sent,
-                    Some(false) => {
-                        return "another proxy leads, or Redis has lost a part of the log".to_owned();
-                    }
-                    None => {
-                        let why = trouble.as_deref().unwrap_or("Redis does not answer");
-                        return format!("the lease could not be renewed: {why}");
-                    }
-                }
-                if trouble.is_some() || Instant::now() >= expiry {
-                    quiet_until = Instant::now() + RECONNECTS_WAIT;
-                }
-            }
-            // A commit that was held up proves only that the term was ours when Redis got it. So the next one, which
-            // is due at once, has to be confirmed in time.
-            is_owed |= is_asked;
-            if (quiet_until..self.expiry()).contains(&Instant::now()) {
-                commits.is_lapsed.send_if_modified(take);
-                if take(&mut is_owed) {
-                    commits.confirmed.send_replace(round);
-                    commits.wake_threads();
-                }
-            }
-            let _ = timeout(RESERVED_FOR, reservations.closed()).await;
-        }
+    /// Releases the callers of this round and all earlier ones.
+    pub(super) fn confirm(&self, round: u64) {
+        self.confirmed.send_replace(round);
+        self.wake_threads();
     }
 
-    /// A tenth of the lease before another process may take it.
-    fn expiry(&self) -> Instant {
-        self.renewed + self.options.lease() / 10 * 9
-    }
+    /// Called when the lease has run out. Resolves when the term should not wait for Redis any longer.
+    pub(super) async fn until_waiting_ends(&self) {
+        let may_wait = self.lock().may_wait.clone();
+        let deadline = Instant::now() + LONGEST_LAPSE;
 
-    /// Repeats a commit until it is confirmed; false if it is refused.
-    async fn commit(&mut self, batch: Batch, trouble: &mut Option<String>) -> bool {
-        self.position += 1;
-        let checks_memory = batch.bytes() >= LARGE_BATCH
-            || self.memory_checked.is_none_or(|at| at.elapsed() >= MEMORY_INTERVAL);
-        let mut call = scripts::call(&self.options, scripts::COMMIT);
-        batch.encode(call.arg(&self.owner).arg(self.term).arg(self.position));
-        loop {
-            match self.try_commit(&call, checks_memory).await {
-                Ok(is_accepted) => return is_accepted,
-                Err(error) => *trouble = Some(error.to_string()),
-            }
+        while may_wait.as_ref().is_some_and(|may_wait| may_wait()) && Instant::now() < deadline {
+            self.set_lapsed(true);
             sleep(RETRY_DELAY).await;
         }
     }
 
-    async fn try_commit(&mut self, call: &redis::Cmd, checks_memory: bool) -> Result<bool, StoreError> {
-        let options = &*self.options;
-        let mut connection = match self.connection.take() {
-            Some(connection) => connection,
-            None => dial(options).await?,
-        };
-        let failed = |error| options.failed("committing", &error);
-        let Some(run) = call.query_async::<Option<String>>(&mut connection).await.map_err(failed)? else {
-            return Ok(false);
-        };
-        wait_for_replicas(options, &mut connection, &run).await?;
-        if checks_memory {
-            let info: InfoDict =
-                redis::cmd("INFO").arg("memory").query_async(&mut connection).await.map_err(failed)?;
-            let [used, most] =
-                ["used_memory", "maxmemory"].map(|name| info.get::<u64>(name).unwrap_or_default());
-            self.commits.is_short_of_memory.store(most > 0 && used > most / 10 * 9, Relaxed);
-            self.memory_checked = Some(Instant::now());
-        }
-        self.connection = Some(connection);
-        Ok(true)
+    pub(super) fn end_lapse(&self) {
+        self.set_lapsed(false);
     }
-}
 
-/// A connection of its own, because `WAIT` holds up everything behind it.
-pub(super) async fn dial(options: &RedisOptions) -> Result<MultiplexedConnection, StoreError> {
-    redis_link::dial(&options.url, options.timeout, drop)
-        .await
-        .map_err(|error| options.unavailable(error.to_string()))
-}
-
-/// Waits until what this connection has written to the server `run` would outlast that server.
-pub(super) async fn wait_for_replicas(
-    options: &RedisOptions,
-    connection: &mut MultiplexedConnection,
-    run: &str,
-) -> Result<(), StoreError> {
-    if options.replicas == 0 {
-        return Ok(());
+    fn set_lapsed(&self, is_lapsed: bool) {
+        self.is_lapsed.send_if_modified(|current| std::mem::replace(current, is_lapsed) != is_lapsed);
     }
-    let patience = (options.timeout / 2).min(options.lease() / 4);
-    let mut wait = async |wanted: u32, patience: Duration| {
-        let mut wait = redis::cmd("WAIT");
-        let found = wait.arg(wanted).arg(patience.as_millis().max(1) as u64).query_async::<u32>(connection);
-        found.await.map_err(|error| options.failed("waiting for replicas", &error))
-    };
-    let (wanted, end) = (options.replicas, Instant::now() + patience);
-    let mut found = wait(wanted, patience).await?;
-    if found < wanted {
-        return Err(options.unavailable(format!("only {found} of {wanted} replica(s) confirm writes")));
-    }
-    // If all replicas have it, so does whichever takes over. Otherwise none of the others may be taking over.
-    while let Standing::InQuestion(all) = options.sentinels.standing(run)
-        && all.is_none_or(|all| found < all)
-    {
-        if Instant::now() >= end {
-            return Err(
-                options.unavailable("a replica is missing, and the Sentinels do not vouch for this master")
-            );
-        }
-        found = wait(all.unwrap_or(found + 1), RETRY_DELAY).await?;
-    }
-    Ok(())
 }

@@ -1,4 +1,6 @@
 //! What every process does with Redis, whether it leads or not: it looks at the log, and exchanges messages.
+//!
+//! Each look is compared with the one before. That is how a process notices that Redis has lost commits, or the whole log.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,7 +38,7 @@ pub struct Observation {
 impl Observation {
     /// Whether the log is still as it was created.
     pub fn is_unused(&self) -> bool {
-        (self.term, self.position) == (0, 0)
+        self.term == 0 && self.position == 0
     }
 }
 
@@ -50,6 +52,8 @@ pub struct RedisConnection {
 
 /// Set in the address of a process that listens on a channel of its own.
 const OWN_CHANNEL: u64 = 1;
+/// The format of the keys in Redis that this version uses.
+const FORMAT: &str = "2";
 
 impl RedisConnection {
     /// Connects, and checks the server. `on_message` gets what is [sent](Self::send) to this connection's
@@ -65,26 +69,21 @@ impl RedisConnection {
         if options.replicas > 0 {
             options.sentinels.watch(&options.url);
         }
+
         // Small enough for Lua and JSON, and never 0.
-        let shared = (random() >> 12 | 2) & !OWN_CHANNEL;
-        let on_push = move |info: PushInfo| {
-            if info.kind == PushKind::Message
-                && let Some(Value::BulkString(message)) = info.data.into_iter().nth(1)
-                && message.first_chunk().is_some_and(|to| u64::from_le_bytes(*to) & !OWN_CHANNEL == shared)
-            {
-                on_message(Bytes::from(message).split_off(8));
+        let base_address = (random() >> 12 | 2) & !OWN_CHANNEL;
+        let on_push = move |push| {
+            if let Some(message) = message_for(base_address, push) {
+                on_message(message);
             }
         };
+
         let dialed = redis_link::dial(&options.url, options.timeout, on_push).await;
         let mut connection = dialed.map_err(|error| options.unavailable(error.to_string()))?;
         checks::settings(&options, &mut connection).await?;
         checks::permissions(&options, &mut connection).await?;
-        let mut address = shared | OWN_CHANNEL;
-        if connection.subscribe(channel(&options, address)).await.is_err() {
-            address = shared;
-            let subscribed = connection.subscribe(channel(&options, address)).await;
-            subscribed.map_err(|error| options.failed("listening with SUBSCRIBE", &error))?;
-        }
+
+        let address = subscribe(&options, &mut connection, base_address).await?;
         Ok(Self { options, connection, address })
     }
 
@@ -104,6 +103,7 @@ impl RedisConnection {
             let addressed = [&to.to_le_bytes()[..], message].concat();
             pipeline.cmd("PUBLISH").arg(channel(&self.options, *to)).arg(addressed).ignore();
         }
+
         let sent = pipeline.exec_async(&mut self.connection.clone()).await;
         sent.map_err(|error| self.options.failed("sending a message with PUBLISH", &error))
     }
@@ -114,44 +114,71 @@ impl RedisConnection {
     /// # Errors
     /// [`StoreError`], also while a conversion has to wait, and if the log is not that of `before`.
     pub async fn look(&self, before: Option<&Observation>) -> Result<Observation, StoreError> {
-        let (options, mut connection) = (&*self.options, self.connection.clone());
-        let (mut format, mut observation) = self.read().await?;
-        if format != "2" {
-            match (format.as_str(), before) {
-                ("", Some(_)) => return Err(options.unavailable(
-                    "the log is not in this Redis any more (flushed, or an empty server took its place): restore it, \
-                     or restart this process to start with an empty log",
-                )),
-                ("", None) => {
-                    let mut create = scripts::call(options, scripts::CREATE);
-                    let created = create.arg(format!("{:016x}", random())).exec_async(&mut connection).await;
-                    created.map_err(|error| options.failed("creating the log", &error))?;
-                }
-                ("1" | "converting", _) => convert::convert(&mut connection, options, &observation.run).await?,
-                _ => return Err(StoreError::Newer { log: options.address(), found: format }),
-            }
-            (format, observation) = self.read().await?;
-        }
-        if format != "2" {
-            return Err(options.unavailable("the log is being converted from format 1"));
-        }
+        let mut observation = self.read_usable(before).await?;
         let Some(before) = before else { return Ok(observation) };
+
         if before.id != observation.id {
-            return Err(options.unavailable(
+            return Err(self.options.unavailable(
                 "the log was replaced by a different one: restart this process to use that one",
             ));
         }
-        // The leader sends a commit only when the replicas have the one before, so the last may not have counted.
-        if before.position > observation.position + u64::from(options.replicas > 0) {
-            let mut report = scripts::call(options, scripts::REPORT_LOSS);
-            report.arg(before.position).arg(before.term).arg(&before.view[..]);
-            report
-                .exec_async(&mut connection)
-                .await
-                .map_err(|error| options.failed("reporting a loss", &error))?;
+        if self.has_lost_commits(before, &observation) {
+            self.report_loss(before).await?;
             observation.is_continuous = false;
         }
         Ok(observation)
+    }
+
+    /// Reads the state, after creating or converting the log if necessary.
+    async fn read_usable(&self, before: Option<&Observation>) -> Result<Observation, StoreError> {
+        let options = &*self.options;
+        let (found_format, observation) = self.read().await?;
+
+        match found_format.as_str() {
+            FORMAT => return Ok(observation),
+            // Creating it anew would hide that acknowledged writes are lost.
+            "" if before.is_some() => {
+                return Err(options.unavailable(
+                    "the log is not in this Redis any more (flushed, or an empty server took its place): restore it, \
+                     or restart this process to start with an empty log",
+                ));
+            }
+            "" => self.create().await?,
+            "1" | "converting" => {
+                convert::convert(&mut self.connection.clone(), options, &observation.run).await?
+            }
+            _ => return Err(StoreError::Newer { log: options.address(), found: found_format }),
+        }
+
+        let (new_format, observation) = self.read().await?;
+        if new_format != FORMAT {
+            return Err(options.unavailable("the log is being converted from format 1"));
+        }
+        Ok(observation)
+    }
+
+    async fn create(&self) -> Result<(), StoreError> {
+        let mut call = scripts::call(&self.options, scripts::CREATE);
+        call.arg(format!("{:016x}", random()));
+
+        let created = call.exec_async(&mut self.connection.clone()).await;
+        created.map_err(|error| self.options.failed("creating the log", &error))
+    }
+
+    /// Whether Redis lacks a commit that counted. The leader sends one only when the replicas have the one before. So
+    /// with replicas, the last one seen may not have counted yet.
+    fn has_lost_commits(&self, before: &Observation, now: &Observation) -> bool {
+        let unconfirmed = u64::from(self.options.replicas > 0);
+        before.position > now.position + unconfirmed
+    }
+
+    /// Ends the term, and leaves the lost view for the next leader.
+    async fn report_loss(&self, lost: &Observation) -> Result<(), StoreError> {
+        let mut call = scripts::call(&self.options, scripts::REPORT_LOSS);
+        call.arg(lost.position).arg(lost.term).arg(&lost.view[..]);
+
+        let reported = call.exec_async(&mut self.connection.clone()).await;
+        reported.map_err(|error| self.options.failed("reporting a loss", &error))
     }
 
     /// The servers and Sentinels of the log, and whether one of each can be lost.
@@ -166,6 +193,7 @@ impl RedisConnection {
         redundancy.map_err(|error| self.options.failed("asking for its replicas with INFO", &error))
     }
 
+    /// The log's format, which is empty if there is no log, and its state.
     async fn read(&self) -> Result<(String, Observation), StoreError> {
         let (run, fields): (String, [Option<Vec<u8>>; 8]) = scripts::call(&self.options, scripts::LOOK)
             .query_async(&mut self.connection.clone())
@@ -173,6 +201,7 @@ impl RedisConnection {
             .map_err(|error| self.options.failed("reading the log's state", &error))?;
         let [format, id, term_run, term, position, lease, successor, view] =
             fields.map(Option::unwrap_or_default);
+
         let text = |bytes| String::from_utf8(bytes).unwrap_or_default();
         let number = |bytes| text(bytes).parse().unwrap_or_default();
         let observation = Observation {
@@ -187,6 +216,33 @@ impl RedisConnection {
         };
         Ok((text(format), observation))
     }
+}
+
+/// Listens on a channel of its own or, if the user may not, on the common one. Returns the address, which says which.
+async fn subscribe(
+    options: &RedisOptions,
+    connection: &mut MultiplexedConnection,
+    base_address: u64,
+) -> Result<u64, StoreError> {
+    let own_address = base_address | OWN_CHANNEL;
+    if connection.subscribe(channel(options, own_address)).await.is_ok() {
+        return Ok(own_address);
+    }
+
+    let subscribed = connection.subscribe(channel(options, base_address)).await;
+    subscribed.map_err(|error| options.failed("listening with SUBSCRIBE", &error))?;
+    Ok(base_address)
+}
+
+/// The content of a message, if it is for this address. It begins with that, since a channel may be shared.
+fn message_for(base_address: u64, push: PushInfo) -> Option<Bytes> {
+    if push.kind != PushKind::Message {
+        return None;
+    }
+    let Some(Value::BulkString(message)) = push.data.into_iter().nth(1) else { return None };
+
+    let to = u64::from_le_bytes(*message.first_chunk()?);
+    (to & !OWN_CHANNEL == base_address).then(|| Bytes::from(message).split_off(size_of::<u64>()))
 }
 
 fn channel(options: &RedisOptions, address: u64) -> String {

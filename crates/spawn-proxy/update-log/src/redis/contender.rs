@@ -1,4 +1,7 @@
 //! Decides from what a process sees, and from its own clock alone, whether the log has a leader. Pure.
+//!
+//! **A lease counts as expired only when this process has watched one server for a whole lease and seen no commit.**
+//! No clocks of different machines are compared.
 
 use std::time::{Duration, Instant};
 
@@ -9,15 +12,15 @@ use super::connection::Observation;
 pub struct Contender {
     /// This process's own lease.
     lease: Duration,
-    last: Option<Seen>,
+    last: Option<Observed>,
     current_until: Option<Instant>,
 }
 
 #[derive(Debug)]
-struct Seen {
+struct Observed {
     observation: Observation,
-    /// When the answer came that first showed this commit, term and server.
-    since: Instant,
+    /// When the reply came that first showed this commit, term and server.
+    unchanged_since: Instant,
     /// When it was last asked for.
     asked: Instant,
 }
@@ -35,23 +38,28 @@ impl Contender {
 
     /// Takes an observation that was asked for and came at these times.
     pub fn see(&mut self, observation: Observation, asked: Instant, came: Instant) {
-        let mut since = came;
-        match self.last.as_ref().filter(|last| last.observation.run == observation.run) {
+        let mut unchanged_since = came;
+        let last_on_this_server = self.last.as_ref().filter(|last| last.observation.run == observation.run);
+
+        match last_on_this_server {
             // The commit was made after the last look began, and that may be long ago.
             Some(last) if observation.position > last.observation.position => {
-                self.current_until = Some(last.asked + self.lease.max(observation.lease) / 4 * 3);
+                self.current_until = Some(last.asked + most_of(self.lease.max(observation.lease)));
             }
-            // While Redis was away, no leader could have renewed its lease.
-            Some(last)
-                if observation.term == last.observation.term && came < last.asked + self.lease / 4 * 3 =>
-            {
-                since = last.since;
+            Some(last) => {
+                // While Redis was unreachable, no leader could have renewed its lease. So the wait begins anew.
+                let was_reachable = came < last.asked + most_of(self.lease);
+                if observation.term == last.observation.term && was_reachable {
+                    unchanged_since = last.unchanged_since;
+                }
             }
-            Some(_) => {}
             None => self.current_until = None,
         }
-        self.current_until.take_if(|_| !observation.is_continuous);
-        self.last = Some(Seen { observation, since, asked });
+
+        if !observation.is_continuous {
+            self.current_until = None;
+        }
+        self.last = Some(Observed { observation, unchanged_since, asked });
     }
 
     /// Until when no other server can have a leader, so that the view on this one is the newest.
@@ -61,13 +69,22 @@ impl Contender {
 
     /// Whether the process with this address may try to begin a term.
     pub fn may_lead(&self, address: u64) -> bool {
-        let Some(Seen { observation, since, asked }) = &self.last else { return false };
-        // On another server, a release may be older than a term that still goes on elsewhere.
-        let is_free =
-            observation.lease.is_zero() && (observation.is_continuous || observation.view.is_empty());
-        is_free && [0, address].contains(&observation.successor)
-            || *asked >= *since + observation.lease.max(self.lease)
+        let Some(Observed { observation, unchanged_since, asked }) = &self.last else { return false };
+        is_released_to(observation, address) || *asked >= *unchanged_since + observation.lease.max(self.lease)
     }
+}
+
+/// Whether the last leader has released the lease, to this process or to any.
+fn is_released_to(observation: &Observation, address: u64) -> bool {
+    // On another server, a release may be older than a term that still goes on elsewhere.
+    let is_released =
+        observation.lease.is_zero() && (observation.is_continuous || observation.view.is_empty());
+    is_released && [0, address].contains(&observation.successor)
+}
+
+/// Three quarters of a lease.
+fn most_of(lease: Duration) -> Duration {
+    lease / 4 * 3
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@
 mod batch;
 mod checks;
 mod commits;
+mod committer;
 mod connection;
 mod contender;
 mod convert;

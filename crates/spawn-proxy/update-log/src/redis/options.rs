@@ -44,20 +44,19 @@ impl RedisOptions {
     /// # Errors
     /// [`UrlError`] if the URL is invalid; it never shows the password.
     pub fn new(url: &str, dir: impl Into<PathBuf>) -> Result<Self, UrlError> {
-        let (mut name, mut replicas) = ("spawn".to_owned(), 0);
-        let mut own = |option: &str, value: &str| {
-            let bad = || Err("stream=NAME (1 to 100 bytes, no braces and no spaces), replicas=N".to_owned());
+        let mut name = "spawn".to_owned();
+        let mut replicas = 0;
+        let mut take_option = |option: &str, value: &str| {
+            let usage = || "stream=NAME (1 to 100 bytes, no braces and no spaces), replicas=N".to_owned();
             match option {
                 "stream" if is_name(value) => name = value.to_owned(),
-                "replicas" => match value.parse() {
-                    Ok(number) => replicas = number,
-                    Err(_) => return bad(),
-                },
-                _ => return bad(),
+                "replicas" => replicas = value.parse().map_err(|_| usage())?,
+                _ => return Err(usage()),
             }
             Ok(())
         };
-        let url = RedisUrl::parse(url, &mut own)?;
+        let url = RedisUrl::parse(url, &mut take_option)?;
+
         Ok(Self {
             url,
             name,
@@ -81,9 +80,11 @@ impl RedisOptions {
 
     pub(super) fn failed(&self, doing: &str, error: &redis::RedisError) -> StoreError {
         let reason = redis_link::server_message(error);
-        if error.code() == Some("NOPERM")
-            || ["user executing the script", "ACL failure"].iter().any(|words| reason.contains(words))
-        {
+        // A command that is refused inside a script has no such code, and each version of Redis has its own words.
+        let is_forbidden = error.code() == Some("NOPERM")
+            || ["user executing the script", "ACL failure"].iter().any(|words| reason.contains(words));
+
+        if is_forbidden {
             return self.forbidden(format!("a command for {doing}"), reason);
         }
         self.unavailable(format!("{doing}: {reason}"))
@@ -105,8 +106,8 @@ impl RedisOptions {
 }
 
 fn is_name(text: &str) -> bool {
-    let bad = |c: char| c.is_whitespace() || c.is_control() || matches!(c, '{' | '}');
-    (1..=100).contains(&text.len()) && !text.contains(bad)
+    let is_forbidden = |c: char| c.is_whitespace() || c.is_control() || matches!(c, '{' | '}');
+    (1..=100).contains(&text.len()) && !text.contains(is_forbidden)
 }
 
 /// Why a log in Redis cannot be used.

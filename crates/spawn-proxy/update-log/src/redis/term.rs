@@ -1,4 +1,7 @@
 //! A term: the time for which one process has the lease, and alone may change the log.
+//!
+//! The lease is taken before the files are downloaded. From then on Redis refuses the commits of every earlier term,
+//! so the download is the whole log.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -8,7 +11,8 @@ use common::queue::Sequence;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::commits::{self, Commits, Committer, Reservation};
+use super::commits::{Commits, Reservation};
+use super::committer::{self, Committer};
 use super::connection::Observation;
 use super::options::{RedisOptions, StoreError};
 use super::scripts;
@@ -31,10 +35,12 @@ pub struct Term {
 /// What Redis said when the term began.
 struct Granted {
     number: u64,
+    /// How often Redis has lost commits of this log.
     losses: u64,
     lost_view: Option<Vec<u8>>,
 }
 
+/// Ends the term and removes its directory when it is dropped, which includes a download that fails.
 struct Lease {
     granted: Granted,
     commits: Arc<Commits>,
@@ -66,27 +72,15 @@ impl Term {
         observation: &Observation,
     ) -> Result<Option<Self>, StoreError> {
         let commits = Arc::new(Commits::default());
-        let (reply, granted) = oneshot::channel();
-        let (own_options, own_commits, observation) = (options.clone(), commits.clone(), observation.clone());
-        let renew = async move {
-            match acquire(own_options, own_commits, observation).await {
-                Ok(Some((granted, committer))) => {
-                    if reply.send(Ok(Some(granted))).is_ok() {
-                        committer.run().await;
-                    }
-                }
-                other => drop(reply.send(other.map(|_| None))),
-            }
-        };
-        // On a thread of its own, so that no other work delays the lease.
-        threads::spawn("commits", || threads::local_runtime().map(|runtime| runtime.block_on(renew)))
-            .map_err(|error| options.unavailable(format!("cannot start a thread: {error}")))?;
-        let granted = granted.await.map_err(|_| options.unavailable("cannot start a runtime"))?;
-        let Some(granted) = granted? else { return Ok(None) };
-        let (number, dir) = (granted.number, options.dir.join(format!("term-{}", granted.number)));
+        let Some(granted) = start_committer(&options, &commits, observation).await? else { return Ok(None) };
+
+        let number = granted.number;
+        let dir = options.dir.join(format!("term-{number}"));
         let lease = Lease { granted, commits: commits.clone(), dir: dir.clone() };
+
+        // What earlier terms have left is outdated.
         let _ = std::fs::remove_dir_all(&options.dir);
-        let mut connection = commits::dial(&options).await?;
+        let mut connection = committer::dial(&options).await?;
         let disk = Arc::new(TermDisk::download(&options, &mut connection, dir, commits, number).await?);
         Ok(Some(Self { disk, lease }))
     }
@@ -185,12 +179,9 @@ impl Term {
     /// Ends the term, and lets the process with the address `successor` begin the next at once; any process if it is 0.
     /// Nothing may be in flight to a node.
     pub async fn release(&self, successor: u64) {
-        let successor = successor.to_string();
-        self.lease.commits.lock().batch.push(
-            "HSET",
-            "meta",
-            &[b"lease", b"0", b"heir", successor.as_bytes()],
-        );
+        let heir = successor.to_string();
+        self.lease.commits.lock().batch.push("HSET", "meta", &[b"lease", b"0", b"heir", heir.as_bytes()]);
+
         tokio::select! {
             () = self.commit() => self.end(),
             _ = self.ended() => {}
@@ -198,32 +189,72 @@ impl Term {
     }
 }
 
-/// After a loss the log is what a power cut would have left.
+/// Takes the place of the kernel's boot id. It changes with each loss, after which the log is what a power cut would
+/// have left.
 pub(super) fn boot(losses: u64) -> String {
     format!("redis {losses}")
 }
 
+/// Takes the lease, and renews it until the term is over. That runs on a thread of its own, so that no other work
+/// delays it.
+async fn start_committer(
+    options: &Arc<RedisOptions>,
+    commits: &Arc<Commits>,
+    observation: &Observation,
+) -> Result<Option<Granted>, StoreError> {
+    let (reply, replied) = oneshot::channel();
+    let acquiring = acquire(options.clone(), commits.clone(), observation.clone());
+
+    let acquire_and_commit = async move {
+        match acquiring.await {
+            Ok(Some((granted, committer))) => {
+                // If the caller has gone, the lease is left to expire.
+                if reply.send(Ok(Some(granted))).is_ok() {
+                    committer.run().await;
+                }
+            }
+            not_granted => drop(reply.send(not_granted.map(|_| None))),
+        }
+    };
+    threads::spawn("commits", || {
+        threads::local_runtime().map(|runtime| runtime.block_on(acquire_and_commit))
+    })
+    .map_err(|error| options.unavailable(format!("cannot start a thread: {error}")))?;
+
+    replied.await.map_err(|_| options.unavailable("cannot start a runtime"))?
+}
+
+/// Begins a term in Redis; `None` if the log has changed since `observation`.
 async fn acquire(
     options: Arc<RedisOptions>,
     commits: Arc<Commits>,
     observation: Observation,
 ) -> Result<Option<(Granted, Committer)>, StoreError> {
-    let mut connection = commits::dial(&options).await?;
+    let mut connection = committer::dial(&options).await?;
+
+    let owner = format!("{:016x}", random());
     let mut call = scripts::call(&options, scripts::ACQUIRE);
-    call.arg(&observation.run)
-        .arg(observation.term)
-        .arg(observation.position)
-        .arg(options.lease().as_millis() as u64);
-    let (owner, renewed) = (format!("{:016x}", random()), Instant::now());
-    call.arg(&owner);
+    call.arg(&observation.run).arg(observation.term).arg(observation.position);
+    call.arg(options.lease().as_millis() as u64).arg(&owner);
+
+    // Before the call, so that the lease ends here no later than the others think.
+    let renewed = Instant::now();
     let reply: Option<(u64, u64, u64, Option<Vec<u8>>)> = call
         .query_async(&mut connection)
         .await
         .map_err(|error| options.failed("taking the lease", &error))?;
     let Some((term, position, losses, lost_view)) = reply else { return Ok(None) };
-    commits::wait_for_replicas(&options, &mut connection, &observation.run).await?;
-    let connection = Some(connection);
-    let committer =
-        Committer { options, commits, connection, owner, term, position, renewed, memory_checked: None };
+    committer::wait_for_replicas(&options, &mut connection, &observation.run).await?;
+
+    let committer = Committer {
+        options,
+        commits,
+        connection: Some(connection),
+        owner,
+        term,
+        position,
+        renewed,
+        memory_checked: None,
+    };
     Ok(Some((Granted { number: term, losses, lost_view }, committer)))
 }

@@ -16,8 +16,9 @@ use std::time::Duration;
 use redis::aio::MultiplexedConnection;
 use redis::{Cmd, FromRedisValue, InfoDict, Pipeline, RedisError, ToRedisArgs};
 
+use super::committer::Memory;
 use super::options::{RedisOptions, StoreError};
-use super::{commits, scripts};
+use super::{committer, scripts};
 use crate::file::journal::random;
 
 const STEP: &str = concat!(include_str!("../lua/prelude.lua"), include_str!("step.lua"));
@@ -56,7 +57,7 @@ pub(super) async fn convert(
         _ => return Err(attempt.overtaken()),
     };
     // Old proxies must be locked out at the next master too.
-    commits::wait_for_replicas(options, connection, run).await?;
+    committer::wait_for_replicas(options, connection, run).await?;
     tokio::select! {
         done = attempt.run(now_ms) => done,
         error = attempt.keep_lock() => Err(error),
@@ -144,8 +145,8 @@ impl Attempt<'_> {
     /// deliver their backlog.
     async fn lacking_memory(&self) -> Result<Option<String>, StoreError> {
         let info: InfoDict = self.query(redis::cmd("INFO").arg("memory")).await?;
-        let [used, most] = ["used_memory", "maxmemory"].map(|name| info.get::<u64>(name).unwrap_or_default());
-        if most == 0 {
+        let Memory { used, limit } = Memory::of(&info);
+        if limit == 0 {
             return Ok(None);
         }
         let mut usage = redis::cmd("MEMORY");
@@ -157,8 +158,8 @@ impl Attempt<'_> {
             std::array::from_fn(|at| sizes.get(at).copied().flatten().unwrap_or_default());
         // The allocator rounds each file up by as much as a quarter.
         let needed = (records + writes * nodes * 48 + keys * 256 + dead * 1024) / 4 * 5 + (256 << 10);
-        Ok((used + needed > most)
-            .then(|| format!("about {} MiB more", (used + needed - most).div_ceil(1 << 20))))
+        Ok((used + needed > limit)
+            .then(|| format!("about {} MiB more", (used + needed - limit).div_ceil(1 << 20))))
     }
 
     /// Deletes the keys of format 1, and files of earlier attempts, except those that the new log has.
