@@ -96,9 +96,15 @@ fn copy_file(from: &Path, to: &Path) -> Result<(), OpenError> {
 
 /// Recovers a log and closes it, without removing anything that its owner's settings might keep.
 pub(crate) async fn check_and_close(options: FileLogOptions) -> Result<(), OpenError> {
-    let (path, ever) = (options.dir.clone(), Duration::from_secs(u32::MAX.into()));
-    let log =
-        FileLog::open(FileLogOptions { retain: ever, retain_bytes: u64::MAX, remember: ever, ..options })?;
+    let path = options.dir.clone();
+    let for_ever = Duration::from_secs(u32::MAX.into());
+
+    let log = FileLog::open(FileLogOptions {
+        retain: for_ever,
+        retain_bytes: u64::MAX,
+        remember: for_ever,
+        ..options
+    })?;
     log.close().await.map_err(|error| OpenError::Io { doing: "close", path, source: io::Error::other(error) })
 }
 
@@ -109,10 +115,12 @@ pub(crate) struct NewLog {
 }
 
 impl NewLog {
+    /// Creates the folders beside `dir`, under another name. They are removed if this is dropped unfinished.
     pub(crate) fn begin(dir: &Path) -> io::Result<Self> {
         if dir.read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
             return Err(io::Error::other("it has files, which would be overwritten: move them away"));
         }
+
         let dir = std::path::absolute(dir)?;
         let disk = RealDisk::new(&dir.with_added_extension(format!("partial-{:08x}", random() as u32)));
         let new = Self { disk, dir };
@@ -120,10 +128,11 @@ impl NewLog {
         Ok(new)
     }
 
-    /// Its files must be synced.
+    /// Makes the names durable, and then gives the directory its own. The files must be synced already.
     pub(crate) fn finish(self) -> io::Result<()> {
         FOLDERS.into_iter().try_for_each(|folder| self.disk.sync_folder(folder))?;
         disk::replace(&self.disk, &format_file(), format!("{VERSION}\n").as_bytes())?;
+
         std::fs::rename(self.disk.path(""), &self.dir)?;
         RealDisk::new(&self.dir).sync_folder("..")
     }

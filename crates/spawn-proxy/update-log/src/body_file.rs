@@ -1,4 +1,6 @@
 //! Reference-counted body files: deleted with their last reader unless the log keeps them.
+//!
+//! So a trim does not take a body from a delivery that is still sending it.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,22 +13,17 @@ pub(crate) struct BodyFileGuard {
     disk: Arc<dyn Disk>,
     name: String,
     keep: AtomicBool,
-    /// Called after the file was removed.
-    then: Option<OnRemoved>,
 }
-
-/// Called after a body's file was removed.
-type OnRemoved = Box<dyn Fn() + Send + Sync>;
 
 impl BodyFileGuard {
     /// Guards a file that the log keeps.
     pub(crate) fn kept(disk: Arc<dyn Disk>, name: String) -> Arc<Self> {
-        Arc::new(Self { disk, name, keep: AtomicBool::new(true), then: None })
+        Arc::new(Self { disk, name, keep: AtomicBool::new(true) })
     }
 
-    /// Guards a file that is deleted with its last reader; `then` is called afterwards.
-    pub(crate) fn temporary(disk: Arc<dyn Disk>, name: String, then: Option<OnRemoved>) -> Arc<Self> {
-        Arc::new(Self { disk, name, keep: AtomicBool::new(false), then })
+    /// Guards a file that is deleted with its last reader.
+    pub(crate) fn temporary(disk: Arc<dyn Disk>, name: String) -> Arc<Self> {
+        Arc::new(Self { disk, name, keep: AtomicBool::new(false) })
     }
 
     /// Sets whether the file stays after its last reader is gone.
@@ -45,7 +42,6 @@ impl Drop for BodyFileGuard {
         if !*self.keep.get_mut() {
             // Leftover files are removed when the log is opened.
             let _ = self.disk.remove(&self.name);
-            self.then.iter().for_each(|then| then());
         }
     }
 }

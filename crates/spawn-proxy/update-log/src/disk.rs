@@ -1,4 +1,7 @@
-//! File system access behind a trait, so that tests can inject faults.
+//! File system access behind a trait, so that tests can inject faults and Redis can hold the files.
+//!
+//! The log relies on no more than this: a file's content is durable after its `sync`, and its name after the
+//! `sync_folder` of its folder. Any other change may be lost in a crash, or survive it.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -25,6 +28,7 @@ pub(crate) trait Disk: Send + Sync + 'static {
     fn remove(&self, name: &str) -> io::Result<()>;
     /// Makes the names in a folder durable.
     fn sync_folder(&self, folder: &str) -> io::Result<()>;
+
     /// What is so full that the remaining space is reserved for cleanup, if anything.
     fn shortage(&self) -> Option<&'static str> {
         None
@@ -39,6 +43,7 @@ pub(crate) trait Disk: Send + Sync + 'static {
     fn outlives_process(&self) -> Option<crate::LogFuture<'static, ()>> {
         None
     }
+
     /// The path of a file, for opening it without the log.
     fn path(&self, name: &str) -> PathBuf;
 }
@@ -122,6 +127,7 @@ pub(crate) fn read(file: &dyn DiskFile, offset: u64, len: usize) -> io::Result<V
             Err(error) => return Err(error),
         }
     }
+
     bytes.truncate(filled);
     Ok(bytes)
 }
@@ -129,8 +135,14 @@ pub(crate) fn read(file: &dyn DiskFile, offset: u64, len: usize) -> io::Result<V
 /// A directory of the file system.
 pub(crate) struct RealDisk {
     root: PathBuf,
-    /// Cached result of the free-space check, with its expiry.
-    looked: Mutex<Option<(Instant, bool)>>,
+    last_space_check: Mutex<Option<SpaceCheck>>,
+}
+
+/// The cached result of a look at the free space.
+#[derive(Clone, Copy)]
+struct SpaceCheck {
+    is_short: bool,
+    valid_until: Instant,
 }
 
 /// Interval between free-space checks; too short to write the whole reserve in.
@@ -139,20 +151,23 @@ const FREE_SPACE_INTERVAL: Duration = Duration::from_millis(10);
 impl RealDisk {
     /// The tree below `root`.
     pub(crate) fn new(root: &Path) -> Self {
-        Self { root: root.to_owned(), looked: Mutex::default() }
+        Self { root: root.to_owned(), last_space_check: Mutex::default() }
     }
 
     fn is_short(&self) -> bool {
-        let mut looked = self.looked.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_check = self.last_space_check.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
-        if let Some((_, short)) = looked.filter(|(until, _)| now < *until) {
-            return short;
+        if let Some(check) = last_check.filter(|check| now < check.valid_until) {
+            return check.is_short;
         }
+
         let Ok(space) = rustix::fs::statvfs(&self.root) else { return false };
-        let (free, all) = (space.f_bavail * space.f_frsize, space.f_blocks * space.f_frsize);
-        let short = free < (all / RESERVE_SHARE).min(RESERVE);
-        *looked = Some((now + FREE_SPACE_INTERVAL, short));
-        short
+        let free = space.f_bavail * space.f_frsize;
+        let total = space.f_blocks * space.f_frsize;
+        let is_short = free < (total / RESERVE_SHARE).min(RESERVE);
+
+        *last_check = Some(SpaceCheck { is_short, valid_until: now + FREE_SPACE_INTERVAL });
+        is_short
     }
 }
 

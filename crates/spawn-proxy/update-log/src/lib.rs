@@ -120,7 +120,7 @@ pub struct FailedAttempt {
 pub enum DeliveryOutcome {
     /// The node gave a final response: any that does not say that nothing was done.
     Delivered {
-        /// The attempt that was answered.
+        /// The attempt that got the response.
         attempt: u32,
         /// The node's response.
         answer: Arc<WriteResponse>,
@@ -223,7 +223,7 @@ pub enum RetryResult {
     Overtaken(Sequence),
 }
 
-/// A write that nodes answered differently at the first attempt.
+/// A write to which nodes responded differently at the first attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Divergence {
     /// The write.

@@ -35,7 +35,7 @@ impl WriteResponse {
     }
 }
 
-/// The body of an [`WriteResponse`].
+/// The body of a [`WriteResponse`].
 #[derive(Debug)]
 pub enum ResponseBody {
     /// The complete body, in memory.
@@ -49,7 +49,7 @@ pub enum ResponseBody {
 pub struct Report {
     /// The node.
     pub node: NodeId,
-    /// The attempt that was answered or failed, from 1.
+    /// The attempt that got a response or failed, from 1.
     pub attempt: u32,
     /// The status of the response; 0 if none came. It is set from `answer`, which it outlives.
     pub status: u16,
@@ -78,41 +78,65 @@ pub struct Tracker {
 
     inner: Mutex<Inner>,
     changed: Notify,
+    /// See [`Tracker::is_answered`].
     answered: AtomicBool,
 }
 
-/// How many reads a node has answered.
+/// How many reads a node has responded to.
 pub type ReadCounter = Arc<AtomicU64>;
 
 #[derive(Debug, Default)]
 struct Inner {
     reports: Vec<Report>,
-    /// For each node that the write was sent to: its read counter, and the value at that time.
-    sent: SmallVec<[(ReadCounter, u64); 3]>,
-    /// The node whose interim responses go to the client, and those not yet forwarded.
-    interim: Option<Box<(NodeId, Vec<AnswerHead>)>>,
+    /// One for each node that the write was sent to.
+    sent: SmallVec<[ReadsAtSend; 3]>,
+    interim: Option<Box<InterimResponses>>,
+    /// The number of callers that wait now.
     waiting: usize,
+    /// Whether any caller has begun to wait. Until then, the write's own client is about to.
     waited: bool,
+    /// A repeated request is about to wait.
     repeat_expected: bool,
 }
 
 impl Inner {
-    fn wants_answers(&self) -> bool {
+    fn wants_responses(&self) -> bool {
         self.waiting > 0 || !self.waited || self.repeat_expected
     }
 }
 
+/// A node's counter of reads, and its value when the write was sent there.
+#[derive(Debug)]
+struct ReadsAtSend {
+    counter: ReadCounter,
+    value: u64,
+}
+
+impl ReadsAtSend {
+    /// Whether a read may have seen the effect of the write.
+    fn has_read_since(&self) -> bool {
+        self.counter.load(SeqCst) != self.value
+    }
+}
+
+#[derive(Debug)]
+struct InterimResponses {
+    /// The node whose interim responses go to the client.
+    node: NodeId,
+    /// Those that are not yet forwarded.
+    heads: Vec<AnswerHead>,
+}
+
 impl Tracker {
-    /// A tracker for a write to `nodes` .
+    /// A tracker for a write to `nodes`.
     pub fn new(nodes: Arc<[NodeId]>) -> Self {
-        let (inner, changed, answered) = Default::default();
-        Self { nodes, inner, changed, answered }
+        Self { nodes, inner: Mutex::default(), changed: Notify::new(), answered: AtomicBool::new(false) }
     }
 
     /// Call before sending the write to a node. Reads from there may see its effect from now on.
     pub fn sent(&self, reads: &ReadCounter) {
         if !self.answered.load(SeqCst) {
-            self.lock().sent.push((reads.clone(), reads.load(SeqCst)));
+            self.lock().sent.push(ReadsAtSend { counter: reads.clone(), value: reads.load(SeqCst) });
         }
     }
 
@@ -121,11 +145,10 @@ impl Tracker {
         self.answered.store(true, SeqCst);
     }
 
-    /// Whether any client can know the result of the write: a node answered it, its client got a response or
-    /// left, or a read was answered by a node that it had been sent to.
+    /// Whether any client can know the result of the write: a node responded to it, its client got a response or
+    /// left, or a node that it had been sent to responded to a read.
     pub(crate) fn is_answered(&self) -> bool {
-        self.answered.load(SeqCst)
-            || self.lock().sent.iter().any(|(reads, before)| reads.load(SeqCst) != *before)
+        self.answered.load(SeqCst) || self.lock().sent.iter().any(ReadsAtSend::has_read_since)
     }
 
     /// Keeps responses from now on for a repeated request that is about to wait for them.
@@ -138,11 +161,13 @@ impl Tracker {
         if report.answer.is_some() {
             self.mark_answered();
         }
+
         let mut inner = self.lock();
-        let answer = report.answer.clone().filter(|_| inner.wants_answers());
+        let answer = report.answer.clone().filter(|_| inner.wants_responses());
         let status = report.answer.as_ref().map_or(0, |answer| answer.status.as_u16());
         inner.reports.push(Report { answer, status, ..report });
         drop(inner);
+
         self.changed.notify_waiters();
     }
 
@@ -154,13 +179,16 @@ impl Tracker {
     /// Offers an interim response (1xx) to the client. It gets those of the first node that sends any.
     pub fn report_interim(&self, node: &NodeId, head: &AnswerHead) {
         let mut inner = self.lock();
-        if inner.wants_answers() {
-            let (first, heads) =
-                &mut **inner.interim.get_or_insert_with(|| Box::new((node.clone(), Vec::new())));
-            if first == node && heads.len() < MAX_INTERIM {
-                heads.push(head.clone());
-                self.changed.notify_waiters();
-            }
+        if !inner.wants_responses() {
+            return;
+        }
+
+        let interim = inner
+            .interim
+            .get_or_insert_with(|| Box::new(InterimResponses { node: node.clone(), heads: Vec::new() }));
+        if interim.node == *node && interim.heads.len() < MAX_INTERIM {
+            interim.heads.push(head.clone());
+            self.changed.notify_waiters();
         }
     }
 
@@ -177,14 +205,18 @@ impl Tracker {
     ) -> T {
         let _waiting = Waiting::begin(self);
         loop {
+            // Before the look at the reports, so that none is missed in between.
             let changed = self.changed.notified();
             tokio::pin!(changed);
             changed.as_mut().enable();
+
             let (interim, decided) = {
                 let mut inner = self.lock();
-                (inner.interim.as_mut().map(|interim| std::mem::take(&mut interim.1)), decide(&inner.reports))
+                let interim = inner.interim.as_mut().map(|interim| std::mem::take(&mut interim.heads));
+                (interim, decide(&inner.reports))
             };
             interim.iter().flatten().for_each(&pass_on);
+
             if let Some(value) = decided {
                 return value;
             }
@@ -195,7 +227,7 @@ impl Tracker {
     /// Whether a client waits for responses, or has yet to start waiting for a write that `is_new`.
     pub fn is_awaited(&self, is_new: bool) -> bool {
         let inner = self.lock();
-        inner.waiting > 0 || is_new && !inner.waited
+        inner.waiting > 0 || (is_new && !inner.waited)
     }
 
     /// Calls `at` with the reports so far, without copying them.
@@ -230,7 +262,7 @@ impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         let mut inner = self.0.lock();
         inner.waiting -= 1;
-        if !inner.wants_answers() {
+        if !inner.wants_responses() {
             inner.reports.iter_mut().for_each(|report| report.answer = None);
             inner.interim = None;
         }

@@ -10,7 +10,7 @@ use crate::codec::{Corrupt, Decoded, Input, put_number};
 
 /// Maximum number of ranges. Beyond it, older writes count as answered, which only makes a write wait for
 /// more of them.
-const MOST_RANGES: usize = 64;
+const MAX_RANGES: usize = 64;
 
 /// The earlier writes that were still unanswered when a write arrived.
 ///
@@ -44,13 +44,16 @@ impl Unanswered {
 
     /// The set of `open`, which must be ascending, plus all writes from `next` on.
     pub fn new(open: impl DoubleEndedIterator<Item = u64>, next: u64) -> Self {
-        let (mut since, mut ranges) = (next, Vec::<Range<u64>>::new());
+        let mut since = next;
+        let mut ranges = Vec::<Range<u64>>::new();
+
+        // Newest first, each write extends the range above it or begins a new one.
         for sequence in open.rev() {
             let count = ranges.len();
             match ranges.last_mut() {
                 None if sequence + 1 == since => since = sequence,
                 Some(range) if sequence + 1 == range.start => range.start = sequence,
-                _ if count == MOST_RANGES => break,
+                _ if count == MAX_RANGES => break,
                 _ => ranges.push(sequence..sequence + 1),
             }
         }
@@ -75,18 +78,22 @@ impl Unanswered {
 
     /// Reads what [`encode`](Self::encode) wrote, to the end of `input`.
     pub(crate) fn decode(input: &mut Input<'_>, sequence: u64) -> Decoded<Self> {
-        let too_far = Corrupt("the list of unanswered writes is out of range");
-        let mut below = |at: u64| at.checked_sub(input.number()?).ok_or(too_far.clone());
-        let since = below(sequence)?;
-        let (mut at, mut ranges) = (since, Vec::new());
+        let since = step_down(input, sequence)?;
+
+        let mut ranges = Vec::new();
+        let mut start = since;
         while !input.is_empty() {
-            let mut below = |at: u64| at.checked_sub(input.number()?).ok_or(too_far.clone());
-            let end = below(at)?;
-            at = below(end)?;
-            ranges.push(at..end);
+            let end = step_down(input, start)?;
+            start = step_down(input, end)?;
+            ranges.push(start..end);
         }
         Ok(Self { since, before: (!ranges.is_empty()).then(|| ranges.into()) })
     }
+}
+
+/// Reads a distance, and returns the sequence that is so far below `from`.
+fn step_down(input: &mut Input<'_>, from: u64) -> Decoded<u64> {
+    from.checked_sub(input.number()?).ok_or(Corrupt("the list of unanswered writes is out of range"))
 }
 
 #[cfg(test)]
@@ -119,9 +126,7 @@ mod tests {
     #[test]
     fn too_many_gaps_count_as_answered_from_the_oldest_on() {
         let known = Unanswered::new((1..=200).map(|n| n * 2), 500);
-        assert!(
-            known.contains(Sequence(400)) && known.contains(Sequence(400 - 2 * (MOST_RANGES as u64 - 1)))
-        );
+        assert!(known.contains(Sequence(400)) && known.contains(Sequence(400 - 2 * (MAX_RANGES as u64 - 1))));
         assert!(!known.contains(Sequence(2)) && !known.contains(Sequence(399)));
     }
 

@@ -21,7 +21,7 @@ pub type Digest = [u8; 16];
 pub struct NewWrite {
     /// The Idempotency-Key that every delivery carries: the client's own or a generated one.
     pub id: Arc<str>,
-    /// Set when the id is the client's own, so that a repeated request is answered from the log.
+    /// Set when the id is the client's own, so that a repeated request gets its response from the log.
     pub key: Option<ClientKey>,
     /// When it was received, in milliseconds since the Unix epoch; for display and retention only.
     pub received_ms: u64,

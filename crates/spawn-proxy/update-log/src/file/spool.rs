@@ -52,7 +52,7 @@ impl SpoolFile {
         let created = threads::blocking(move || disk.create(&file_name)).await;
         let file = created.map_err(|error| disk_error(&*shared.disk, "create", &name, error))?;
 
-        let guard = BodyFileGuard::temporary(shared.disk.clone(), name, None);
+        let guard = BodyFileGuard::temporary(shared.disk.clone(), name);
         Ok(Box::new(Self { shared, file, guard, buffer: BytesMut::new(), len: 0, crc: 0 }))
     }
 

@@ -40,28 +40,39 @@ pub(super) async fn convert(
 ) -> Result<(), StoreError> {
     let attempt = Attempt { connection: connection.clone(), options, id: random() };
     let shortage = attempt.lacking_memory().await?;
-    let silence = SILENCE.max(options.takeover).as_millis() as u64;
-    let (outcome, number) = attempt.try_step("lock", (silence, shortage.is_none())).await?;
-    let now_ms = match outcome.as_str() {
+    let silence_ms = SILENCE.max(options.takeover).as_millis() as u64;
+
+    let (outcome, redis_time_ms) = attempt.try_step("lock", (silence_ms, shortage.is_none())).await?;
+    let stage = match outcome.as_str() {
         "done" => return Ok(()),
-        "ok" => Some(number),
-        "switched" => None,
+        "ok" => Stage::Copy { now_ms: redis_time_ms },
+        "switched" => Stage::DeleteOldKeys,
         "alive" => {
             return Err(options.unavailable(format!(
                 "it has format 1, and a proxy of an older version may still use it: stop all of those. The log is \
                  converted when they have been silent for {} s",
-                silence / 1000
+                silence_ms / 1000
             )));
         }
         "memory" => return Err(attempt.no_memory(&shortage.unwrap_or_default())),
         _ => return Err(attempt.overtaken()),
     };
+
     // Old proxies must be locked out at the next master too.
     committer::wait_for_replicas(options, connection, run).await?;
     tokio::select! {
-        done = attempt.run(now_ms) => done,
+        done = attempt.run(stage) => done,
         error = attempt.keep_lock() => Err(error),
     }
+}
+
+/// Where an attempt begins.
+#[derive(Clone, Copy)]
+enum Stage {
+    /// The old keys are still the log. `now_ms` is Redis's time.
+    Copy { now_ms: u64 },
+    /// An earlier attempt has completed the copy, and switched to it.
+    DeleteOldKeys,
 }
 
 /// One try at the conversion.
@@ -72,17 +83,19 @@ struct Attempt<'a> {
 }
 
 impl Attempt<'_> {
-    /// `now_ms` is Redis's time; `None` if the copy is complete already.
-    async fn run(&self, now_ms: Option<u64>) -> Result<(), StoreError> {
+    async fn run(&self, stage: Stage) -> Result<(), StoreError> {
         let log = self.options.address();
-        if let Some(now_ms) = now_ms {
+
+        if let Stage::Copy { now_ms } = stage {
             // An attempt that fails is repeated several times a second.
             static ANNOUNCED: Once = Once::new();
             ANNOUNCED.call_once(|| tracing::info!(%log, "converting the log from format 1"));
-            let (files, token) = copy::copy(self, now_ms).await?;
+
+            let copy::Copied { files, highest_token } = copy::copy(self, now_ms).await?;
             // A fencing token was at least the time of its lease, and those of removed nodes are not in the log.
-            self.step("switch", (files, token.max(now_ms))).await?;
+            self.step("switch", (files, highest_token.max(now_ms))).await?;
         }
+
         self.delete_old_keys().await?;
         self.step("finish", None::<u8>).await?;
         tracing::info!(%log, "converted the log to format 2");
@@ -93,6 +106,7 @@ impl Attempt<'_> {
         self.options.takeover.max(self.options.timeout)
     }
 
+    /// Renews the lock. Resolves only when that fails.
     async fn keep_lock(&self) -> StoreError {
         loop {
             tokio::time::sleep(self.lock_time() / 4).await;
@@ -102,6 +116,7 @@ impl Attempt<'_> {
         }
     }
 
+    /// Runs a step of `step.lua`. Returns its word for the outcome, and a number.
     async fn try_step(&self, step: &str, arguments: impl ToRedisArgs) -> Result<(String, u64), StoreError> {
         // The same in each attempt of one store, which therefore need not wait for its own lock.
         static PROCESS: LazyLock<RandomState> = LazyLock::new(RandomState::new);
@@ -149,15 +164,17 @@ impl Attempt<'_> {
         if limit == 0 {
             return Ok(None);
         }
+
         let mut usage = redis::cmd("MEMORY");
         usage.arg("USAGE").arg(self.options.key("updates")).arg("SAMPLES").arg(100);
-        let counts = [("XLEN", "updates"), ("HLEN", "names"), ("ZCARD", "keys"), ("HLEN", "dead")];
-        let counts = counts.map(|(name, key)| self.command(name, key));
+        let counted = [("XLEN", "updates"), ("HLEN", "names"), ("ZCARD", "keys"), ("HLEN", "dead")];
+        let counts = counted.map(|(name, key)| self.command(name, key));
         let sizes: Vec<Option<u64>> = self.query_all([usage].into_iter().chain(counts)).await?;
-        let [records, writes, nodes, keys, dead] =
+        let [record_bytes, writes, nodes, keys, dead] =
             std::array::from_fn(|at| sizes.get(at).copied().flatten().unwrap_or_default());
+
         // The allocator rounds each file up by as much as a quarter.
-        let needed = (records + writes * nodes * 48 + keys * 256 + dead * 1024) / 4 * 5 + (256 << 10);
+        let needed = (record_bytes + writes * nodes * 48 + keys * 256 + dead * 1024) / 4 * 5 + (256 << 10);
         Ok((used + needed > limit)
             .then(|| format!("about {} MiB more", (used + needed - limit).div_ceil(1 << 20))))
     }
@@ -166,23 +183,22 @@ impl Attempt<'_> {
     async fn delete_old_keys(&self) -> Result<(), StoreError> {
         let kept: HashSet<Vec<u8>> = self.query(&self.command("HVALS", "files")).await?;
         let prefix = self.options.key("");
-        let escaped = prefix.chars().flat_map(|c| ['\\', c]);
-        let pattern: String = escaped.chain(['*']).collect();
-        let is_old = |key: &&[u8]| {
-            let kind = key.split(|byte| *byte == b':').next().unwrap_or_default();
-            (key.starts_with(b"file:0-") || OLD_KEYS.iter().any(|old| old.as_bytes() == kind))
-                && !kept.contains(*key)
-        };
+        // Every character is escaped, because the log's name may have some that are special in a pattern.
+        let pattern: String = prefix.chars().flat_map(|c| ['\\', c]).chain(['*']).collect();
+        let is_old = |key: &&[u8]| is_old_or_copied(key) && !kept.contains(*key);
+
         let mut cursor = 0;
         loop {
             let mut scan = redis::cmd("SCAN");
             scan.arg(cursor).arg("MATCH").arg(&pattern).arg("COUNT").arg(4 * PIECE);
             let (next, keys): (u64, Vec<Vec<u8>>) = self.query(&scan).await?;
+
             let old: Vec<&[u8]> =
                 keys.iter().filter_map(|key| key.strip_prefix(prefix.as_bytes())).filter(is_old).collect();
             if !old.is_empty() {
                 self.step("delete", old).await?;
             }
+
             if next == 0 {
                 return Ok(());
             }
@@ -191,10 +207,10 @@ impl Attempt<'_> {
     }
 
     fn failed(&self, error: &RedisError) -> StoreError {
-        match redis_link::server_message(error).contains("'maxmemory'") {
-            true => self.no_memory("more"),
-            false => self.options.failed("converting it from format 1", error),
+        if redis_link::server_message(error).contains("'maxmemory'") {
+            return self.no_memory("more");
         }
+        self.options.failed("converting it from format 1", error)
     }
 
     fn no_memory(&self, amount: &str) -> StoreError {
@@ -213,4 +229,10 @@ impl Attempt<'_> {
              start with an empty log under another stream name"
         ))
     }
+}
+
+/// Whether a key, without the log's prefix, is one of format 1 or a file of a conversion.
+fn is_old_or_copied(key: &[u8]) -> bool {
+    let kind = key.split(|byte| *byte == b':').next().unwrap_or_default();
+    key.starts_with(b"file:0-") || OLD_KEYS.iter().any(|old| old.as_bytes() == kind)
 }
