@@ -13,7 +13,6 @@ use super::frame;
 use super::state::State;
 use super::writer::{SyncMode, Writer};
 use crate::codec::{Input, put_number};
-
 use crate::format::record::{NoteChange, Slot};
 use crate::{Arrival, DeliveryState, LogError, Progress};
 

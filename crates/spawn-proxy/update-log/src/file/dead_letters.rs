@@ -9,16 +9,13 @@ use std::io;
 use std::sync::Arc;
 
 use common::node::NodeId;
-
 use common::queue::Sequence;
 
 use super::files::{self, RecoverError};
 use super::frame::{self, End, FileHead, HeadError, Kind};
 use super::journal::random;
-use crate::format::dead_letter::{self, DeadLetterState, RetryCounts};
-
 use crate::disk::{self, Disk, write_all};
-
+use crate::format::dead_letter::{self, DeadLetterState, RetryCounts};
 use crate::format::encode::{self, WriteFields};
 use crate::format::record::{DecodedWrite, DeliveryKey, Slot, SpoolRef};
 use crate::{DeadLetter, LogError, Progress, SpooledBody, Write, WriteBody};

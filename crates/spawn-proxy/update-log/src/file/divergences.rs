@@ -2,7 +2,6 @@
 //! lose the newest. A corrupt file is replaced, since nothing else depends on it.
 
 use std::collections::BTreeMap;
-
 use std::io;
 
 use common::node::NodeId;

@@ -9,7 +9,6 @@ use super::frame;
 use super::inbox::Command;
 use super::redelivery;
 use super::writer::{SyncMode, Writer};
-
 use crate::format::record::Record;
 use crate::{Arrival, LogError, UnsubscribeError};
 
@@ -71,7 +70,7 @@ impl Writer {
         }
     }
 
-    /// Gives a node a new queue, which begins with the next write. `arrival` is noted if the log does not know the node.
+    /// Gives a node a new queue, which begins with the next write. `arrival` is noted if the node is unknown.
     pub(super) fn subscribe(&mut self, node: NodeId, arrival: Option<Arrival>) -> Result<(), LogError> {
         let core = self.shared.core();
         if core.state.slot(&node).is_some() {

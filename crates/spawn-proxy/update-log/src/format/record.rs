@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-
 use http::Method;
 use http1::Fields;
 

@@ -1,4 +1,4 @@
-//! The commands of one commit, which Redis applies in order, and all or none. Pure.
+//! The commands of one commit, which Redis applies in order, in one script. Pure.
 
 use redis::Cmd;
 
@@ -42,7 +42,8 @@ impl Batch {
         self.changes.push(Change::Other { command, key: key.to_owned(), arguments });
     }
 
-    /// Adds the changes to a call of `commit.lua`: for each the number of its arguments, its command, its key, and those.
+    /// Adds the changes to a call of `commit.lua`. Each has the number of its arguments, its command, its key, and
+    /// the arguments.
     pub(super) fn encode(self, call: &mut Cmd) {
         for change in self.changes {
             match change {

@@ -1,6 +1,6 @@
 //! What every process does with Redis, whether it leads or not: it looks at the log, and exchanges messages.
 //!
-//! Each look is compared with the one before. That is how a process notices that Redis has lost commits, or the whole log.
+//! Each look is compared with the one before. So a process notices if Redis has lost commits, or the whole log.
 
 use std::sync::Arc;
 use std::time::Duration;

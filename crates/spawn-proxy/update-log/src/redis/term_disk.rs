@@ -1,7 +1,7 @@
 //! The leader's disk: a copy in a local directory for reading, whose changes all go to Redis too. A sync is a commit.
 //!
 //! In Redis, each file's content is a string under a key of its own, and the hash `files` maps names to those keys.
-//! **A change enters the batch only after it has succeeded locally,** and Redis applies a batch whole or not at all.
+//! **A change enters the batch only after it has succeeded locally,** and Redis applies a batch in one script.
 //! The local copy is never synced, since the next term downloads its own.
 
 use std::collections::HashMap;

@@ -8,10 +8,8 @@ use common::node::NodeId;
 use common::queue::Sequence;
 
 use crate::file::FileLog;
-
 use crate::file::inbox::Command;
 use crate::file::packed::PackedMap;
-
 use crate::format::record::{NoteChange, Record};
 use crate::{DeliveryState, Evidence, LogError, LogFuture, NodeOutcome, WriteResponse};
 

@@ -20,7 +20,6 @@ use super::files::{ANSWERS, LOG};
 use super::journal::Journal;
 use super::recover::{self, FOLDERS, Recovered};
 use super::state::State;
-
 use super::{OpenError, dead_letters, frame, skip, spool};
 use crate::codec::Corrupt;
 use crate::disk::{self, Disk, RealDisk};

@@ -19,7 +19,7 @@ impl Replay<'_> {
     /// Replays the segments and removes the trimmed ones; returns the valid end of the last.
     pub(super) fn read_segments(&mut self, numbers: &[u64]) -> Result<Option<FileEnd>, RecoverError> {
         let (leftovers, needed) = split_at_last_gap(numbers);
-        let (Some(&first), Some(&last)) = (needed.first(), needed.last()) else { return Ok(None) };
+        let Some((&first, &last)) = needed.first().zip(needed.last()) else { return Ok(None) };
 
         let mut valid_len = 0;
         for (index, &number) in needed.iter().enumerate() {

@@ -61,11 +61,10 @@ struct OldWrites<'a> {
 /// Builds the new log in a local directory, and then stores its files in Redis.
 pub(super) async fn copy(attempt: &Attempt<'_>, now_ms: u64) -> Result<Copied, StoreError> {
     let meta = Fields(attempt.query(&attempt.command("HGETALL", "meta")).await?);
-    let (Some(first), Some(next), Some(next_slot)) =
-        (meta.get("first"), meta.get("next"), meta.get("next_slot"))
-    else {
-        return Err(attempt.damaged("its key `meta` is incomplete"));
-    };
+    let incomplete = || attempt.damaged("its key `meta` is incomplete");
+    let first = meta.get("first").ok_or_else(incomplete)?;
+    let next = meta.get("next").ok_or_else(incomplete)?;
+    let next_slot = meta.get("next_slot").ok_or_else(incomplete)?;
 
     let nodes = nodes::load(attempt, &(first..next)).await?;
     let subscriptions = nodes::subscriptions(&nodes, first);
