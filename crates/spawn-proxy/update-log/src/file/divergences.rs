@@ -127,7 +127,7 @@ fn new_divergence(state: &State, slot: Slot, write: &Write) -> Divergence {
         method = %write.method,
         path = %common::mask_target(&write.target),
         node = %state.node(slot).map_or("", |node| node.name.as_str()),
-        "nodes answered this write differently"
+        "nodes responded differently to this write"
     );
 
     Divergence {

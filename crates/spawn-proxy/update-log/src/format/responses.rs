@@ -87,7 +87,7 @@ pub(crate) fn decode(input: &mut Input<'_>) -> Decoded<SavedResponse> {
     let crc = u32::from_le_bytes(input.array()?);
     let data = input.take(len as usize)?;
     if crc != crc32c::crc32c(data) {
-        return Err(Corrupt("checksum mismatch in a stored answer"));
+        return Err(Corrupt("checksum mismatch in a stored response"));
     }
 
     let mut data = Input(data);
@@ -99,7 +99,7 @@ pub(crate) fn decode(input: &mut Input<'_>) -> Decoded<SavedResponse> {
         0 => Rank::Interim,
         1 => Rank::Final,
         2 => Rank::Void,
-        _ => return Err(Corrupt("an answer has an unknown rank")),
+        _ => return Err(Corrupt("a stored response has an unknown rank")),
     };
 
     let response = match data.small::<u16>()? {

@@ -148,7 +148,7 @@ impl Committer {
                 CommitOutcome::TermOver("another proxy leads, or Redis has lost a part of the log".to_owned())
             }
             None => {
-                let why = last_error.as_deref().unwrap_or("Redis does not answer");
+                let why = last_error.as_deref().unwrap_or("Redis does not respond");
                 CommitOutcome::TermOver(format!("the lease could not be renewed: {why}"))
             }
         }

@@ -175,7 +175,7 @@ impl Writer {
     /// node would ever send that response again.
     pub(super) fn write_responses_first(&mut self) {
         if let Err(error) = self.write_responses() {
-            tracing::debug!(%error, "cannot write answers yet, keeping them in memory");
+            tracing::debug!(%error, "cannot write responses yet, keeping them in memory");
         }
     }
 
