@@ -102,8 +102,11 @@ impl Replay<'_> {
     fn begin_segment(&mut self, number: u64, snapshot: &Snapshot) -> Decoded<()> {
         if self.state.segments().is_empty() {
             self.state = State::new(snapshot)?;
-        } else if self.state.snapshot(snapshot.previous) != *snapshot {
-            return Err(Corrupt(NOT_CONTINUOUS));
+        } else {
+            self.state.adopt_queue_starts(snapshot);
+            if self.state.snapshot(snapshot.previous) != *snapshot {
+                return Err(Corrupt(NOT_CONTINUOUS));
+            }
         }
 
         self.state.begin_segment(number);

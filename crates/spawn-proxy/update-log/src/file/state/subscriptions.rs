@@ -15,7 +15,7 @@ use common::queue::{Cursor, Sequence};
 
 use super::State;
 use crate::codec::{Corrupt, Decoded};
-use crate::format::record::{CloneSource, Slot};
+use crate::format::record::{CloneSource, Slot, Snapshot};
 use crate::{DeliveryState, Progress};
 
 /// A node that is or was subscribed.
@@ -223,6 +223,19 @@ impl State {
             }
         }
         cursor
+    }
+
+    /// Takes the `since` of rewound nodes from a snapshot, because a replay cannot always work it out.
+    ///
+    /// A node that resumes its queue keeps its old `since` if its ended subscription is still known. Otherwise it begins
+    /// at the first write that it lacks. A replay starts from other segments than the running log had, so it may take
+    /// the other way. That is harmless: the writes between the two values are in segments that were trimmed.
+    pub(crate) fn adopt_queue_starts(&mut self, snapshot: &Snapshot) {
+        for stored in &snapshot.nodes {
+            if let Some(node) = self.nodes.get_mut(&stored.slot).filter(|node| node.has_been_rewound()) {
+                node.since = stored.since;
+            }
+        }
     }
 
     /// Whether a rewind in the stored segments covers this write.

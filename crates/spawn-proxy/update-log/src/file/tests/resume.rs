@@ -79,6 +79,31 @@ fn its_queue_outlasts_the_segments_in_which_it_left_and_returned() {
 }
 
 #[test]
+fn the_log_opens_when_its_oldest_segment_is_from_an_absence() {
+    let disk = MemDisk::default();
+    let log = start(&disk, 16 << 10);
+    wait(log.suspend(&node("b"), false)).unwrap();
+    let missed: Vec<u64> = (0..30).map(|_| write_to(&log, &["a"])).collect();
+
+    wait(log.subscribe(&node("b"))).unwrap();
+    for &sequence in &missed {
+        log.record_outcome(&node("b"), &get(&log, "b", sequence), delivered(1));
+    }
+
+    // Enough for later segments, and to push out the one in which `b` left.
+    (0..30).for_each(|_| _ = write_to(&log, &["a", "b"]));
+    until("the first segment is removed", || (log.oldest_stored().0 > 1).then_some(()));
+    let pending = write_to(&log, &["a"]);
+    wait(log.sync_records()).unwrap();
+    assert!(missed.contains(&log.oldest_stored().0), "the log begins at {}", log.oldest_stored());
+
+    // A crash may bring removed segments back, and a kill does not.
+    for remains in [disk.killed(), disk.crashed(&mut Dice(1))] {
+        assert_eq!(pending_for(&open(&remains).unwrap(), "b"), [pending]);
+    }
+}
+
+#[test]
 fn it_gets_nothing_if_it_could_not_get_each_write_exactly_once() {
     type WayToLeave = fn(&FileLog);
     let ways_to_leave: [(&str, WayToLeave); 6] = [
