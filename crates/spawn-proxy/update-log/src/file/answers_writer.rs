@@ -1,6 +1,6 @@
 //! The writer's work on the answers files, in which keys and first responses outlive their writes.
 //!
-//! They are synced only by maintenance. A power cut may therefore lose a response, which is then merely unknown.
+//! No client waits for their sync. A power cut may therefore lose a response, which is then merely unknown.
 //! **A key is never lost:** it is in its write's record too, and a trim syncs the answers file first.
 
 use super::core::Core;

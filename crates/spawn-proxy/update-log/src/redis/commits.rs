@@ -1,7 +1,7 @@
 //! Where the callers of one term put their changes, and wait until the [`Committer`](super::committer) has stored them.
 //!
 //! The committer works in numbered rounds. **A caller waits for a round that begins after its request,** so that
-//! round has all of its changes and a newer view. A round that is not confirmed when the term ends never is.
+//! round has all of its changes and a newer view. The end of the term ends every wait.
 
 use std::io;
 use std::mem::take;

@@ -132,7 +132,8 @@ impl Committer {
             commits.until_waiting_ends().await;
         };
         let reply = tokio::select! {
-            // The deadline first, so that a leader that was paused beyond it sends nothing more.
+            // The deadline first, so that a leader that was paused beyond it gives up. If it does send, the script
+            // refuses the batch once another proxy leads.
             biased;
             () = deadline => None,
             reply = self.commit(batch, &mut last_error) => Some(reply),

@@ -36,11 +36,7 @@ impl LeaseFiles {
         if !self.take_kernel_lock(&file, from)? {
             return self.refusal(from, now_us);
         }
-        if !self.is_current_lock_file(&file) {
-            // Another process can lock a new file at the same path.
-            let error = io::Error::other("the file was deleted or replaced while it was being locked");
-            return Err(file_error("locking", &self.lock, error));
-        }
+        self.ensure_not_deleted(&file)?;
 
         let record = self.load_record_under(&file)?;
         let socket = match own_socket {
@@ -57,10 +53,23 @@ impl LeaseFiles {
         }
 
         if let Reply::Acquired { .. } = reply {
+            // Only from now on does the record stop a contender that has locked a new file.
+            self.ensure_not_deleted(&file)?;
+
             let lock = HeldLock { owner: from.owner.clone(), file, socket: socket.unwrap_or_default() };
             held.insert(self.id.clone(), lock);
         }
         Ok(reply)
+    }
+
+    /// The lock of a deleted file counts for nothing, because another process can lock a new one at the same path.
+    fn ensure_not_deleted(&self, file: &File) -> Result<(), LockError> {
+        if self.is_current_lock_file(file) {
+            return Ok(());
+        }
+
+        let error = io::Error::other("the file was deleted or replaced while it was being locked");
+        Err(file_error("locking", &self.lock, error))
     }
 
     /// The contender may hold the lock already, from a request whose response was lost. It must then go on with the

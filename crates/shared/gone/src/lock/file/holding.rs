@@ -12,7 +12,7 @@ use crate::lease::rules::{Contender, Kept, Reply, Request};
 
 use super::files::{LOCK_ATTEMPTS, LOCK_RETRY_PAUSE, LeaseFiles, file_error, try_lock};
 use super::read::held_view;
-use super::{HeldLocks, apply_rules};
+use super::{HeldLock, HeldLocks, apply_rules};
 
 impl LeaseFiles {
     /// Checks that the contender still has the lock, and restores files that were deleted.
@@ -29,11 +29,8 @@ impl LeaseFiles {
 
         if self.is_current_lock_file(&lock.file) {
             self.restore_record_if_missing(&lock.file, from, token, now_us);
-        } else {
-            let Some(restored) = self.restore_lock_file(from, token, now_us)? else {
-                return self.lost(now_us);
-            };
-            lock.file = restored;
+        } else if !self.restore_lock_file(lock, from, token, now_us)? {
+            return self.lost(now_us);
         }
 
         Ok(Reply::Renewed { end_us: now_us + from.expiry_ms * 1000 })
@@ -47,28 +44,34 @@ impl LeaseFiles {
         }
     }
 
-    /// Creates and locks the file again after it was deleted while the lease is held. `None` if another runner holds
-    /// the lease now, or has held it since.
+    /// Creates and locks the file again after it was deleted while the lease is held. Returns false if another runner
+    /// holds the lease now, or has held it since.
     fn restore_lock_file(
         &self,
+        lock: &mut HeldLock,
         from: &Contender,
         token: u64,
         now_us: u64,
-    ) -> Result<Option<File>, LockError> {
+    ) -> Result<bool, LockError> {
         self.make_folder()?;
         let file = self.open_lock_file()?;
-
         if !lock_despite_waiters(&file) || !self.is_current_lock_file(&file) {
-            return Ok(None);
+            return Ok(false);
         }
-        if !self.restore_record(&file, from, token, now_us)? {
-            return Ok(None);
+
+        let restored = self.restore_record(&file, from, token, now_us);
+        if matches!(restored, Ok(false)) {
+            return Ok(false);
         }
+
+        // Also after an error: the record may name this file already, and then its lock alone keeps others out.
+        lock.file = file;
+        restored?;
 
         tracing::warn!(id = %self.id, file = %self.lock.display(),
             "restored the lock file, which was deleted while the lease was held: exclude it from \
              clean-up jobs");
-        Ok(Some(file))
+        Ok(true)
     }
 
     /// Writes the record of a held lease again. Returns false, and writes nothing, if the record belongs to a newer

@@ -1,7 +1,7 @@
 //! Finds a node's dead letters, and counts those that are being retried as part of its queue.
 //!
-//! Dead letters are stored by slot, but belong to a name. A node that leaves and returns gets a new slot, and keeps
-//! the dead letters of its earlier ones. So every search in here goes by [`Core::dead_letter_node`].
+//! Dead letters are stored by slot, but belong to a name. A node that returns without resuming its queue gets a new
+//! slot, and keeps the dead letters of its earlier ones. So every search in here goes by [`Core::dead_letter_node`].
 
 use common::node::NodeId;
 

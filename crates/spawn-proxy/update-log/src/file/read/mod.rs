@@ -1,7 +1,7 @@
 //! Reads writes for deliverers and for the API.
 //!
 //! Each read has two halves. It finds its writes under the core's lock, and fetches them without that. What it
-//! has found holds the files open, so a trim in between does no harm.
+//! has found holds the segments open, so a trim in between does no harm.
 
 mod fetch;
 

@@ -229,7 +229,7 @@ impl State {
     ///
     /// A node that resumes its queue keeps its old `since` if its ended subscription is still known. Otherwise it begins
     /// at the first write that it lacks. A replay starts from other segments than the running log had, so it may take
-    /// the other way. That is harmless: the writes between the two values are in segments that were trimmed.
+    /// the other way. Both give it the same queue, because the writes between the two values have been trimmed.
     pub(crate) fn adopt_queue_starts(&mut self, snapshot: &Snapshot) {
         for stored in &snapshot.nodes {
             if let Some(node) = self.nodes.get_mut(&stored.slot).filter(|node| node.has_been_rewound()) {
