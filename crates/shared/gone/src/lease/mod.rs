@@ -25,13 +25,9 @@
 //! `docs/design/lease.md` lists the faults that this argument does not cover, such as a frozen host.
 
 // The state machine.
-mod connection;
 mod events;
-mod holding;
-mod once;
 mod phase;
 mod state_machine;
-mod waiting;
 
 // The store.
 mod protocol;

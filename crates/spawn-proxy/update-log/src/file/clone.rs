@@ -11,7 +11,7 @@ use common::queue::Sequence;
 
 use super::core::Core;
 use super::dead_letters;
-use super::members::Departure;
+use super::inbox::Departure;
 use super::redelivery;
 use super::shared::{Shared, disk_error};
 use super::state::{Node, State};

@@ -11,7 +11,6 @@ use common::queue::Sequence;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::keys::ResponseLocation;
-use super::members::Departure;
 use crate::{
     AppendError, Arrival, DeadLetter, FailedAttempt, LogError, NewWrite, RewindError, Tracker,
     UnsubscribeError, WriteResponse,
@@ -35,6 +34,15 @@ pub(crate) enum AppendOutcome {
 pub(crate) enum StoredResponse {
     InMemory(Arc<WriteResponse>),
     OnDisk(ResponseLocation),
+}
+
+/// How a node's queue ends.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Departure {
+    /// Pending writes are discarded. Otherwise they prevent the departure.
+    pub(crate) discard: bool,
+    /// The node is expected back, and is then to get the writes that it has missed.
+    pub(crate) is_awaited: bool,
 }
 
 /// A request to the writer. The method of [`FileLog`](super::FileLog) that sends it says what it does.

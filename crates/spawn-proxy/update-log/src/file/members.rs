@@ -6,20 +6,11 @@
 use common::node::NodeId;
 
 use super::frame;
-use super::inbox::Command;
+use super::inbox::{Command, Departure};
 use super::redelivery;
 use super::writer::{SyncMode, Writer};
 use crate::format::record::Record;
 use crate::{Arrival, LogError, UnsubscribeError};
-
-/// How a node's queue ends.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Departure {
-    /// Pending writes are discarded. Otherwise they prevent the departure.
-    pub(crate) discard: bool,
-    /// The node is expected back, and is then to get the writes that it has missed.
-    pub(crate) is_awaited: bool,
-}
 
 impl Writer {
     /// Runs a command that must be written alone.

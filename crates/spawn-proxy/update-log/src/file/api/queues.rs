@@ -4,8 +4,7 @@ use common::node::NodeId;
 use common::queue::Sequence;
 
 use crate::file::FileLog;
-use crate::file::inbox::Command;
-use crate::file::members::Departure;
+use crate::file::inbox::{Command, Departure};
 use crate::{Arrival, Evidence, LogError, LogFuture, NodeQueue, RewindError, UnsubscribeError};
 
 impl FileLog {

@@ -1,7 +1,7 @@
 //! Makes up the records whose replay leads to a given state. Pure.
 
 use super::{ImportedDelivery, Subscription};
-use crate::file::writer::MAX_UNSYNCED_RECORDS;
+use crate::file::state::MAX_UNSYNCED_RECORDS;
 use crate::format::record::{CloneTarget, ParkedNode, Record, Slot, Snapshot, SubscribedNode};
 use crate::{Evidence, Progress};
 

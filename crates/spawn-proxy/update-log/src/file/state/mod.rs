@@ -28,6 +28,9 @@ pub(crate) use progress::FinalProgress;
 pub(crate) use segment::Segment;
 pub(crate) use subscriptions::Node;
 
+/// Maximum number of records that a crash of the machine may lose.
+pub(super) const MAX_UNSYNCED_RECORDS: usize = 16 * 1024;
+
 /// Subscriptions, segments and delivery progress.
 #[derive(Debug)]
 pub(crate) struct State {

@@ -5,8 +5,7 @@
 
 use common::queue::Sequence;
 
-use super::State;
-use crate::file::writer::MAX_UNSYNCED_RECORDS;
+use super::{MAX_UNSYNCED_RECORDS, State};
 use crate::format::record::Slot;
 use crate::{DeliveryState, Evidence, FailedAttempt, Progress};
 

@@ -25,14 +25,13 @@ use super::frame;
 use super::journal::Journal;
 use super::pages::Pages;
 use super::shared::Shared;
+use super::state::MAX_UNSYNCED_RECORDS;
 use crate::codec::Corrupt;
 use crate::format::record::Record;
 use crate::{LogError, WriteBody};
 
 /// A frame is closed when it has grown to this.
 pub(super) const FRAME_BYTES: usize = 4 << 20;
-/// Maximum number of records that a crash of the machine may lose.
-pub(super) const MAX_UNSYNCED_RECORDS: usize = 16 * 1024;
 /// Interval between maintenance runs, and between retries after a disk error.
 pub(super) const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(500);
 

@@ -8,10 +8,10 @@
 
 use std::time::Duration;
 
-use super::events::{Command, End, RequestId};
-use super::phase::{LeasePhase, NEVER};
-use super::rules::Request;
-use super::state_machine::Lease;
+use super::Lease;
+use crate::lease::events::{Command, End, RequestId};
+use crate::lease::phase::{LeasePhase, NEVER};
+use crate::lease::rules::Request;
 
 /// A time that has always come.
 const AT_ONCE: Duration = Duration::ZERO;

@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
-use super::rules::{Standing, View};
-use super::state_machine::Lease;
+use super::Lease;
+use crate::lease::rules::{Standing, View};
 
 impl Lease {
     /// Makes the contender stop when another runner has acquired, renewed or released the lease since the

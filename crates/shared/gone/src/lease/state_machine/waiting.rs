@@ -8,10 +8,10 @@
 
 use std::time::Duration;
 
-use super::events::{End, State};
-use super::phase::{AfterRelease, LeaseGrant, LeasePhase, NEVER};
-use super::rules::{Request, Seen, Standing, View};
-use super::state_machine::Lease;
+use super::Lease;
+use crate::lease::events::{End, State};
+use crate::lease::phase::{AfterRelease, LeaseGrant, LeasePhase, NEVER};
+use crate::lease::rules::{Request, Seen, Standing, View};
 
 /// A legacy key is read again when this share of its remaining time is left: a fiftieth.
 const LEGACY_LEAD_DIVISOR: u32 = 50;

@@ -9,10 +9,10 @@
 
 use std::time::Duration;
 
-use super::events::{Command, End};
-use super::phase::{AfterRelease, LeaseGrant, LeasePhase, NEVER};
-use super::rules::View;
-use super::state_machine::Lease;
+use super::Lease;
+use crate::lease::events::{Command, End};
+use crate::lease::phase::{AfterRelease, LeaseGrant, LeasePhase, NEVER};
+use crate::lease::rules::View;
 
 impl Lease {
     /// Leaves a phase whose time is over at `now`.

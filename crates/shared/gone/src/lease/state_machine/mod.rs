@@ -3,25 +3,30 @@
 //! **Deadlines are applied before each input,** so a response that arrives late finds its lease already stopping, and
 //! cannot make it held again.
 //!
-//! The transitions are in the modules beside this one:
+//! The transitions are in the modules below this one:
 //!
 //! | module | what it decides |
 //! | --- | --- |
-//! | [`waiting`](super::waiting) | when a runner without the lease may take it over |
-//! | [`holding`](super::holding) | when the child starts and stops, and when the lease is released |
-//! | [`connection`](super::connection) | when to connect, and which request to send |
-//! | [`once`](super::once) | when a job that must run only once has run elsewhere |
+//! | [`waiting`] | when a runner without the lease may take it over |
+//! | [`holding`] | when the child starts and stops, and when the lease is released |
+//! | [`connection`] | when to connect, and which request to send |
+//! | [`once`] | when a job that must run only once has run elsewhere |
+
+mod connection;
+mod holding;
+mod once;
+mod waiting;
 
 use std::time::Duration;
 
+use self::connection::StoreConnection;
+use self::waiting::{ObservedRecord, ReportedStatus};
 use super::Backoff;
-use super::connection::StoreConnection;
 use super::events::{Command, End, Input, RequestId, State};
 use super::phase::{AfterRelease, LeaseGrant, LeasePhase};
 use super::request_timeout::RequestTimeout;
 use super::rules::{Reply, Seen};
 use super::timing::Timing;
-use super::waiting::{ObservedRecord, ReportedStatus};
 
 /// The first pause before a reconnect. Later ones double, up to [`Timing::longest_redial`].
 const FIRST_RECONNECT_PAUSE: Duration = Duration::from_millis(10);
@@ -46,41 +51,41 @@ pub struct Terms {
 /// in order, passes on every event, and calls again with [`Input::Tick`] at [`Lease::wake_at`].
 #[derive(Clone, Debug)]
 pub struct Lease {
-    pub(super) terms: Terms,
+    terms: Terms,
     /// Time from a requested stop to SIGKILL.
-    pub(super) stop_grace: Duration,
-    pub(super) phase: LeasePhase,
+    stop_grace: Duration,
+    phase: LeasePhase,
     /// The commands that the current call of [`Lease::handle`] will return.
-    pub(super) commands: Vec<Command>,
+    commands: Vec<Command>,
 
     // The connection to the store.
-    pub(super) connection: StoreConnection,
-    pub(super) reconnect_backoff: Backoff,
-    pub(super) timeout: RequestTimeout,
-    pub(super) last_request_id: RequestId,
+    connection: StoreConnection,
+    reconnect_backoff: Backoff,
+    timeout: RequestTimeout,
+    last_request_id: RequestId,
 
     // What this runner knows about the record.
     /// The highest token seen. It goes with each acquire request, so that a store that has lost its data notices the
     /// loss and cannot issue a lower one.
-    pub(super) token_floor: u64,
+    token_floor: u64,
     /// The token of the last lease under which this runner started a child.
-    pub(super) last_held_token: u64,
-    pub(super) observed: Option<ObservedRecord>,
+    last_held_token: u64,
+    observed: Option<ObservedRecord>,
     /// The state of a record that names this runner as its owner, because the response to an acquire request was lost.
     /// No child runs under that lease, so this runner may replace it without waiting.
-    pub(super) unclaimed_lease: Option<Seen>,
-    pub(super) reported_status: Option<ReportedStatus>,
+    unclaimed_lease: Option<Seen>,
+    reported_status: Option<ReportedStatus>,
     /// When a waiting runner asks the store next.
-    pub(super) next_read_at: Duration,
+    next_read_at: Duration,
     /// The store reported a change after the last request was sent, so its response may be out of date.
-    pub(super) changed_since_request: bool,
+    changed_since_request: bool,
 
     // For a job that must run only once.
     /// See [`Lease::once`].
-    pub(super) runs_once: bool,
+    runs_once: bool,
     /// The last response on this connection showed a record that had been unchanged for a whole expiry.
-    pub(super) is_expiry_confirmed: bool,
-    pub(super) has_started_child: bool,
+    is_expiry_confirmed: bool,
+    has_started_child: bool,
 }
 
 impl Lease {
@@ -221,12 +226,12 @@ impl Lease {
     }
 
     /// Remembers a token that the store has shown or granted.
-    pub(super) fn raise_token_floor(&mut self, token: u64) {
+    fn raise_token_floor(&mut self, token: u64) {
         self.token_floor = self.token_floor.max(token);
     }
 
     /// Stops contending for good.
-    pub(super) fn end(&mut self, reason: End) {
+    fn end(&mut self, reason: End) {
         self.phase = LeasePhase::Ended(reason);
         self.disconnect_for_good();
     }
