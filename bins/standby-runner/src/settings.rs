@@ -127,7 +127,7 @@ static SETTINGS: &[Setting] = &[
 const DIRECTORIES: Setting = Setting::new(
     "directories",
     Kind::Texts,
-    "A directory to mirror; can be repeated, and replaces --mount. `setup` adds those that it finds",
+    "A directory of the service to mirror; can be repeated. `setup` adds those that it finds",
 )
 .flag("dir")
 .value_name("DIR")

@@ -153,7 +153,10 @@ impl Counts {
             Ack::First | Ack::Queued => all.clamp(2, 3),
         };
         if good < needed {
-            return Some(format!("{good} node(s) serve clients and keep up, but {needed} are needed"));
+            return Some(format!(
+                "{good} node(s) serve clients and keep up, but {needed} are needed to lose one: bring a node back, or \
+                 add one"
+            ));
         }
 
         (checked < 2).then(|| {

@@ -111,7 +111,8 @@ impl Nodes {
                         tracing::warn!(
                             %node,
                             "node is configured, but the stored list lacks it because of a change through \
-                             the API or at another proxy: to use it, add it with PUT /nodes/HOST/PORT"
+                             the API or at another proxy: add it with PUT /nodes/HOST/PORT, or remove it \
+                             from the configuration"
                         );
                     });
                     return Ok(());

@@ -29,7 +29,8 @@ impl daemon::settings::Config for Config {
             problems.report(
                 values,
                 key!("backup-dir"),
-                "is required, since no backup was joined here: name its directory",
+                "is required, since this machine keeps no backup: name the backup's directory, or run this on the \
+                 machine that `status` lists under BACKUP",
             );
         }
         if values.switch(key!("list")) && target.is_some() {

@@ -204,7 +204,7 @@ fn show_plan(
     let host = &home.host;
     let old_ip = old.addresses().ip().to_string();
     host.say(format!(
-        "This machine, {}, runs {} as it was at {}.\n\
+        "This machine, {}, will run {} as it was at {}.\n\
          Whatever the service has stored since then is not in it.\n\
          No runner responds on {old_ip}. Make sure that it is off, and stays off: if it is merely cut off, or boots \
          again, the service runs twice.\n\
@@ -214,7 +214,7 @@ fn show_plan(
         backup.time_in_words,
     ));
 
-    comparison.show(host, &old_ip);
+    comparison.show(host, &format!("the backup of {old_ip}"));
     let kept = settings.floating_addresses()?;
     host.say_list(
         "These floating addresses are left out, so point the clients at this machine:",

@@ -244,7 +244,10 @@ impl Leaving<'_> {
 
         self.host.say(match outcome {
             Outcome::Untouched => format!("This machine leaves {name}. Its own services are not touched."),
-            Outcome::Retired => format!("This machine leaves {name}{copy}. The service goes on without it."),
+            Outcome::Retired => format!(
+                "This machine leaves {name}{copy}. The service goes on without it.\n\
+                 If the service runs here, it is first restarted on another machine."
+            ),
             Outcome::Restored => format!(
                 "This is the last machine of {name}. The service is stopped, gets its latest data back, and starts on its own."
             ),

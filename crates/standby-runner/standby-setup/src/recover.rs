@@ -171,7 +171,8 @@ fn last_role(record: &Record, address: &str) -> String {
 fn show_plan(home: &Home, old: &Settings, ip: IpAddr, others: &BTreeSet<IpAddr>) {
     let host = &home.host;
     host.say_list(
-        "No runner responds on these machines. Make sure that they are off, and not merely cut off:",
+        "No runner responds on these machines, which are or once were in the group. Make sure that they are off, and \
+         not merely cut off:",
         others,
     );
     host.say(format!(

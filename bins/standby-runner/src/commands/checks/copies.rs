@@ -4,7 +4,8 @@ use super::Facts;
 use crate::commands::group::Survey;
 use crate::protocol::Details;
 
-const ADD_MACHINE: &str = "let one more machine join with `standby-runner token`, or start `standby-runner run` on it if you did not use `setup`";
+const ADD_MACHINE: &str = "add one more machine. `standby-runner token` prints the command for it; in a group that was \
+                           set up by hand, start `standby-runner run` there";
 
 pub(super) fn are_equal(facts: &Facts<'_>) -> Vec<String> {
     difference(facts.primary).into_iter().collect()
@@ -43,7 +44,15 @@ pub(super) fn have_a_spare(&Facts { survey, .. }: &Facts<'_>) -> Vec<String> {
     if survey.is_alone() || survey.machines.len() - hindrances(survey).len() > survey.record.min_copies {
         return Vec::new();
     }
-    vec![format!("The service runs, but no machine can be lost now: {}.", next_step(survey))]
+
+    // With so few machines, waiting for one of them to be ready would not help.
+    let is_too_small = survey.machines.len() <= survey.record.min_copies;
+    let step = if is_too_small && survey.answering().count() == survey.machines.len() {
+        ADD_MACHINE.to_owned()
+    } else {
+        next_step(survey)
+    };
+    vec![format!("The service runs, but no machine can be lost now: {step}.")]
 }
 
 /// With more than three machines, one can be away while there is still a spare.
@@ -61,7 +70,10 @@ fn next_step(survey: &Survey) -> String {
 fn hindrances(survey: &Survey) -> Vec<String> {
     let steps = survey.machines.iter().filter_map(|(address, answer)| match answer {
         Ok(machine) => hindrance(survey, machine),
-        Err(_) => Some(format!("start the runner on {address}, or `standby-runner remove` it if it is gone")),
+        Err(_) => Some(format!(
+            "start the runner on {address}. If that machine is gone for good, replace it with \
+             `standby-runner join --replace`, or `standby-runner remove` it"
+        )),
     });
     steps.collect()
 }
@@ -90,9 +102,9 @@ fn hindrance(survey: &Survey, machine: &Details) -> Option<String> {
 /// What to do if the last comparison found a difference.
 pub(crate) fn difference(primary: &Details) -> Option<String> {
     let (standby, path) = primary.standbys.iter().find_map(|one| Some((&one.address, one.differs_at()?)))?;
-    let has_witness =
+    let has_third_copy =
         primary.standbys.iter().any(|one| one.comparison.is_some() && one.differs_at() != Some(path));
-    Some(if has_witness {
+    Some(if has_third_copy {
         format!("The copy of {standby} differed at {path}, and is being refilled: check its disk.")
     } else {
         format!(

@@ -188,6 +188,15 @@ fn a_single_machine_needs_a_backup_in_place_of_a_spare() {
 }
 
 #[test]
+fn a_group_that_is_too_small_is_not_told_to_wait() {
+    let mut survey = survey_after(|all| all[1].report.contends = false);
+    survey.machines.truncate(2);
+
+    let checks = run(&survey, &StoreMembers::Unknown, &ComparedFiles::default());
+    assert!(advice(&checks, false).unwrap_err().contains("add one more machine"));
+}
+
+#[test]
 fn every_machine_must_be_able_to_draw_the_clients() {
     for machine in 0..3 {
         assert_eq!(
