@@ -61,18 +61,21 @@ fn the_reference_has_the_settings_of_the_programs_and_no_others() {
 }
 
 /// Other programs' flags that the pages mention, an old name of `--check-config`, and two placeholders.
-const OTHERS: [&str; 14] = [
+const OTHERS: [&str; 17] = [
     "--auto-compaction-retention",
     "--checksum",
     "--clean",
     "--data-urlencode",
     "--delete",
     "--force-recreate",
+    "--git",
     "--if-exists",
+    "--ignore-missing",
     "--no-deps",
     "--numeric-ids",
     "--path",
     "--release",
+    "--shared",
     "--test",
     "--flag",
     "--switch",
