@@ -73,7 +73,10 @@ impl Follower {
             &self.dir,
             "for _ in $(seq 100); do umount disk && break; sleep 0.1; done; ! mountpoint -q disk || exit 1",
         );
-        shell(&self.dir, "mount -o loop image disk");
+
+        // A mount namespace that another test has made meanwhile keeps the stopped file system alive. The same image
+        // would get the same loop device, and with it that file system, on which every write fails.
+        shell(&self.dir, "cp --sparse=always image copy; mv copy image; mount -o loop image disk");
     }
 
     pub(crate) fn fill_disk(&self) {
