@@ -5,7 +5,7 @@
 //! | `DIR/NAME.lock` | locked (`flock`) as long as any copy of the holder's descriptor is open |
 //! | `DIR/NAME.lease` | the record as JSON, which keeps the token and names the holder |
 //!
-//! **Whoever has the kernel's lock holds the lease.** The holder passes a copy of the descriptor to its guard, which
+//! **The runner with the kernel's lock holds the lease.** It passes a copy of the descriptor to its guard, which
 //! exits after the child. So the kernel frees the lock only when the child is dead, and nobody has to wait for an
 //! expiry.
 //!

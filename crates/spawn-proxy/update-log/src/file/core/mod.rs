@@ -3,7 +3,7 @@
 //! The [`State`] is what a replay of the records gives. The core adds what only this process knows, such as the
 //! attempts in flight and the waiting clients, and the work that is queued for the writer.
 //!
-//! **Whoever changes the state ahead of the disk queues the record for that under the same lock.** So the log has
+//! **Code that changes the state ahead of the disk queues the record for that under the same lock.** So the log has
 //! the records in the order in which they took effect, and a replay arrives at the same state.
 
 mod cache;
