@@ -162,11 +162,7 @@ const ON_TAKEOVER: Setting = setting(
 .value_name("LINE")
 .at_start();
 
-const YES: Setting = option(
-    "yes",
-    Kind::Switch,
-    "Do not ask for confirmation. `setup` then mirrors what it would have asked about, where that is safe",
-);
+const YES: Setting = option("yes", Kind::Switch, "Do not ask for confirmation");
 
 const AT: Setting = option(
     "at",

@@ -46,7 +46,12 @@ pub(super) const SETUP: Subcommand = Subcommand {
         FLOATING_ADDRESS,
         ON_TAKEOVER,
         ADDRESS,
-        YES,
+        option(
+            "yes",
+            Kind::Switch,
+            "Do not ask for confirmation. `setup` then mirrors what it would have asked about, where that is \
+             safe",
+        ),
     ],
     ..subcommand(
         "setup",
