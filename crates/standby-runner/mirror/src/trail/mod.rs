@@ -145,6 +145,8 @@ struct Home {
 struct State {
     /// `None` from a deletion until the next checkpoint.
     open: Option<(Log, Activity)>,
+    /// Only one change tries to take that checkpoint, or a broken disk would slow down all of them.
+    has_tried_to_reopen: bool,
     /// The files on disk are no longer kept up, and could not be deleted.
     is_stale: bool,
     deletions: u64,
@@ -195,6 +197,10 @@ impl Trail {
 
     /// Call it before `applier` makes a change. One of a refill has no `step`. After an error, do not make it.
     pub fn note(&self, change: &Change<'_>, step: Option<Step>, applier: &mut Applier) -> io::Result<()> {
+        if step.is_some() {
+            self.reopen_if_room()?;
+        }
+
         self.update(|state| {
             match step {
                 Some(step) if state.is_mark_due(step) => state.mark(step.from)?,
@@ -210,6 +216,22 @@ impl Trail {
             }
             Ok(())
         })
+    }
+
+    /// A full disk costs a copy its trail. The new one must not wait for the next regular checkpoint: after a power cut
+    /// in between, nothing would explain the writes that were lost, and they would be taken for damage.
+    fn reopen_if_room(&self) -> io::Result<()> {
+        let Some(home) = &self.home else { return Ok(()) };
+
+        let mut state = self.state.lock();
+        let is_due = state.open.is_none() && state.is_on_course && !state.has_tried_to_reopen;
+        if !is_due || !home.tree.has_room() {
+            return Ok(());
+        }
+        state.has_tried_to_reopen = true;
+        drop(state);
+
+        self.checkpoint()
     }
 
     /// Notes how far the changes of a refill have brought the copy.
@@ -289,6 +311,7 @@ impl Trail {
         let activity = Activity::begin(blank, log.end(), kept)?;
         state.open = Some((log, activity));
         state.is_stale = false;
+        state.has_tried_to_reopen = false;
         drop(state);
 
         if !is_new {

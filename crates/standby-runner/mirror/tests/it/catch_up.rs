@@ -336,6 +336,39 @@ fn a_power_cut_on_either_side_explains_old_bytes_in_recent_files_once() {
 }
 
 #[test]
+fn a_power_cut_right_after_a_full_disk_explains_old_bytes_too() {
+    testkit::needs::root();
+    let disk = crate::rig::Standby::empty();
+    crate::rig::tmpfs(&disk.dir, c"size=16m");
+    let mut standby = Machine::new();
+    shell(&standby.dir, &format!("rm -r trail; ln -s '{}' trail", disk.dir.display()));
+    standby.restart(Ending::Untraced);
+
+    let mut founder = Machine::founder(|data| shell(data, "echo old | tee gauge other"));
+    let primary = founder.lead(1);
+    standby.refill(&primary);
+    let overwrite = |name: &str, standby: &mut Machine| {
+        shell(&primary.at, &format!("echo new 1<>{name}"));
+        standby.follow(&primary, usize::MAX);
+    };
+
+    overwrite("other", &mut standby);
+    shell(&disk.dir, "cat /dev/zero >filler || true");
+    standby.checkpoint();
+    overwrite("other", &mut standby);
+    assert!(standby.trail.history().spans.is_empty(), "a full disk has no trail");
+
+    shell(&disk.dir, "rm filler");
+    overwrite("gauge", &mut standby);
+    shell(&standby.data(), "touch -r gauge ../time; echo old 1<>gauge; touch -r ../time gauge");
+    standby.cut_power(false);
+
+    let cost = standby.refill(&primary);
+    assert!(cost.kept_aside.is_empty(), "{cost:?}");
+    assert!(cost.has_compared_all, "nothing says what has changed while the disk was full");
+}
+
+#[test]
 fn files_that_change_during_a_comparison_cost_no_votes() {
     let mut founder = Machine::founder(|data| shell(data, "echo old | tee {1..9}"));
     let mut standby = Machine::new();
