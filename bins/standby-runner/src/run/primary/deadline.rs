@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -11,6 +12,7 @@ use standby::{Id, Machine, Record, Resignation, SILENCE};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use super::store_leader::{self, Round};
 use crate::peer::{Peer, Purpose, within};
 use crate::protocol::Call;
 use crate::run::state::node::{Node, Topic};
@@ -20,7 +22,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// Keeps the deadline of this epoch ahead for as long as it can. Dropping this future releases the lease, so the
 /// service must be dead by then.
-pub(crate) async fn keep(node: &Node, mut keeper: Handle, epoch: u64, fence: &Fence) -> Infallible {
+pub(crate) async fn keep(node: &Arc<Node>, mut keeper: Handle, epoch: u64, fence: &Fence) -> Infallible {
     let states = keeper.watch();
     let promises = async {
         // A kernel lock cannot be away, and the guard must hold the very one that the service began with.
@@ -87,7 +89,7 @@ async fn sleep_until(time: Duration) {
 }
 
 /// Asks only while a renewal is overdue, because a promise delays a failover.
-async fn collect_promises(node: &Node, epoch: u64, states: watch::Receiver<State>) {
+async fn collect_promises(node: &Arc<Node>, epoch: u64, states: watch::Receiver<State>) {
     let timing = node.run.timing;
     let patience = timing.stop_after().saturating_sub(timing.extend_every) / 4;
     let mut connections = BTreeMap::new();
@@ -124,7 +126,7 @@ async fn collect_promises(node: &Node, epoch: u64, states: watch::Receiver<State
 
 /// Moves the deadline if all promise, but not beyond `limit`, or else says why not.
 async fn ask_members(
-    node: &Node,
+    node: &Arc<Node>,
     epoch: u64,
     limit: Option<Duration>,
     connections: &mut BTreeMap<Id, Peer>,
@@ -134,7 +136,8 @@ async fn ask_members(
     let asked_at = clock::now();
 
     let standbys = members.iter().filter(|copy| **copy != node.copy.id);
-    let calls = standbys.map(|copy| ask(node, &record, epoch, *copy, connections.remove(copy)));
+    let round = Round::default();
+    let calls = standbys.map(|copy| ask(node, &record, &round, epoch, *copy, connections.remove(copy)));
 
     let mut shortest = node.run.timing.expiry;
     for promise in join_all(calls).await {
@@ -151,8 +154,9 @@ async fn ask_members(
 
 /// A runner of version 0.3 does not know the call, and so promises nothing.
 async fn ask(
-    node: &Node,
+    node: &Arc<Node>,
     record: &Record,
+    round: &Round,
     epoch: u64,
     copy: Id,
     connection: Option<Peer>,
@@ -167,5 +171,9 @@ async fn ask(
         Ok((copy, peer, length))
     };
 
-    within(SILENCE, call).await.map_err(|error| format!("{address} does not promise to wait ({error})"))
+    // The renewal is overdue, and the cause may be a slow standby that leads the store. By the time that standby is
+    // dropped, the lease would be lost.
+    let on_late = || drop(tokio::spawn(store_leader::move_away_from(node.clone(), address.clone())));
+    let promise = round.watch(within(SILENCE, call), on_late).await;
+    promise.map_err(|error| format!("{address} does not promise to wait ({error})"))
 }
