@@ -1,9 +1,11 @@
 //! How a node leaves service, on probation or out of sync, and how it gets back.
 
 use super::Step;
+use super::outcome::{self, Outcome};
 use crate::event::Effect;
 use crate::finding::{Finding, OutOfSync, Reason};
 use crate::replica::{Replica, Return};
+use crate::verdict::Vote;
 
 impl Step<'_> {
     /// The node may have different data from now on, so it serves nobody until an audit has compared it.
@@ -80,8 +82,38 @@ impl Step<'_> {
 
     /// Takes a node out of sync, unless it is the last one: a service that may be wrong is better than none.
     pub(super) fn take_out(&mut self, node: usize, finding: Finding) {
-        let remaining = self.others_in_sync(node).count();
+        // A write too many is better than an acknowledged one too few (invariant 1).
+        let is_irreplaceable = finding.reason == Reason::Rejected && self.has_only_copy_of_a_write(node);
+        let remaining = if is_irreplaceable { 0 } else { self.others_in_sync(node).count() };
         self.take_out_unless_none_remains(node, finding, remaining);
+    }
+
+    /// Other nodes can count as in sync without that write, because their verdict or their response is yet to come.
+    fn has_only_copy_of_a_write(&self, node: usize) -> bool {
+        let mut contested = self.group.replicas.iter().flat_map(|replica| {
+            let decided = replica.record.out_of_sync.as_ref().and_then(|out| out.finding.sequence);
+            replica.writes.open.keys().copied().chain(decided)
+        });
+        contested.any(|sequence| self.has_only_copy_of(node, sequence))
+    }
+
+    /// Whether the node has acknowledged the write, another one has refused it, and none in sync has stored it.
+    fn has_only_copy_of(&self, node: usize, sequence: u64) -> bool {
+        let outcomes = self.outcomes(sequence);
+        let own = outcome::of_node(&outcomes, node).filter(|own| own.is_told() && own.is_accepted());
+        let Some(own) = own else { return false };
+
+        let vote = |outcome: &Outcome| Vote::of_answer(outcome.progress.status, outcome.evidence());
+        let has_refused = |outcome: &Outcome| outcome.is_delivered() && vote(outcome).refuses(&vote(&own));
+        // A clone has no outcome for the writes that it was copied with.
+        let has_stored = |other: usize| match outcome::of_node(&outcomes, other) {
+            Some(outcome) => outcome.is_delivered() && !has_refused(&outcome),
+            None => true,
+        };
+        let has_another_copy =
+            |other: usize| other != node && !self.group.replicas[other].is_out_of_sync() && has_stored(other);
+
+        outcomes.iter().any(has_refused) && !self.group.nodes().any(has_another_copy)
     }
 
     /// For a node that lacks nothing. It is better than nodes that may never return, so it stays if it is the last that

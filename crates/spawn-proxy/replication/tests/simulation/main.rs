@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
-use replication::{Policy, Probe, ProbeKind, StatePage};
+use replication::Policy;
 
 use chance::Chance;
 use checks::Counts;
@@ -45,10 +45,7 @@ fn history(seed: u64, weather: Weather) -> Counts {
         heals: rng.random::<bool>() || matches!(weather, Weather::OneLoss | Weather::NewNodes),
         write_timeout: Duration::from_secs(10),
         grace: Duration::from_secs(2),
-        state_page: rng.random_bool(0.25).then(|| StatePage {
-            probe: Probe::new(ProbeKind::State, "/state", 0),
-            interval: Duration::from_secs(5),
-        }),
+        state_page: rng.random_bool(0.25).then(script::state_page),
     };
     let mut world = World::new(nodes, policy, weather, Chance::Random(rng), is_traced());
     world.forbids_late = world.policy.has_primary && world.chance.rng().random();

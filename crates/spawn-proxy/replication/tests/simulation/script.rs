@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use common::delivery::{DeliveryState, Progress};
-use replication::{Command, Event, Ledger, Policy, Status};
+use replication::{Command, Event, Ledger, Policy, Probe, ProbeKind, StatePage, Status};
 
 use crate::chance::Chance;
 use crate::delivery::Phase;
@@ -46,6 +46,10 @@ pub(crate) fn broadcast_mode() -> Policy {
 
 pub(crate) fn with_healing() -> Policy {
     Policy { heals: true, ..primary_mode() }
+}
+
+pub(crate) fn state_page() -> StatePage {
+    StatePage { probe: Probe::new(ProbeKind::State, "/state", 0), interval: Duration::from_secs(5) }
 }
 
 pub(crate) struct Cluster {
@@ -252,15 +256,24 @@ impl Cluster {
         progress.evidence.in_doubt && progress.state == DeliveryState::Pending
     }
 
+    /// Whether the node may have applied a write that no node will get any more.
+    pub(crate) fn may_have_rejected_write(&self, node: usize, write: u64) -> bool {
+        let progress = self.progress(node, write);
+        progress.evidence.in_doubt && progress.state == DeliveryState::Rejected
+    }
+
+    pub(crate) fn is_at_work(&self, node: usize, write: u64) -> bool {
+        self.world.log.queues[node].in_flight == Some(write)
+    }
+
     pub(crate) fn has_stored_probe(&self, write: u64) -> bool {
         self.world.log.stored(&IDS[A]).probes.iter().any(|probe| probe.sequence == write)
     }
 
     fn last_status(&self, node: usize, write: u64) -> u16 {
-        let is_in_flight = self.world.log.queues[node].in_flight == Some(write);
         match &self.world.proxy.links[node].phase {
             // A final response is not in the log while it waits for the primary's.
-            Phase::Withheld(response) if is_in_flight => response.status,
+            Phase::Withheld(response) if self.is_at_work(node, write) => response.status,
             _ => self.progress(node, write).status,
         }
     }

@@ -1,7 +1,9 @@
 //! A crash of the proxy must take back nothing that clients have seen, and hide no difference between nodes.
 
+use replication::Policy;
+
 use crate::faults::Weather;
-use crate::script::{A, B, C, Cluster, D, broadcast_mode, primary_mode};
+use crate::script::{A, B, C, Cluster, D, broadcast_mode, primary_mode, state_page};
 use crate::service::Write;
 
 #[test]
@@ -87,4 +89,41 @@ fn three_nodes_with_a_row_twice_do_not_make_the_id_of_a_fourth_pass_for_generate
     assert_eq!(cluster.serving(), [A, B, C], "nodes with different rows serve");
 
     cluster.finish();
+}
+
+/// `last_asked` is the last node that is up.
+fn crash_while_a_form_is_disputed(cluster: &mut Cluster, last_asked: usize) -> u64 {
+    cluster.write(Write::Create);
+    cluster.settle();
+
+    // Only A stores the form. The audit that would decide the dispute waits for the next write, which all deny.
+    let form = cluster.write(Write::Form(A));
+    let denied = cluster.write(Write::Delete(1));
+    cluster.wait_until(|cluster| cluster.is_acknowledged(form) && cluster.is_at_work(last_asked, denied));
+
+    // So B rejects that write, and the crash comes before the end of A's attempt is stored.
+    cluster.begin_maintenance(A);
+    cluster.crash_proxy_after_records(3);
+    cluster.wait_until(|cluster| cluster.may_have_rejected_write(A, denied));
+    cluster.end_maintenance(A);
+    form
+}
+
+#[test]
+fn a_doubt_about_a_rejected_write_does_not_cost_the_only_node_with_a_form() {
+    for last_asked in [B, C] {
+        let policy = Policy { state_page: Some(state_page()), ..primary_mode() };
+        let mut cluster = Cluster::new(3, policy, Weather::Rough);
+        if last_asked == B {
+            cluster.stop(C);
+        }
+
+        let form = crash_while_a_form_is_disputed(&mut cluster, last_asked);
+        cluster.settle();
+        cluster.start(C);
+
+        cluster.finish();
+        assert_eq!(cluster.serving(), [A]);
+        assert!(cluster.read().unwrap().applied.contains(&form));
+    }
 }
