@@ -43,6 +43,11 @@ impl Holdings {
         self.first_skipped.is_none() && self.appeared <= other.appeared
     }
 
+    /// Whether the node, or the one that it is a clone of, was sent this write or has it in its queue.
+    pub(crate) fn include(&self, sequence: u64) -> bool {
+        self.first_write() <= sequence && self.first_skipped.is_none_or(|first| sequence < first)
+    }
+
     /// Whether the node appeared after the first write, and nothing shows that it has the earlier ones. Newcomers agree
     /// with each other when all are empty, so they vouch for nothing.
     pub(crate) fn is_newcomer(&self) -> bool {

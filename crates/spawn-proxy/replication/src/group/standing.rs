@@ -105,10 +105,10 @@ impl Step<'_> {
 
         let vote = |outcome: &Outcome| Vote::of_answer(outcome.progress.status, outcome.evidence());
         let has_refused = |outcome: &Outcome| outcome.is_delivered() && vote(outcome).refuses(&vote(&own));
-        // A clone has no outcome for the writes that it was copied with.
         let has_stored = |other: usize| match outcome::of_node(&outcomes, other) {
             Some(outcome) => outcome.is_delivered() && !has_refused(&outcome),
-            None => true,
+            // It has joined since, as a clone or empty.
+            None => self.group.replicas[other].record.holdings.include(sequence),
         };
         let has_another_copy =
             |other: usize| other != node && !self.group.replicas[other].is_out_of_sync() && has_stored(other);

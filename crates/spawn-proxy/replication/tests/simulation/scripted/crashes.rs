@@ -91,34 +91,41 @@ fn three_nodes_with_a_row_twice_do_not_make_the_id_of_a_fourth_pass_for_generate
     cluster.finish();
 }
 
-/// `last_asked` is the last node that is up.
-fn crash_while_a_form_is_disputed(cluster: &mut Cluster, last_asked: usize) -> u64 {
-    cluster.write(Write::Create);
-    cluster.settle();
-
-    // Only A stores the form. The audit that would decide the dispute waits for the next write, which all deny.
-    let form = cluster.write(Write::Form(A));
-    let denied = cluster.write(Write::Delete(1));
-    cluster.wait_until(|cluster| cluster.is_acknowledged(form) && cluster.is_at_work(last_asked, denied));
-
-    // So B rejects that write, and the crash comes before the end of A's attempt is stored.
-    cluster.begin_maintenance(A);
-    cluster.crash_proxy_after_records(3);
-    cluster.wait_until(|cluster| cluster.may_have_rejected_write(A, denied));
-    cluster.end_maintenance(A);
-    form
-}
-
 #[test]
 fn a_doubt_about_a_rejected_write_does_not_cost_the_only_node_with_a_form() {
-    for last_asked in [B, C] {
+    #[derive(PartialEq)]
+    enum ThirdNode {
+        Up,
+        Down,
+        AddedEmpty,
+    }
+
+    for third in [ThirdNode::Up, ThirdNode::Down, ThirdNode::AddedEmpty] {
         let policy = Policy { state_page: Some(state_page()), ..primary_mode() };
-        let mut cluster = Cluster::new(3, policy, Weather::Rough);
-        if last_asked == B {
+        let mut cluster = match third {
+            ThirdNode::AddedEmpty => Cluster::new(2, policy, Weather::NewNodes),
+            _ => Cluster::new(3, policy, Weather::Rough),
+        };
+        if third == ThirdNode::Down {
             cluster.stop(C);
         }
+        cluster.write(Write::Create);
+        cluster.settle();
 
-        let form = crash_while_a_form_is_disputed(&mut cluster, last_asked);
+        // Only A stores the form. The audit that would decide the dispute waits for the next write, which all deny.
+        let form = cluster.write(Write::Form(A));
+        let denied = cluster.write(Write::Delete(1));
+        if third == ThirdNode::AddedEmpty {
+            cluster.add_empty_node();
+        }
+        let last_asked = if third == ThirdNode::Up { C } else { B };
+        cluster.wait_until(|cluster| cluster.is_acknowledged(form) && cluster.is_at_work(last_asked, denied));
+
+        // B rejects that write, and the crash comes before the end of A's attempt is stored.
+        cluster.begin_maintenance(A);
+        cluster.crash_proxy_after_records(3);
+        cluster.wait_until(|cluster| cluster.may_have_rejected_write(A, denied));
+        cluster.end_maintenance(A);
         cluster.settle();
         cluster.start(C);
 
