@@ -143,9 +143,9 @@ struct Home {
 
 #[derive(Default)]
 struct State {
-    /// `None` from a deletion until the next checkpoint.
+    /// `None` from a deletion until a checkpoint or a change reopens it.
     open: Option<(Log, Activity)>,
-    /// Only one change tries to take that checkpoint, or a broken disk would slow down all of them.
+    /// Only one change between two regular checkpoints tries that, or a broken disk would slow down all of them.
     has_tried_to_reopen: bool,
     /// The files on disk are no longer kept up, and could not be deleted.
     is_stale: bool,
@@ -231,7 +231,7 @@ impl Trail {
         state.has_tried_to_reopen = true;
         drop(state);
 
-        self.checkpoint()
+        self.take_checkpoint(Activity::take_used)
     }
 
     /// Notes how far the changes of a refill have brought the copy.
@@ -267,6 +267,7 @@ impl Trail {
 
     /// Syncs the disk, so that a power cut leaves in doubt only the areas that were used since the call before.
     pub fn checkpoint(&self) -> io::Result<()> {
+        self.state.lock().has_tried_to_reopen = false;
         self.take_checkpoint(Activity::take_used)
     }
 
@@ -311,7 +312,6 @@ impl Trail {
         let activity = Activity::begin(blank, log.end(), kept)?;
         state.open = Some((log, activity));
         state.is_stale = false;
-        state.has_tried_to_reopen = false;
         drop(state);
 
         if !is_new {
