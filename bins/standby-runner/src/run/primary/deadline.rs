@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -22,7 +21,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// Keeps the deadline of this epoch ahead for as long as it can. Dropping this future releases the lease, so the
 /// service must be dead by then.
-pub(crate) async fn keep(node: &Arc<Node>, mut keeper: Handle, epoch: u64, fence: &Fence) -> Infallible {
+pub(crate) async fn keep(node: &Node, mut keeper: Handle, epoch: u64, fence: &Fence) -> Infallible {
     let states = keeper.watch();
     let promises = async {
         // A kernel lock cannot be away, and the guard must hold the very one that the service began with.
@@ -89,10 +88,11 @@ async fn sleep_until(time: Duration) {
 }
 
 /// Asks only while a renewal is overdue, because a promise delays a failover.
-async fn collect_promises(node: &Arc<Node>, epoch: u64, states: watch::Receiver<State>) {
+async fn collect_promises(node: &Node, epoch: u64, states: watch::Receiver<State>) {
     let timing = node.run.timing;
     let patience = timing.stop_after().saturating_sub(timing.extend_every) / 4;
     let mut connections = BTreeMap::new();
+    let mut round = Round::default();
 
     while node.plan().resign != Some(Resignation::LeaseLost) {
         let (is_overdue, limit) = match *states.borrow() {
@@ -113,7 +113,8 @@ async fn collect_promises(node: &Arc<Node>, epoch: u64, states: watch::Receiver<
         let report = |outlook: &str| {
             node.problem(Topic::Lease, format!("the lease cannot be renewed: {outlook}; check the store"));
         };
-        let promised = ask_members(node, epoch, limit, &mut connections).await;
+        let promised = ask_members(node, &round, epoch, limit, &mut connections).await;
+        round = round.next();
         match &promised {
             Ok(()) if limit.is_some() => {}
             Ok(()) => report("the service keeps running as long as all machines that are in sync respond"),
@@ -126,7 +127,8 @@ async fn collect_promises(node: &Arc<Node>, epoch: u64, states: watch::Receiver<
 
 /// Moves the deadline if all promise, but not beyond `limit`, or else says why not.
 async fn ask_members(
-    node: &Arc<Node>,
+    node: &Node,
+    round: &Round,
     epoch: u64,
     limit: Option<Duration>,
     connections: &mut BTreeMap<Id, Peer>,
@@ -136,8 +138,7 @@ async fn ask_members(
     let asked_at = clock::now();
 
     let standbys = members.iter().filter(|copy| **copy != node.copy.id);
-    let round = Round::default();
-    let calls = standbys.map(|copy| ask(node, &record, &round, epoch, *copy, connections.remove(copy)));
+    let calls = standbys.map(|copy| ask(node, &record, round, epoch, *copy, connections.remove(copy)));
 
     let mut shortest = node.run.timing.expiry;
     for promise in join_all(calls).await {
@@ -154,7 +155,7 @@ async fn ask_members(
 
 /// A runner of version 0.3 does not know the call, and so promises nothing.
 async fn ask(
-    node: &Arc<Node>,
+    node: &Node,
     record: &Record,
     round: &Round,
     epoch: u64,
@@ -173,7 +174,7 @@ async fn ask(
 
     // The renewal is overdue, and the cause may be a slow standby that leads the store. By the time that standby is
     // dropped, the lease would be lost.
-    let on_late = || drop(tokio::spawn(store_leader::move_away_from(node.clone(), address.clone())));
-    let promise = round.watch(within(SILENCE, call), on_late).await;
+    let on_late = |quickest: &str| store_leader::begin_move(node, address, quickest);
+    let promise = round.watch(address, within(SILENCE, call), on_late).await;
     promise.map_err(|error| format!("{address} does not promise to wait ({error})"))
 }

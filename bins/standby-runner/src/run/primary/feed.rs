@@ -57,7 +57,7 @@ pub(crate) async fn standby(node: &Arc<Node>, mut hello: Hello, mut stream: Stre
                 "it does not respond, or its refill was interrupted for a shorter one".to_owned()
             }
             _ => {
-                tokio::spawn(store_leader::move_away_from(node.clone(), hello.address.clone()));
+                store_leader::begin_move(node, &hello.address, &node.run.address);
                 "it does not respond, or is too slow".to_owned()
             }
         };
