@@ -11,6 +11,7 @@ mod keys;
 mod mem;
 mod model;
 mod notes;
+mod queue_model;
 mod redelivery;
 mod resume;
 mod retain;
@@ -90,6 +91,11 @@ fn options() -> FileLogOptions {
 
 fn open(disk: &MemDisk) -> Result<Arc<FileLog>, OpenError> {
     FileLog::open_on(Arc::new(disk.clone()), options(), None)
+}
+
+/// Lets the log remove old segments before its next request. A random history is too short to wait for that.
+fn hurry_maintenance(log: &FileLog) {
+    log.writer.lock().unwrap().make_maintenance_due();
 }
 
 fn node(name: &str) -> NodeId {

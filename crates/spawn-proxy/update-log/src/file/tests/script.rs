@@ -104,6 +104,7 @@ impl Script {
             95..96 if disasters => self.close(),
             96..98 if disasters => self.reopen(false),
             98..99 if disasters => self.reopen(true),
+            99 if disasters => hurry_maintenance(&self.log),
             _ => {}
         }
     }

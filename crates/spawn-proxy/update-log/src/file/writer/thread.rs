@@ -80,6 +80,11 @@ impl Writer {
         self.begin_group(commands)
     }
 
+    #[cfg(test)]
+    pub(crate) fn make_maintenance_due(&mut self) {
+        self.last_maintenance = Instant::now().checked_sub(MAINTENANCE_INTERVAL).expect("an earlier time");
+    }
+
     /// Writes the last records. It adds no `Closed` record, because attempts may still be in flight.
     fn stop(&mut self) {
         self.commit_group(Vec::new());
