@@ -146,6 +146,7 @@ impl World {
             all.filter(|own| own.state == DeliveryState::Pending)
                 .for_each(|own| own.state = DeliveryState::Rejected);
             self.log.rejected.insert(sequence);
+            self.note_rejection(sequence, response.status);
             self.proxy.clients.report(node, sequence, Stage::Rejected, response, false);
             self.send(Event::Rejected(sequence));
         } else if decision == Some(Decision::GiveUp)

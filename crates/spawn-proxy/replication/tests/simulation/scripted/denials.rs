@@ -212,6 +212,24 @@ fn no_node_that_serves_has_a_write_that_the_primary_keeps_forbidding() {
 }
 
 #[test]
+fn a_denial_of_rights_stands_although_a_read_has_seen_the_write() {
+    let mut cluster = Cluster::new(3, primary_mode(), Weather::Rough);
+    cluster.make_primary(B);
+    cluster.refuse_writes(B, 403);
+
+    let row = cluster.write(Write::Create);
+    cluster.wait_for_response(A, row, 201);
+    assert_eq!(cluster.read().unwrap().rows, [row]);
+
+    cluster.settle();
+    assert!(!cluster.is_acknowledged(row) && cluster.is_out_of_sync(A));
+
+    cluster.accept_writes(B);
+    cluster.finish();
+    assert!(!cluster.read().unwrap().applied.contains(&row));
+}
+
+#[test]
 fn a_primary_whose_denial_stands_is_not_copied_over_the_node_that_accepted() {
     let mut cluster = Cluster::new(2, with_healing(), Weather::OneLoss);
     let name = cluster.write(Write::Claim(1));
