@@ -146,7 +146,14 @@ fn agree_against(comparison: &Comparison<'_>, pair: [usize; 2], target: Target<'
     let has_odd_bodies = |node: &usize| comparison.replicas[*node].writes.odd_path.is_some();
 
     let are_voices = pair.iter().all(|node| was_in_sync(node) && has_as_much(node) && !has_odd_bodies(node));
-    are_voices && !comparison.rows.iter().any(differs)
+    are_voices && !may_share_a_loss(comparison, pair) && !comparison.rows.iter().any(differs)
+}
+
+/// A single loss hits two nodes if one was cloned from the other afterwards. The record does not say whose copy a node
+/// is, so a sign against one of them counts against both if either has joined the running group.
+fn may_share_a_loss(comparison: &Comparison<'_>, pair: [usize; 2]) -> bool {
+    let records = pair.map(|node| &comparison.replicas[node].record);
+    records.iter().any(|record| record.is_suspect) && records.iter().any(|record| record.joined_ms > 0)
 }
 
 /// Whether a node is out of sync for a reason that may be the source's fault.

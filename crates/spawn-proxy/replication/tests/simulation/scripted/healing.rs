@@ -1,7 +1,7 @@
 //! Healing from a lone source that has lost data.
 
 use crate::faults::Weather;
-use crate::script::{A, B, Cluster, with_healing};
+use crate::script::{A, B, C, Cluster, with_healing};
 use crate::service::Write;
 
 /// B gets a write twice. The log explains that difference, so healing may copy A without a second node that agrees.
@@ -96,4 +96,27 @@ fn the_checks_excuse_a_backup_of_a_damaged_node_that_passes_every_probe() {
         [second],
         "the proxy has found the loss, so the exception may be obsolete"
     );
+}
+
+#[test]
+fn a_source_that_was_emptied_and_its_clone_do_not_overwrite_the_third_node() {
+    let mut cluster = Cluster::new(3, with_healing(), Weather::OneLoss);
+    let row = cluster.write(Write::Create);
+    cluster.settle();
+
+    // B loses its data just before it is copied to C.
+    cluster.stop(C);
+    cluster.wipe(C);
+    cluster.start(C);
+    cluster.wait_until(|cluster| cluster.is_cloning(B, C));
+    cluster.wipe(B);
+
+    // The row of a failed write lets both pass the probe of row 1. They then outvote A, with a lower id.
+    cluster.begin_maintenance(A);
+    cluster.write(Write::FailsLate);
+    cluster.write(Write::Create);
+    cluster.end_maintenance(A);
+
+    cluster.settle();
+    assert!(cluster.is_out_of_sync(A) && cluster.has_applied(A, row));
 }
