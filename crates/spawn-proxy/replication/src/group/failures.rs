@@ -116,6 +116,11 @@ impl Step<'_> {
     /// A write that fails may use up an id on some nodes, so counters that differ no longer prove a loss.
     fn unalign_counters(&mut self, sequence: u64) {
         self.group.unaligned_at = self.group.unaligned_at.max(Some(sequence));
+        self.note_that_ids_may_differ(sequence);
+    }
+
+    /// From this write on, another id no longer shows that a node merely has a later write twice.
+    fn note_that_ids_may_differ(&mut self, sequence: u64) {
         for replica in &mut self.group.replicas {
             let first_failed = replica.record.first_failed.get_or_insert(sequence);
             *first_failed = sequence.min(*first_failed);
@@ -157,6 +162,9 @@ impl Step<'_> {
             let decides = is_open && self.group.leader(self.now, sequence, &outcomes) == Some(node);
             if ends_write && decides && is_denial(status) {
                 self.suspect_overruling_denier(node, sequence, status, &outcomes);
+            } else if is_denial(status) {
+                // This node gets the write more often than the others, and each denial may use up an id.
+                self.note_that_ids_may_differ(sequence);
             }
             return (ends_write && decides).then_some(Decision::Reject);
         }

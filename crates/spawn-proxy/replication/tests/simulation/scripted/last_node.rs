@@ -85,3 +85,26 @@ fn does_not_serve_if_an_earlier_repeat_has_shifted_its_ids() {
 
     assert_reads_wait_for_a(cluster);
 }
+
+#[test]
+fn does_not_serve_if_a_repeated_denial_has_shifted_the_ids() {
+    let mut cluster = Cluster::new(2, primary_mode(), Weather::Rough);
+
+    // B's denial is another one, so A is asked until the grace is over, and uses up an id each time.
+    cluster.refuse_writes(B, 403);
+    cluster.write(Write::Orphan);
+    cluster.settle();
+    assert_eq!(cluster.serving(), [A, B]);
+
+    // B's first response to the next row is lost. Its second has another id than A's, although it has the row once.
+    cluster.refuse_writes(B, 503);
+    cluster.lose_next_response(B);
+    let row = cluster.write(Write::Create);
+    cluster.wait_until(|cluster| cluster.is_acknowledged(row) && cluster.is_in_doubt(B, row));
+    cluster.stop(A);
+    cluster.accept_writes(B);
+    cluster.wait_for_response(B, row, 201);
+    assert_eq!(cluster.data(B).rows, [row]);
+
+    assert_reads_wait_for_a(cluster);
+}
