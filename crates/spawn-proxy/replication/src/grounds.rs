@@ -19,6 +19,8 @@ use crate::row::Row;
 pub(crate) enum Obstacle {
     /// No second node agrees with the source, and nothing else shows that it is the right one.
     LoneSource,
+    /// Two nodes agree, but perhaps only because a clone has copied a loss.
+    SharedLoss,
     /// By the log's record, the target may have writes that the source never got.
     SourceLacksWrites,
     /// No node is known to have kept its data.
@@ -39,6 +41,10 @@ impl Obstacle {
         match self {
             Self::LoneSource => {
                 "only one node disagreed with this one, and that may be the one that has lost data: compare their data first"
+                    .into()
+            }
+            Self::SharedLoss => {
+                "a node in sync may have lost data, and a clone may have passed that loss on: compare their data with this node's first"
                     .into()
             }
             Self::SourceLacksWrites => "the log does not show that a node in sync has all that this one has".into(),
@@ -99,16 +105,19 @@ pub(crate) fn find(
         return Err(Obstacle::SourceLacksData);
     }
 
-    if peers.iter().any(|peer| agree_against(comparison, [source, *peer], target)) {
+    let pairs = peers.iter().map(|peer| [source, *peer]);
+    let agreeing: Vec<[usize; 2]> = pairs.filter(|pair| agree_against(comparison, *pair, target)).collect();
+    if agreeing.iter().any(|pair| !may_share_a_loss(comparison, *pair, target)) {
         return Ok(Ground::SecondNodeAgrees);
     }
+    let obstacle = if agreeing.is_empty() { Obstacle::LoneSource } else { Obstacle::SharedLoss };
 
     // A copy of a lone source would become its second voice, and the two would then overwrite the remaining node.
     let mut others = (0..replicas.len()).filter(|node| Some(*node) != target.node);
     if others.any(|node| disputes(comparison, node, source)) {
-        return Err(Obstacle::LoneSource);
+        return Err(obstacle);
     }
-    ground_for_lone_source(comparison, source, target).ok_or(Obstacle::LoneSource)
+    ground_for_lone_source(comparison, source, target).ok_or(obstacle)
 }
 
 /// Whether a probed resource that the source lacks is at another node, or may be at the target.
@@ -146,14 +155,20 @@ fn agree_against(comparison: &Comparison<'_>, pair: [usize; 2], target: Target<'
     let has_odd_bodies = |node: &usize| comparison.replicas[*node].writes.odd_path.is_some();
 
     let are_voices = pair.iter().all(|node| was_in_sync(node) && has_as_much(node) && !has_odd_bodies(node));
-    are_voices && !may_share_a_loss(comparison, pair) && !comparison.rows.iter().any(differs)
+    are_voices && !comparison.rows.iter().any(differs)
 }
 
 /// A single loss hits two nodes if one was cloned from the other afterwards. The record does not say whose copy a node
 /// is, so a sign against one of them counts against both if either has joined the running group.
-fn may_share_a_loss(comparison: &Comparison<'_>, pair: [usize; 2]) -> bool {
+fn may_share_a_loss(comparison: &Comparison<'_>, pair: [usize; 2], target: Target<'_>) -> bool {
     let records = pair.map(|node| &comparison.replicas[node].record);
-    records.iter().any(|record| record.is_suspect) && records.iter().any(|record| record.joined_ms > 0)
+
+    // A lower id marks only the node that the target was compared with, and that mark can end while the target is absent.
+    let finding = &target.out_of_sync.finding;
+    let have_lower_ids = finding.reason == Reason::Ids && finding.is_counter_lower == Some(false);
+    let has_sign = have_lower_ids || records.iter().any(|record| record.is_suspect);
+
+    has_sign && records.iter().any(|record| record.joined_ms > 0)
 }
 
 /// Whether a node is out of sync for a reason that may be the source's fault.

@@ -132,7 +132,8 @@ impl Group {
         if may_lack_table && self.policy.has_primary {
             return sentences;
         }
-        if in_sync.len() == 1 && !replica.is_newcomer() {
+        let may_be_the_right_one = in_sync.len() == 1 || self.healing.obstacle(id).is_some();
+        if may_be_the_right_one && !replica.is_newcomer() {
             sentences.push(replace_calls(&in_sync, id));
         }
         sentences.push(format!("If the difference does not matter: {declare}"));

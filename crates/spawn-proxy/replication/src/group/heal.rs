@@ -242,6 +242,8 @@ impl Step<'_> {
                 Ok(_) => may_change = true,
                 // That says nothing while an older node has another obstacle.
                 Err(Obstacle::SourceLacksWrites) if matches!(plan, Plan::AskPerson(_)) => {}
+                // That speaks of both nodes, so it includes whatever stands against the second.
+                Err(_) if matches!(plan, Plan::AskPerson(Obstacle::SharedLoss)) => {}
                 Err(obstacle) => plan = Plan::AskPerson(obstacle),
             }
         }

@@ -98,8 +98,8 @@ fn the_checks_excuse_a_backup_of_a_damaged_node_that_passes_every_probe() {
     );
 }
 
-#[test]
-fn a_source_that_was_emptied_and_its_clone_do_not_overwrite_the_third_node() {
+/// A is out of sync, and has the only copy of the row that this returns.
+fn outvoted_by_an_emptied_node_and_its_clone() -> (Cluster, u64) {
     let mut cluster = Cluster::new(3, with_healing(), Weather::OneLoss);
     let row = cluster.write(Write::Create);
     cluster.settle();
@@ -118,5 +118,34 @@ fn a_source_that_was_emptied_and_its_clone_do_not_overwrite_the_third_node() {
     cluster.end_maintenance(A);
 
     cluster.settle();
+    (cluster, row)
+}
+
+#[test]
+fn a_source_that_was_emptied_and_its_clone_do_not_overwrite_the_third_node() {
+    let (cluster, row) = outvoted_by_an_emptied_node_and_its_clone();
+
+    assert!(cluster.is_out_of_sync(A) && cluster.has_applied(A, row));
+}
+
+#[test]
+fn the_advice_says_how_to_restore_two_nodes_from_the_one_that_they_outvoted() {
+    let (cluster, _) = outvoted_by_an_emptied_node_and_its_clone();
+
+    let advice = cluster.advice(A);
+    assert!(advice.contains("a clone may have passed that loss on"), "{advice}");
+    assert!(advice.contains("with this node (no node serves until in-sync"), "{advice}");
+}
+
+#[test]
+fn two_nodes_that_share_a_loss_are_not_cleared_by_agreeing_while_the_third_is_absent() {
+    let (mut cluster, row) = outvoted_by_an_emptied_node_and_its_clone();
+
+    cluster.unlist(A);
+    cluster.write(Write::Create);
+    cluster.settle();
+    cluster.list(A);
+    cluster.settle();
+
     assert!(cluster.is_out_of_sync(A) && cluster.has_applied(A, row));
 }
