@@ -116,11 +116,6 @@ impl Step<'_> {
     /// A write that fails may use up an id on some nodes, so counters that differ no longer prove a loss.
     fn unalign_counters(&mut self, sequence: u64) {
         self.group.unaligned_at = self.group.unaligned_at.max(Some(sequence));
-        self.note_that_ids_may_differ(sequence);
-    }
-
-    /// From this write on, another id no longer shows that a node merely has a later write twice.
-    fn note_that_ids_may_differ(&mut self, sequence: u64) {
         for replica in &mut self.group.replicas {
             let first_failed = replica.record.first_failed.get_or_insert(sequence);
             *first_failed = sequence.min(*first_failed);
@@ -160,13 +155,16 @@ impl Step<'_> {
                     || may_fail && !self.may_any_have_applied(sequence, &outcomes, node)
             };
             let decides = is_open && self.group.leader(self.now, sequence, &outcomes) == Some(node);
-            if ends_write && decides && is_denial(status) {
+            let rejects = ends_write && decides;
+            if rejects && is_denial(status) {
                 self.suspect_overruling_denier(node, sequence, status, &outcomes);
-            } else if is_denial(status) {
-                // This node gets the write more often than the others, and each denial may use up an id.
-                self.note_that_ids_may_differ(sequence);
             }
-            return (ends_write && decides).then_some(Decision::Reject);
+
+            // Each denial may use up an id, so it matters if this node gets the write again, or another one never does.
+            if is_denial(status) && (!rejects || self.has_unasked_node(sequence, &outcomes)) {
+                self.unalign_counters(sequence);
+            }
+            return rejects.then_some(Decision::Reject);
         }
 
         if may_fail && outcomes.iter().all(|outcome| self.allows_rejection(sequence, outcome, client_waits)) {
@@ -174,6 +172,12 @@ impl Step<'_> {
         }
         self.note_failure(node, sequence, Some(status));
         None
+    }
+
+    /// Whether a node in sync has made no attempt at a write that none has finished.
+    fn has_unasked_node(&self, sequence: u64, outcomes: &[Outcome]) -> bool {
+        self.in_sync(outcomes)
+            .any(|outcome| !outcome.in_flight && self.group.failure(outcome.node, sequence).is_none())
     }
 
     /// A request that crashes its handler would otherwise be sent for ever, and hold up all later writes.

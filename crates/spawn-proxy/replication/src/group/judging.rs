@@ -190,6 +190,8 @@ fn has_write_at_least_once(finding: &Finding, sequence: u64, record: &Record, re
 
     match finding.reason {
         Reason::Unproven => true,
+        // A second copy would have a higher id.
+        Reason::Repeated if finding.is_counter_lower == Some(true) => false,
         Reason::Repeated => {
             // If its counter was off before, a different id may be that of its only copy, and not of a second one.
             let may_be_off = record.is_suspect || record.first_failed.is_some_and(|first| first < sequence);

@@ -123,7 +123,9 @@ fn a_doubt_about_a_rejected_write_does_not_cost_the_only_node_with_a_form() {
 
         // B rejects that write, and the crash comes before the end of A's attempt is stored.
         cluster.begin_maintenance(A);
-        cluster.crash_proxy_after_records(3);
+        // If C was not asked, the proxy first notes for each node that the ids may differ.
+        let notes = if third == ThirdNode::Down { 3 } else { 0 };
+        cluster.crash_proxy_after_records(notes + 3);
         cluster.wait_until(|cluster| cluster.may_have_rejected_write(A, denied));
         cluster.end_maintenance(A);
         cluster.settle();

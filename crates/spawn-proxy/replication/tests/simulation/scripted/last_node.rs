@@ -2,7 +2,7 @@
 //! only seems so: the node lacks what a client was told, so reads must wait for the other one.
 
 use crate::faults::Weather;
-use crate::script::{A, B, Cluster, primary_mode};
+use crate::script::{A, B, C, Cluster, primary_mode};
 use crate::service::Write;
 
 #[track_caller]
@@ -86,25 +86,83 @@ fn does_not_serve_if_an_earlier_repeat_has_shifted_its_ids() {
     assert_reads_wait_for_a(cluster);
 }
 
-#[test]
-fn does_not_serve_if_a_repeated_denial_has_shifted_the_ids() {
-    let mut cluster = Cluster::new(2, primary_mode(), Weather::Rough);
-
-    // B's denial is another one, so A is asked until the grace is over, and uses up an id each time.
-    cluster.refuse_writes(B, 403);
-    cluster.write(Write::Orphan);
-    cluster.settle();
-    assert_eq!(cluster.serving(), [A, B]);
-
-    // B's first response to the next row is lost. Its second has another id than A's, although it has the row once.
+/// B's first response to a new row is lost, and A goes down. B has the row once, but under another id than A's.
+fn repeat_a_row_at_b_alone(cluster: &mut Cluster) {
     cluster.refuse_writes(B, 503);
     cluster.lose_next_response(B);
     let row = cluster.write(Write::Create);
     cluster.wait_until(|cluster| cluster.is_acknowledged(row) && cluster.is_in_doubt(B, row));
+
     cluster.stop(A);
     cluster.accept_writes(B);
     cluster.wait_for_response(B, row, 201);
-    assert_eq!(cluster.data(B).rows, [row]);
+    assert_eq!(cluster.data(B).rows.iter().filter(|own| **own == row).count(), 1);
+}
 
+/// B's denial is another one, so A is asked until the grace is over, and uses up an id each time.
+fn repeat_a_denial_at_a(cluster: &mut Cluster) {
+    cluster.refuse_writes(B, 403);
+    cluster.write(Write::Orphan);
+    cluster.settle();
+    assert_eq!(cluster.serving(), [A, B]);
+}
+
+#[test]
+fn does_not_serve_if_a_repeated_denial_has_shifted_the_ids() {
+    let mut cluster = Cluster::new(2, primary_mode(), Weather::Rough);
+    repeat_a_denial_at_a(&mut cluster);
+
+    repeat_a_row_at_b_alone(&mut cluster);
+    assert_reads_wait_for_a(cluster);
+}
+
+#[test]
+fn does_not_serve_if_the_ids_last_agreed_before_that_denial() {
+    let mut cluster = Cluster::new(3, primary_mode(), Weather::Rough);
+    cluster.begin_maintenance(C);
+    cluster.write(Write::Create);
+    cluster.settle();
+    repeat_a_denial_at_a(&mut cluster);
+
+    // Only now have all three responded to the first row.
+    cluster.end_maintenance(C);
+    cluster.settle();
+    cluster.stop(C);
+    cluster.settle();
+
+    repeat_a_row_at_b_alone(&mut cluster);
+    cluster.settle();
+    assert!(cluster.read().is_none(), "B serves reads");
+}
+
+#[test]
+fn does_not_serve_if_it_was_absent_when_a_denial_used_up_an_id() {
+    let mut cluster = Cluster::new(2, primary_mode(), Weather::Rough);
+    cluster.write(Write::Create);
+    cluster.settle();
+
+    cluster.unlist(B);
+    cluster.write(Write::Orphan);
+    cluster.settle();
+    cluster.list(B);
+    cluster.settle();
+
+    repeat_a_row_at_b_alone(&mut cluster);
+    assert_reads_wait_for_a(cluster);
+}
+
+#[test]
+fn does_not_serve_if_it_alone_got_a_denial_that_used_up_an_id() {
+    let mut cluster = Cluster::new(2, primary_mode(), Weather::Rough);
+
+    cluster.begin_maintenance(A);
+    cluster.write(Write::Orphan);
+    cluster.settle();
+    cluster.end_maintenance(A);
+    cluster.settle();
+    cluster.make_primary(A);
+    cluster.settle();
+
+    repeat_a_row_at_b_alone(&mut cluster);
     assert_reads_wait_for_a(cluster);
 }
