@@ -54,7 +54,7 @@ impl World {
             // A deploy. Two of them can meet two attempts at one write, and look like one that outlasts the grace.
             3 if self.policy.has_primary && millis < 1000 => {
                 let is_repeated = std::mem::replace(&mut machine.was_deployed, true);
-                let status = if is_repeated && self.weather == Weather::Returns { 429 } else { 404 };
+                let status = if is_repeated && self.weather.costs_no_node() { 429 } else { 404 };
                 machine.refusal = (status, end);
             }
             3 if self.policy.has_primary
