@@ -24,6 +24,8 @@ pub(crate) struct Facts {
     pub(crate) failed: BTreeSet<u64>,
     /// Those whose answer was lost at some node.
     pub(crate) unanswered: BTreeSet<u64>,
+    /// Those whose id no other node in sync had when a node lost its data.
+    pub(crate) lost_ids: BTreeSet<u64>,
     /// Those whose rows have come back with a backup that was made while its node was damaged. The proxy heard their
     /// ids before it healed that node, and does not hear them again.
     pub(crate) restored_unheard: BTreeSet<u64>,
@@ -138,6 +140,13 @@ impl World {
         self.weather == Weather::NewNodes && self.machines[node].data.applied_twice.is_some()
     }
 
+    /// The last node is never taken out. If it has a write twice, it cannot give out again the ids that were lost.
+    fn is_last_with_doubled_write(&self, node: usize) -> bool {
+        let mut others = (0..self.machines.len()).filter(|other| *other != node);
+        let is_last = others.all(|other| self.proxy.links[other].role.is_out_of_sync());
+        is_last && self.machines[node].data.applied_twice.is_some()
+    }
+
     /// No node overrules a primary that denies the client's rights for the whole grace. So that write fails, even if a
     /// read has seen it at the node that was asked about it.
     pub(crate) fn note_rejection(&mut self, sequence: u64, status: u16) {
@@ -151,6 +160,11 @@ impl World {
     pub(crate) fn check_read(&mut self, node: usize, due: &BTreeSet<u64>) {
         self.check_server(node);
         self.facts.is_misled |= self.serves_doubled_write(node);
+        if self.is_last_with_doubled_write(node) {
+            for sequence in std::mem::take(&mut self.facts.lost_ids) {
+                self.facts.acknowledged.entry(sequence).and_modify(|row| *row = None);
+            }
+        }
         let (data, facts) = (&self.machines[node].data, &mut self.facts);
 
         // A write that was read before its answer may yet fail, if its node dies and the others fail it too.

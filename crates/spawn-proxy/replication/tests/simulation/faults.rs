@@ -148,9 +148,10 @@ impl World {
                 .enumerate()
                 .filter(|(other, _)| *other != node && !self.proxy.links[*other].role.is_out_of_sync());
             let has_failures = !self.facts.failed.is_empty() || !self.facts.unanswered.is_empty();
-            row.take_if(|row| {
-                has_failures && others.all(|(_, own)| own.data.rows.get(*row) != Some(sequence))
-            });
+            if row.is_some_and(|row| others.all(|(_, own)| own.data.rows.get(row) != Some(sequence))) {
+                self.facts.lost_ids.insert(*sequence);
+                row.take_if(|_| has_failures);
+            }
         }
         let machine = &mut self.machines[node];
         if left.is_damaged {

@@ -1,8 +1,8 @@
-//! The last node that is up stays in service if the worst case is that it has a write twice. In these histories it
-//! only seems so: the node lacks what a client was told, so reads must wait for the other one.
+//! The last node that is up stays in service if the worst case is that it has a write twice. In most of these
+//! histories it only seems so: the node lacks what a client was told, so reads must wait for the other one.
 
 use crate::faults::Weather;
-use crate::script::{A, B, C, Cluster, primary_mode};
+use crate::script::{A, B, C, Cluster, broadcast_mode, primary_mode};
 use crate::service::Write;
 
 #[track_caller]
@@ -165,4 +165,26 @@ fn does_not_serve_if_it_alone_got_a_denial_that_used_up_an_id() {
 
     repeat_a_row_at_b_alone(&mut cluster);
     assert_reads_wait_for_a(cluster);
+}
+
+#[test]
+fn serves_other_ids_if_the_only_node_with_the_acknowledged_ones_has_lost_its_data() {
+    let mut cluster = Cluster::new(2, broadcast_mode(), Weather::Losses);
+    cluster.begin_maintenance(B);
+    let first = cluster.write(Write::Create);
+    let second = cluster.write(Write::Create);
+    cluster.settle();
+
+    // A loses both rows, which shows when it gives out their ids again. B gets the first one twice.
+    cluster.stop(A);
+    cluster.wipe(A);
+    cluster.lose_next_response(B);
+    cluster.end_maintenance(B);
+    cluster.wait_until(|cluster| cluster.is_at_work(B, second));
+    cluster.start(A);
+    cluster.write(Write::Create);
+    cluster.settle();
+
+    assert_eq!(cluster.serving(), [B]);
+    assert_eq!(cluster.read().unwrap().rows[..3], [first, first, second]);
 }
