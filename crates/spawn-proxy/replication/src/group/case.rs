@@ -144,7 +144,10 @@ impl Step<'_> {
             let has_earlier_case = replica.writes.open.range(..sequence).next().is_some();
             outcome.is_delivered() && replica.is_admitted() && !has_earlier_case
         };
-        if let Some(first) = heard.iter().position(is_fit) {
+        let fit = || (0..heard.len()).filter(|index| is_fit(&heard[*index]));
+        let has_no_better_rival =
+            |own: &usize| !fit().any(|other| seems_to_lack_rows(&votes[*own], &votes[other]));
+        if let Some(first) = fit().find(has_no_better_rival) {
             votes[first].evidence.votes = true;
             votes[first].evidence.told = true;
             return;
@@ -162,4 +165,9 @@ impl Step<'_> {
             dead_letter.evidence.told = true;
         }
     }
+}
+
+/// Whether a response has the lower id, and no repeat explains the other's. That id may name an earlier row.
+fn seems_to_lack_rows(own: &Vote, other: &Vote) -> bool {
+    other.is_reliable && own.counts_less_than(other)
 }

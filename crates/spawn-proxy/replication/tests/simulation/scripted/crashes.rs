@@ -1,5 +1,7 @@
 //! A crash of the proxy must take back nothing that clients have seen, and hide no difference between nodes.
 
+use std::time::Duration;
+
 use replication::Policy;
 
 use crate::faults::Weather;
@@ -135,4 +137,35 @@ fn a_doubt_about_a_rejected_write_does_not_cost_the_only_node_with_a_form() {
         assert_eq!(cluster.serving(), [A]);
         assert!(cluster.read().unwrap().applied.contains(&form));
     }
+}
+
+#[test]
+fn of_two_nodes_that_wait_for_a_verdict_the_one_that_has_lost_rows_does_not_decide() {
+    let mut cluster = Cluster::new(3, broadcast_mode(), Weather::Losses);
+    cluster.write(Write::Create);
+    cluster.settle();
+
+    // A crash leaves A and B in doubt, and C is too far behind to decide. So the next row gets no probe.
+    cluster.refuse_writes(C, 503);
+    let earlier = cluster.write(Write::Put(0));
+    cluster.wait_until(|cluster| cluster.is_acknowledged(earlier));
+    let note = cluster.write(Write::Put(1));
+    cluster.wait_until(|cluster| cluster.is_at_work(A, note) && cluster.is_at_work(B, note));
+    cluster.crash_proxy();
+    cluster.wait(Duration::from_secs(1));
+    let backup = cluster.data(A).clone();
+    let lost = cluster.write(Write::Create);
+    cluster.wait(Duration::from_secs(1));
+
+    // A returns without that row, and gives its id to another.
+    cluster.stop(A);
+    cluster.restore(A, backup);
+    cluster.start(A);
+    cluster.write(Write::Create);
+    cluster.wait(Duration::from_secs(15));
+    cluster.accept_writes(C);
+
+    cluster.finish();
+    assert_eq!(cluster.serving(), [B, C]);
+    assert!(cluster.read().unwrap().applied.contains(&lost));
 }
