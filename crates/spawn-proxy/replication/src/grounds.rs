@@ -36,6 +36,11 @@ pub(crate) enum Obstacle {
 }
 
 impl Obstacle {
+    /// Whether the nodes in sync may be the ones that need the repair.
+    pub(crate) fn speaks_against_source(self) -> bool {
+        !matches!(self, Self::SoleCopy(_) | Self::NewcomerHasServed | Self::ClonesDoNotHelp)
+    }
+
     /// The reason, as a clause.
     pub(crate) fn explanation(self) -> String {
         match self {

@@ -6,6 +6,7 @@ use common::node::NodeId;
 use super::Group;
 use crate::event::Ledger;
 use crate::finding::{Finding, Reason};
+use crate::grounds::Obstacle;
 use crate::replica::Replica;
 
 impl Group {
@@ -132,7 +133,8 @@ impl Group {
         if may_lack_table && self.policy.has_primary {
             return sentences;
         }
-        let may_be_the_right_one = in_sync.len() == 1 || self.healing.obstacle(id).is_some();
+        let may_be_the_right_one =
+            in_sync.len() == 1 || self.healing.obstacle(id).is_some_and(Obstacle::speaks_against_source);
         if may_be_the_right_one && !replica.is_newcomer() {
             sentences.push(replace_calls(&in_sync, id));
         }

@@ -167,7 +167,7 @@ impl Step<'_> {
     }
 }
 
-/// Whether a response has the lower id, and no repeat explains the other's. That id may name an earlier row.
+/// Whether a response has the lower id, and the other is not to a repeat. The lower id may name an earlier row.
 fn seems_to_lack_rows(own: &Vote, other: &Vote) -> bool {
     other.is_reliable && own.counts_less_than(other)
 }

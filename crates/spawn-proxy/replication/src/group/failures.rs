@@ -116,6 +116,17 @@ impl Step<'_> {
     /// A write that fails may use up an id on some nodes, so counters that differ no longer prove a loss.
     fn unalign_counters(&mut self, sequence: u64) {
         self.group.unaligned_at = self.group.unaligned_at.max(Some(sequence));
+        self.note_that_ids_may_differ(sequence);
+    }
+
+    /// Few denials use up an id, so after one, two nodes with a higher counter still prove that the third has lost rows.
+    fn note_uneven_denial(&mut self, sequence: u64) {
+        self.group.newest_uneven_denial = self.group.newest_uneven_denial.max(sequence);
+        self.note_that_ids_may_differ(sequence);
+    }
+
+    /// From this write on, another id no longer shows that a node merely has a later write twice.
+    fn note_that_ids_may_differ(&mut self, sequence: u64) {
         for replica in &mut self.group.replicas {
             let first_failed = replica.record.first_failed.get_or_insert(sequence);
             *first_failed = sequence.min(*first_failed);
@@ -162,7 +173,7 @@ impl Step<'_> {
 
             // Each denial may use up an id, so it matters if this node gets the write again, or another one never does.
             if is_denial(status) && (!rejects || self.has_unasked_node(sequence, &outcomes)) {
-                self.unalign_counters(sequence);
+                self.note_uneven_denial(sequence);
             }
             return rejects.then_some(Decision::Reject);
         }

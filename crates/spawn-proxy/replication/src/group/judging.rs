@@ -166,7 +166,7 @@ impl Step<'_> {
         }
 
         group.unaligned_at.take_if(|failed| *failed < sequence);
-        if group.unaligned_at.is_none() {
+        if group.unaligned_at.is_none() && group.newest_uneven_denial <= sequence {
             group.replicas.iter_mut().for_each(|replica| replica.record.first_failed = None);
         }
     }

@@ -55,6 +55,8 @@ pub struct Group {
     newest_acknowledged: u64,
     /// The last write that failed, perhaps after using up an id on some nodes, unless counters have agreed since.
     unaligned_at: Option<u64>,
+    /// The newest write that some nodes have denied more often than others.
+    newest_uneven_denial: u64,
     has_started: bool,
     is_paused: bool,
     /// The time of the last [`Effect::WakeAt`].

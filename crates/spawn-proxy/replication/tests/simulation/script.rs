@@ -242,6 +242,10 @@ impl Cluster {
         self.world.status(node) == Some(Status::OutOfSync)
     }
 
+    pub(crate) fn finding(&self, node: usize) -> replication::Finding {
+        self.world.proxy.group.report(&IDS[node]).unwrap().out_of_sync.unwrap().finding
+    }
+
     pub(crate) fn advice(&self, node: usize) -> String {
         self.world.proxy.group.next_step(&IDS[node], &self.world.log)
     }

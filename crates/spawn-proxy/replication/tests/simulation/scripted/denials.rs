@@ -263,3 +263,27 @@ fn a_node_that_was_away_while_its_response_was_withheld_is_not_called_in_sync() 
     cluster.wait(GRACE / 2);
     assert!(cluster.serving().contains(&B) && !cluster.is_in_sync(B));
 }
+
+#[test]
+fn a_denial_that_one_node_has_skipped_does_not_excuse_the_lower_id_of_the_primary() {
+    let mut cluster = Cluster::new(3, primary_mode(), Weather::UnseenLosses);
+    cluster.write(Write::Create);
+    cluster.settle();
+    let backup = cluster.data(A).clone();
+
+    // No probe covers the row of a failed write, so its id does not count as reused when A gives it out again.
+    cluster.write(Write::FailsLate);
+    cluster.write(Write::Create);
+    cluster.settle();
+
+    cluster.begin_maintenance(C);
+    cluster.write(Write::Delete(1));
+    cluster.settle();
+    cluster.end_maintenance(C);
+    cluster.settle();
+
+    cluster.restore(A, backup);
+    let row = cluster.write(Write::Create);
+    cluster.wait_until(|cluster| cluster.is_out_of_sync(A));
+    assert_eq!(cluster.finding(A).sequence, Some(row), "only an audit has found the loss");
+}
