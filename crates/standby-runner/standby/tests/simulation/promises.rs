@@ -86,6 +86,14 @@ fn a_service_that_fails_while_the_store_is_away_is_restarted_in_place() {
     histories(|world| {
         let primary = world.primary();
         world.store_is_up = false;
+
+        // Reports come at random times. Until then, the primary may be the only one that has lost the store.
+        world.expect("both standbys to report that they cannot take over", 3, |world| {
+            world.hosts[primary]
+                .runner
+                .as_ref()
+                .is_some_and(|runner| runner.machine.successors().count() == 0)
+        });
         world.run_for(1);
 
         world.inject(primary, Fault::ServiceFails);
