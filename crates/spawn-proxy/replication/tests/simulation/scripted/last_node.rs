@@ -99,10 +99,17 @@ fn repeat_a_row_at_b_alone(cluster: &mut Cluster) {
     assert_eq!(cluster.data(B).rows.iter().filter(|own| **own == row).count(), 1);
 }
 
-/// B's denial is another one, so A is asked until the grace is over, and uses up an id each time.
-fn repeat_a_denial_at_a(cluster: &mut Cluster) {
-    cluster.refuse_writes(B, 403);
+/// A's denial is another one, so B is asked until the grace is over, and uses up an id each time. Its next id is then
+/// the higher one, as that of a second copy would be.
+fn repeat_a_denial_at_b(cluster: &mut Cluster) {
+    cluster.make_primary(B);
+    cluster.settle();
+    cluster.refuse_writes(A, 403);
     cluster.write(Write::Orphan);
+    cluster.settle();
+
+    cluster.accept_writes(A);
+    cluster.make_primary(A);
     cluster.settle();
     assert_eq!(cluster.serving(), [A, B]);
 }
@@ -110,7 +117,7 @@ fn repeat_a_denial_at_a(cluster: &mut Cluster) {
 #[test]
 fn does_not_serve_if_a_repeated_denial_has_shifted_the_ids() {
     let mut cluster = Cluster::new(2, primary_mode(), Weather::Rough);
-    repeat_a_denial_at_a(&mut cluster);
+    repeat_a_denial_at_b(&mut cluster);
 
     repeat_a_row_at_b_alone(&mut cluster);
     assert_reads_wait_for_a(cluster);
@@ -122,7 +129,7 @@ fn does_not_serve_if_the_ids_last_agreed_before_that_denial() {
     cluster.begin_maintenance(C);
     cluster.write(Write::Create);
     cluster.settle();
-    repeat_a_denial_at_a(&mut cluster);
+    repeat_a_denial_at_b(&mut cluster);
 
     // Only now have all three responded to the first row.
     cluster.end_maintenance(C);
