@@ -19,6 +19,7 @@ LAYERS = {
     "common": 0,
     "http1": 0,
     "http-fetch": 0,
+    "safe-path": 0,
     "text-file": 0,
     "threads": 0,
     "translate": 0,

@@ -44,6 +44,7 @@ NEEDS_MORE = any_of(
     tests_of("system-tests", ".*among_plain_processes"),
     tests_of("testkit", "shares::"),
     # Root, or namespaces.
+    "kind(lib) & test(/(^|::)as_root::/)",
     f"kind(test) & (package(mirror) | package(standby-runner)) - test(/^fuzz::/) - {FUSE}",
     tests_of("gone-runner", "children::as_pid_1"),
     tests_of("reception-agent", "rights::as_root"),

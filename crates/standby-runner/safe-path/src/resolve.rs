@@ -1,0 +1,240 @@
+//! Follows a path name by name, and decides which links may be followed.
+
+use std::ffi::OsString;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use rustix::io::Errno;
+use rustix::process::geteuid;
+
+use crate::handle::Handle;
+
+/// The kernel's own limit.
+const MOST_LINKS: usize = 40;
+const WRITABLE_BY_OTHERS: u32 = 0o022;
+const STICKY: u32 = 0o1000;
+
+/// Makes a path absolute, and resolves the links in the part that can be opened.
+///
+/// # Errors
+/// If it leads through a link that root must not follow, or through too many.
+pub fn real_path(path: &Path) -> io::Result<PathBuf> {
+    let way = Way::along(&std::path::absolute(path)?)?;
+
+    let mut real = way.last().path.clone();
+    real.extend(way.remaining.iter().rev());
+    Ok(real)
+}
+
+/// The first directory on the way to `path` in which another user than root could replace the next name. `None` if only
+/// root decides where that path leads.
+///
+/// # Errors
+/// As for [`real_path`].
+pub fn open_to_others(path: &Path) -> io::Result<Option<PathBuf>> {
+    let way = Way::along(&std::path::absolute(path)?)?;
+
+    // Root is going to create what is missing.
+    let owner_of_next = if way.remaining.is_empty() { None } else { Some(0) };
+    Ok(way.first_open_to_others(owner_of_next)?.map(Path::to_owned))
+}
+
+/// Whether another user than root can put a file of their choice in the place of an entry.
+fn is_replaceable(directory_owner: u32, directory_mode: u32, entry_owner: u32) -> bool {
+    let is_writable_by_others = directory_mode & WRITABLE_BY_OTHERS != 0;
+    let keeps_roots_entry = directory_mode & STICKY != 0 && entry_owner == 0;
+
+    directory_owner != 0 || is_writable_by_others && !keeps_roots_entry
+}
+
+/// The directories that a path has led through, as far as it could be followed.
+pub(crate) struct Way {
+    /// Never empty.
+    passed: Vec<Passed>,
+    /// The names that were not reached, the next one last.
+    pub(crate) remaining: Vec<OsString>,
+    /// Why the next name could not be entered.
+    pub(crate) obstacle: Option<io::Error>,
+}
+
+struct Passed {
+    directory: Handle,
+    path: PathBuf,
+}
+
+impl Way {
+    pub(crate) fn along(path: &Path) -> io::Result<Self> {
+        let start = Passed::start(if path.is_absolute() { "/" } else { "." })?;
+        let mut way = Self { passed: vec![start], remaining: Vec::new(), obstacle: None };
+        way.take_next(path);
+
+        let mut links = 0;
+        while let Some(name) = way.remaining.pop() {
+            let Err(obstacle) = way.enter(&name) else { continue };
+            let Some(link) = way.link_named(&name, &obstacle) else {
+                way.remaining.push(name);
+                way.obstacle = Some(obstacle);
+                break;
+            };
+
+            links += 1;
+            if links > MOST_LINKS {
+                return Err(Errno::LOOP.into());
+            }
+            way.check_may_follow(&link, &name)?;
+            way.follow(&link)?;
+        }
+        Ok(way)
+    }
+
+    /// The last directory that was reached.
+    pub(crate) fn directory(&self) -> &Handle {
+        &self.last().directory
+    }
+
+    fn last(&self) -> &Passed {
+        self.passed.last().expect("a way has a start")
+    }
+
+    fn take_next(&mut self, path: &Path) {
+        let names = path.iter().filter(|name| *name != "/" && *name != ".");
+        self.remaining.extend(names.rev().map(ToOwned::to_owned));
+    }
+
+    fn enter(&mut self, name: &OsString) -> io::Result<()> {
+        if name == ".." && self.passed.len() > 1 {
+            self.passed.pop();
+            return Ok(());
+        }
+
+        let directory = self.directory().open_directory(name)?;
+        let above = &self.last().path;
+        if name == ".." {
+            let path = if above == "/" { above.clone() } else { above.join(name) };
+            self.passed = vec![Passed { directory, path }];
+        } else {
+            self.passed.push(Passed { directory, path: above.join(name) });
+        }
+        Ok(())
+    }
+
+    /// The link that has kept this name from being entered.
+    fn link_named(&self, name: &OsString, obstacle: &io::Error) -> Option<Handle> {
+        if obstacle.kind() != io::ErrorKind::NotADirectory {
+            return None;
+        }
+
+        let file = self.directory().entry(name).open().ok()?;
+        file.metadata().ok()?.is_symlink().then_some(file)
+    }
+
+    /// A process that is not root can do nothing for a service that the service could not do itself.
+    fn check_may_follow(&self, link: &Handle, name: &OsString) -> io::Result<()> {
+        if !geteuid().is_root() {
+            return Ok(());
+        }
+        let Some(open) = self.first_open_to_others(Some(link.metadata()?.uid()))? else { return Ok(()) };
+
+        Err(io::Error::other(format!(
+            "{} is a link, which root does not follow, since another user can write to {}: name the real directory, or \
+             put one in its place",
+            self.last().path.join(name).display(),
+            open.display()
+        )))
+    }
+
+    fn follow(&mut self, link: &Handle) -> io::Result<()> {
+        let target = link.link_target()?;
+        if target.is_absolute() {
+            self.passed = vec![Passed::start("/")?];
+        }
+
+        self.take_next(&target);
+        Ok(())
+    }
+
+    /// `owner_of_next` is that of the entry which comes after the last directory, if there is one.
+    ///
+    /// Only this looks at the directories. Merely passing one makes no call to its file system, which may hang.
+    fn first_open_to_others(&self, owner_of_next: Option<u32>) -> io::Result<Option<&Path>> {
+        let found = self.passed.iter().map(|passed| passed.directory.metadata());
+        let found = found.collect::<io::Result<Vec<_>>>()?;
+        let owners_of_entries = found.iter().skip(1).map(MetadataExt::uid).chain(owner_of_next);
+
+        let mut steps = found.iter().zip(owners_of_entries);
+        let position =
+            steps.position(|(directory, owner)| is_replaceable(directory.uid(), directory.mode(), owner));
+        Ok(position.map(|position| self.passed[position].path.as_path()))
+    }
+}
+
+impl Passed {
+    fn start(path: &str) -> io::Result<Self> {
+        Ok(Self { directory: Handle::of_start(path)?, path: path.into() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::symlink;
+
+    use testkit::TempDir;
+
+    use super::*;
+
+    #[test]
+    fn only_root_can_replace_an_entry_of_its_own_directory_or_its_entry_of_a_sticky_one() {
+        assert!(!is_replaceable(0, 0o755, 101));
+        assert!(!is_replaceable(0, 0o1777, 0));
+
+        assert!(is_replaceable(101, 0o700, 0));
+        assert!(is_replaceable(0, 0o775, 0));
+        assert!(is_replaceable(0, 0o1777, 101));
+    }
+
+    #[test]
+    fn a_path_is_resolved_as_far_as_it_exists() {
+        let top = TempDir::new();
+        let top = top.canonicalize().unwrap();
+        fs::create_dir_all(top.join("disk/wiki")).unwrap();
+        symlink("../disk/wiki", top.join("disk/relative")).unwrap();
+        symlink(top.join("disk/relative"), top.join("absolute")).unwrap();
+        symlink("circle", top.join("circle")).unwrap();
+
+        assert_eq!(real_path(&top.join("absolute/new/file")).unwrap(), top.join("disk/wiki/new/file"));
+        assert_eq!(real_path(&top.join("absolute/..")).unwrap(), top.join("disk"));
+        assert_eq!(real_path(Path::new("/../.")).unwrap(), Path::new("/"));
+        assert!(real_path(&top.join("circle/file")).is_err());
+    }
+
+    mod as_root {
+        use std::os::unix::fs::chown;
+
+        use super::*;
+
+        #[test]
+        fn no_link_is_followed_below_a_directory_of_another_user() {
+            testkit::needs::root();
+            let top = TempDir::new();
+            let service = top.join("service");
+            fs::create_dir_all(service.join("of-root")).unwrap();
+            let links = [service.join("link"), service.join("of-root/link")];
+            links.iter().for_each(|link| symlink("/etc", link).unwrap());
+
+            assert_eq!(real_path(&links[1]).unwrap(), Path::new("/etc"));
+            assert_eq!(open_to_others(&service.join("new")).unwrap(), None);
+
+            chown(&service, Some(101), None).unwrap();
+            for link in &links {
+                assert!(real_path(link).unwrap_err().to_string().contains("root does not follow"));
+                assert!(Handle::directory(link).is_err());
+                assert!(Handle::create_directories(&link.join("new"), 0o700).is_err());
+            }
+            assert!(Handle::directory(&service.join("of-root")).is_ok());
+            assert_eq!(open_to_others(&service).unwrap(), None);
+            assert_eq!(open_to_others(&service.join("new")).unwrap(), Some(real_path(&service).unwrap()));
+        }
+    }
+}
