@@ -4,19 +4,23 @@
 //! interrupted finds the account unchanged, and goes on with the same id.
 
 use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use managed_service::{Service, Tool, sync_file_system};
+use nix::unistd::User;
 use serde::{Deserialize, Serialize};
 
 use super::LocalDisk;
+use super::foreign_ids::ForeignIds;
 use super::owned_files::{OwnedFiles, SpecialMode};
 use super::running_as;
 use crate::accounts::{Account, Change, Kind, Renumbering, Table};
 use crate::disk::Disk;
 use crate::requirements::Usage;
 use crate::settings::Settings;
+use crate::terminal::list;
 
 const NOTE: &str = "/var/lib/standby-runner/renumbering.json";
 const LARGEST_ACCOUNT_FILE: u64 = 16 << 20;
@@ -36,8 +40,9 @@ pub(super) struct Corrections {
     /// They run as an account whose id changes.
     pub(super) units: BTreeSet<String>,
     note: Note,
-    /// The copies of groups have those groups' ids, whatever this machine calls them.
-    state_dirs: Vec<PathBuf>,
+    foreign: ForeignIds,
+    /// The directories with foreign ids that the changes have come across.
+    left_alone: BTreeSet<PathBuf>,
 }
 
 impl Corrections {
@@ -59,15 +64,15 @@ impl Corrections {
             units.extend(running_as::units(renumbering)?);
         }
 
-        let state_dirs =
-            other_groups.iter().chain([settings]).map(|group| group.state_dir().clone()).collect();
-        Ok(Self { changes, units, note, state_dirs })
+        let groups: Vec<&Settings> = other_groups.iter().chain([settings]).collect();
+        let foreign = ForeignIds::of_this_machine(&groups);
+        Ok(Self { changes, units, note, foreign, left_alone: BTreeSet::new() })
     }
 
-    /// Returns a warning if a unit has not started again.
-    pub(super) fn apply(mut self) -> anyhow::Result<Option<String>> {
+    /// Returns what the operator should know.
+    pub(super) fn apply(mut self) -> anyhow::Result<Vec<String>> {
         if self.changes.is_empty() && self.note == Note::default() {
-            return Ok(None);
+            return Ok(Vec::new());
         }
 
         self.note.restore_modes()?;
@@ -80,7 +85,12 @@ impl Corrections {
             running_as::start(&self.note.stopped_units).err().map(|error| format!("Warning: {error:#}"));
         LocalDisk.remove(Path::new(NOTE))?;
         LocalDisk.sync(Path::new(NOTE))?;
-        Ok(warning)
+
+        let left_alone = list(
+            "The files in these have kept their owners, since they are a backup, a copy or a container's:",
+            self.left_alone.iter().map(|directory| directory.display()),
+        );
+        Ok(left_alone.into_iter().chain(warning).collect())
     }
 
     fn stop_units(&mut self) -> anyhow::Result<()> {
@@ -101,19 +111,32 @@ impl Corrections {
 
     fn make(&mut self, change: &Change) -> anyhow::Result<()> {
         if let Change::Renumber(renumbering) = change {
-            let files = OwnedFiles::new(renumbering.kind, renumbering.old, &self.state_dirs)?;
-            self.note.begun = Some(renumbering.clone());
-            self.note.modes = files.special_modes()?;
-            self.note.write()?;
-
-            files.give_to(renumbering.new)?;
-            self.note.restore_modes()?;
-            files.sync()?;
+            self.renumber_files(renumbering)?;
         }
 
         command(change).output()?;
         sync_file_system(Path::new("/etc"))
     }
+
+    fn renumber_files(&mut self, renumbering: &Renumbering) -> anyhow::Result<()> {
+        let files =
+            OwnedFiles::new(renumbering.kind, renumbering.old, home_of(&renumbering.name), &self.foreign)?;
+        let note = &mut self.note;
+        note.begun = Some(renumbering.clone());
+        note.write()?;
+
+        let left_alone = files.give_to(renumbering.new, &mut |mode| {
+            note.modes.push(mode);
+            note.write()
+        })?;
+        self.left_alone.extend(left_alone);
+        files.sync()
+    }
+}
+
+/// A person's group has the person's name, so this serves for both.
+fn home_of(name: &str) -> Option<PathBuf> {
+    safe_path::real_path(&User::from_name(name).ok()??.dir).ok()
 }
 
 impl Note {
@@ -179,7 +202,7 @@ fn check_other_groups(
 fn command(change: &Change) -> Tool {
     match change {
         Change::Renumber(Renumbering { kind: Kind::User, name, new, .. }) => {
-            Tool::new("usermod").with([&format!("--uid={new}"), "--", name])
+            usermod_without_home(name, *new).with([&format!("--uid={new}"), "--", name])
         }
         Change::Renumber(Renumbering { kind: Kind::Group, name, new, .. }) => {
             Tool::new("groupmod").with([&format!("--gid={new}"), "--", name])
@@ -196,6 +219,24 @@ fn command(change: &Change) -> Tool {
         Change::AddToGroup { user, group } => {
             Tool::new("usermod").with(["--append", &format!("--groups={group}"), "--", user])
         }
+    }
+}
+
+/// If the home is the user's own, `usermod` gives all files in it the new id, also those of a backup. So it finds an
+/// empty directory of root's there.
+fn usermod_without_home(name: &str, new_id: u32) -> Tool {
+    const COVER_AND_RUN: &str = r#"mount --no-mtab -t tmpfs none -- "$0" && exec usermod "$@""#;
+
+    let is_own = |user: &User| {
+        user.dir
+            .metadata()
+            .is_ok_and(|home| home.is_dir() && [user.uid.as_raw(), new_id].contains(&home.uid()))
+    };
+    match User::from_name(name).ok().flatten().filter(is_own) {
+        Some(user) => Tool::new("unshare")
+            .with(["--mount", "--propagation", "private", "sh", "-c", COVER_AND_RUN])
+            .with([user.dir.display().to_string()]),
+        None => Tool::new("usermod"),
     }
 }
 

@@ -56,7 +56,7 @@ impl Fitting for ThisMachine {
 
         // The files need their owners.
         let files = needed_files(wanted)?;
-        let mut remarks = Vec::from_iter(corrections(candidate, &files)?.apply()?);
+        let mut remarks = corrections(candidate, &files)?.apply()?;
 
         for offered in files {
             let path = offered.summary.path.display();

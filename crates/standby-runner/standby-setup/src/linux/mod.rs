@@ -5,6 +5,7 @@ mod compare;
 mod disk;
 mod etcd;
 mod fitting;
+mod foreign_ids;
 mod network;
 mod owned_files;
 mod running_as;
