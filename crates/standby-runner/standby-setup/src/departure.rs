@@ -7,7 +7,7 @@ use anyhow::{bail, ensure};
 use serde::{Deserialize, Serialize};
 use standby::status::{Row, Status, StoreMember};
 
-use crate::home::Role;
+use crate::phase::Role;
 
 /// What happens to the service on this machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,7 +7,8 @@ use anyhow::ensure;
 use standby::status::Activity;
 
 use crate::dismiss;
-use crate::home::{Home, NOTES, Role};
+use crate::home::Home;
+use crate::phase::{NOTES, Phase, Role};
 use crate::place;
 use crate::protocol::{Offer, Secrets};
 use crate::settings::Settings;
@@ -32,6 +33,19 @@ impl<'a> Earlier<'a> {
         StateDir::of(&self.home.host, &self.settings)
     }
 
+    /// Whether a command has begun to end this membership, so that the machine cannot simply go on.
+    fn is_interrupted(&self) -> anyhow::Result<bool> {
+        Ok(match self.home.phase()? {
+            Phase::Leaving(_) | Phase::Recovering => true,
+            Phase::Founding
+            | Phase::Switching(_)
+            | Phase::PutBack
+            | Phase::Restoring
+            | Phase::Member
+            | Phase::Witness => false,
+        })
+    }
+
     /// Whether this machine had this address, and another machine of the group has it now.
     pub(crate) fn has_lost_address(&self, ip: IpAddr, offer: &Offer) -> bool {
         ip == self.ip() && offer.alive.contains(&ip) && !place::has_address(&self.home.host, ip)
@@ -48,7 +62,7 @@ impl<'a> Earlier<'a> {
         let home = self.home;
         let name = &home.name;
         let ip = self.ip();
-        let own_role = home.role()?;
+        let own_role = home.phase()?.role();
 
         let gives_up_copy = role == Role::Witness && own_role != Role::Witness;
         ensure!(
@@ -59,7 +73,7 @@ impl<'a> Earlier<'a> {
         );
 
         let is_in_place = new.addresses() == self.settings.addresses();
-        let is_repeated = is_in_place && own_role == role && home.unfinished_command()?.is_none();
+        let is_repeated = is_in_place && own_role == role && !self.is_interrupted()?;
         let leaves_dead_seat = !is_in_place && offer.seated.contains(&ip) && !offer.alive.contains(&ip);
         ensure!(
             replaced.map_or(is_repeated, |replaced| replaced == ip || !leaves_dead_seat),
@@ -132,6 +146,6 @@ impl<'a> Earlier<'a> {
         let is_clone = new.addresses().ip() != self.ip() && offer.alive.contains(&self.ip());
         let is_readable = self.home.host.runner.copy_in(self.settings.state_dir()).is_ok();
 
-        Ok(is_readable && !is_clone && self.home.unfinished_command()?.is_none())
+        Ok(is_readable && !is_clone && !self.is_interrupted()?)
     }
 }

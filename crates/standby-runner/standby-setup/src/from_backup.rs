@@ -5,13 +5,14 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, bail};
 use serde::{Deserialize, Serialize};
 
 use crate::description::Description;
 use crate::fitting::{Candidate, Comparison};
-use crate::home::{API_TOKEN, Home, NOTES, RESTORING, Role, SECRET};
+use crate::home::{API_TOKEN, Home, SECRET};
 use crate::host::Host;
+use crate::phase::{Phase, RESTORING, Role, unfinished};
 use crate::probation::{self, Verdict};
 use crate::reachability::{self, Reachability};
 use crate::settings::{Addresses, Choices, Settings};
@@ -106,14 +107,17 @@ fn start_service(home: &Home, settings: &Settings, time_in_words: &str) -> anyho
 
 fn earlier_attempt(home: &Home) -> anyhow::Result<Option<Settings>> {
     let Some(earlier) = home.settings()? else { return Ok(None) };
-    home.check_nothing_is_unfinished()?;
-    ensure!(
-        home.has(RESTORING)?,
-        "this machine is in a group {} already: to go back in time here, run `standby-runner leave` first, which keeps \
-         the present data",
-        home.name
-    );
-    Ok(Some(earlier))
+
+    match home.phase()? {
+        Phase::Restoring => Ok(Some(earlier)),
+        Phase::Leaving(_) => Err(unfinished("leave")),
+        Phase::Recovering => Err(unfinished("recover")),
+        Phase::Founding | Phase::Switching(_) | Phase::PutBack | Phase::Member | Phase::Witness => bail!(
+            "this machine is in a group {} already: to go back in time here, run `standby-runner leave` first, which \
+             keeps the present data",
+            home.name
+        ),
+    }
 }
 
 /// Without the old secret, any listener at a runner's port may be that runner.
@@ -225,9 +229,7 @@ fn show_plan(
 
 fn create_group(home: &Home, settings: &Settings, backup: &Backup<'_>) -> anyhow::Result<()> {
     let _progress = spinner("restoring the files");
-    if !home.has(RESTORING)? {
-        home.delete(&NOTES)?;
-    }
+    home.delete_notes_except(RESTORING)?;
     home.write_json(RESTORING, &Attempt { restored: None })?;
 
     // An earlier attempt may have restored another time.

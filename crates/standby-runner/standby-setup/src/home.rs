@@ -1,14 +1,12 @@
 //! Where a group has its files on one machine.
 
 use std::any::Any;
-use std::collections::BTreeMap;
 use std::io;
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail, ensure};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 
 use crate::amended;
 use crate::disk::Disk;
@@ -23,43 +21,12 @@ pub(crate) const SECRET: &str = "secret";
 /// The inviting machine's, on a machine that has none of its own.
 pub(crate) const API_TOKEN: &str = "api-token";
 
-/// How this machine has come into the group.
-const ROLE: &str = "role.json";
-/// This machine's token, and who has used it.
-pub(crate) const INVITATION: &str = "invitation.json";
-/// On the founder: each machine that has joined so far, and whether it is a witness.
-pub(crate) const JOINED: &str = "joined.json";
-/// Exists from the first step of a switch to the last, so that it is completed after a crash.
-pub(crate) const SWITCHING: &str = "switching.json";
-/// On the founder: exists until the service has come up under the runner.
-pub(crate) const PROBATION: &str = "probation.json";
-/// On the founder: why the service has not, and how far it has been put back.
-pub(crate) const PUT_BACK: &str = "put-back.json";
-/// How far `leave` has come.
-pub(crate) const DEPARTURE: &str = "departure.json";
-/// Exists while `recover` replaces the store and the secrets, and has the address that it has chosen.
-pub(crate) const RECOVERY: &str = "recovery.json";
-/// Exists until `setup --from` has started the runner.
-pub(crate) const RESTORING: &str = "restoring.json";
-/// The notes of commands that are under way.
-pub(crate) const NOTES: [&str; 8] =
-    [INVITATION, JOINED, SWITCHING, PROBATION, PUT_BACK, DEPARTURE, RECOVERY, RESTORING];
+/// How this machine has come into the group. Only the installer's groups have it.
+pub(crate) const ROLE: &str = "role.json";
 
 /// A machine can be in a group and keep its backup too, so a backup's files have a directory of their own.
 const BACKUP_SUFFIX: &str = ".backup";
 pub(crate) const BACKUP_SETTINGS: &str = "settings.toml";
-
-/// What a machine is to its group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum Role {
-    /// It has run `setup`, and its service still runs as before.
-    Founder,
-    /// It keeps a copy, and can run the service.
-    Member,
-    /// It has only a member of the store.
-    Witness,
-}
 
 #[derive(Debug, thiserror::Error)]
 #[error(
@@ -133,35 +100,6 @@ impl Home {
 
     pub(crate) fn write_settings(&self, settings: &Settings) -> anyhow::Result<()> {
         self.disk().write(&self.settings_file(), settings.text(), 0o600)
-    }
-
-    pub(crate) fn role(&self) -> anyhow::Result<Role> {
-        self.read_json(ROLE)?.with_context(|| format!("this machine is not in the group {}", self.name))
-    }
-
-    pub(crate) fn set_role(&self, role: Role) -> anyhow::Result<()> {
-        self.write_json(ROLE, &role)
-    }
-
-    pub(crate) fn joined(&self) -> anyhow::Result<BTreeMap<IpAddr, bool>> {
-        Ok(self.read_json(JOINED)?.unwrap_or_default())
-    }
-
-    /// The command that was interrupted here, and has to be finished before the machine works again.
-    pub(crate) fn unfinished_command(&self) -> anyhow::Result<Option<&'static str>> {
-        if self.has(DEPARTURE)? {
-            return Ok(Some("leave"));
-        }
-        Ok(self.has(RECOVERY)?.then_some("recover"))
-    }
-
-    pub(crate) fn check_nothing_is_unfinished(&self) -> anyhow::Result<()> {
-        match self.unfinished_command()? {
-            Some(command) => {
-                bail!("`{command}` has not finished on this machine: run `standby-runner {command}` again")
-            }
-            None => Ok(()),
-        }
     }
 
     /// The directory of its secrets and notes.
@@ -254,16 +192,16 @@ impl Home {
         self.disk().write(&self.backup_directory().join(name), text, 0o600)
     }
 
-    /// A repeated `leave` needs the settings, the role and its own note, so those go last. If the last two are left
-    /// behind, the next `setup` or `join` replaces them.
-    pub(crate) fn remove(&self) -> anyhow::Result<()> {
+    /// The settings go last, and after them the files that are `needed` to repeat this. If those are left behind, the
+    /// next `setup` or `join` replaces them.
+    pub(crate) fn remove(&self, needed: &[&str]) -> anyhow::Result<()> {
         let disk = self.disk();
         if disk.exists(&self.local_store())? {
             disk.remove_durably(&self.local_store())?;
         }
 
         for name in disk.names(&self.directory())? {
-            if name != ROLE && name != DEPARTURE {
+            if !needed.iter().any(|needed| name == *needed) {
                 disk.remove(&self.directory().join(name))?;
             }
         }

@@ -6,8 +6,9 @@ use std::path::Path;
 use anyhow::{bail, ensure};
 
 use crate::description::Description;
-use crate::home::{Home, Role};
+use crate::home::Home;
 use crate::host::Host;
+use crate::phase::{Phase, Role, unfinished};
 use crate::settings::Settings;
 use crate::state_dir::StateDir;
 use crate::store::Member;
@@ -63,14 +64,23 @@ impl InstalledGroup {
     /// # Errors
     /// That step.
     pub fn check_is_complete(&self, store_responds: bool) -> anyhow::Result<()> {
-        self.home.check_nothing_is_unfinished()?;
+        let role = match self.home.phase()? {
+            Phase::Leaving(_) => return Err(unfinished("leave")),
+            Phase::Recovering => return Err(unfinished("recover")),
+            phase @ (Phase::Founding
+            | Phase::Switching(_)
+            | Phase::PutBack
+            | Phase::Restoring
+            | Phase::Member
+            | Phase::Witness) => phase.role(),
+        };
 
         if self.home.is_alone(&self.settings) {
             bail!("`setup` has not taken the service over: if it does not run now, run it again");
         }
 
         let has_copy = StateDir::of(&self.home.host, &self.settings).has_copy()?;
-        if store_responds && (self.home.role()? == Role::Founder || !has_copy) {
+        if store_responds && (role == Role::Founder || !has_copy) {
             bail!(AWAITS_MACHINES);
         }
         Ok(())

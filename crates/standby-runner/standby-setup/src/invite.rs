@@ -11,9 +11,10 @@ use anyhow::{Context, bail, ensure};
 use parking_lot::Mutex;
 use serde_json::{Value, to_value};
 
-use crate::home::{Home, INVITATION, JOINED, PROBATION, Role, SWITCHING};
+use crate::home::Home;
 use crate::host::{Desk, Host, MOMENT};
 use crate::inviter::Inviter;
+use crate::phase::{INVITATION, JOINED, Phase, Role, Switch, unfinished};
 use crate::protocol::{Offer, Request, Secrets, Stage, Step};
 use crate::settings::{Addresses, Settings};
 use crate::state_dir::StateDir;
@@ -33,12 +34,19 @@ const WAIT_FOR_STORE: Duration = Duration::from_secs(15);
 /// If this machine cannot let another in.
 pub fn print_token(host: &Host, name: &str) -> anyhow::Result<()> {
     let (home, settings) = Home::existing(host, name)?;
-    let role = home.role()?;
-    ensure!(
-        role != Role::Witness,
-        "a witness does not know what the service needs: run this on another machine"
-    );
-    home.check_nothing_is_unfinished()?;
+    let role = match home.phase()? {
+        phase if phase.role() == Role::Witness => {
+            bail!("a witness does not know what the service needs: run this on another machine")
+        }
+        Phase::Leaving(_) => return Err(unfinished("leave")),
+        Phase::Recovering => return Err(unfinished("recover")),
+        phase @ (Phase::Founding
+        | Phase::Switching(_)
+        | Phase::PutBack
+        | Phase::Restoring
+        | Phase::Member
+        | Phase::Witness) => phase.role(),
+    };
 
     let exists = host.retry_for(WAIT_FOR_STORE, || {
         let status = home.status();
@@ -68,7 +76,8 @@ pub(crate) fn new_token(home: &Home, settings: &Settings) -> anyhow::Result<Stri
     let host = &home.host;
     let addresses = settings.addresses();
     let token = Token::new(addresses.invitations(), host.clock.date());
-    let seats = if home.role()? == Role::Founder && !home.is_alone(settings) { MACHINES_TO_BEGIN } else { 1 };
+    let seats =
+        if home.phase()?.role() == Role::Founder && !home.is_alone(settings) { MACHINES_TO_BEGIN } else { 1 };
     home.write_json(INVITATION, &Invitation { token: token.clone(), seats, admitted: Vec::new() })?;
 
     // It may just be ending, because its last token has expired.
@@ -124,11 +133,24 @@ impl Invitations {
     /// Begins to respond in the background.
     pub(crate) fn open(host: &Host, name: &str) -> anyhow::Result<Arc<Self>> {
         let (home, settings) = Home::existing(host, name)?;
-        let stage = match home.role()? {
-            Role::Founder if home.is_alone(&settings) || are_enough(&home.joined()?) => Stage::Switching,
-            Role::Member if home.is_alone(&settings) && home.has(PROBATION)? => Stage::Switching,
-            Role::Founder => Stage::Waiting,
-            Role::Member | Role::Witness => Stage::Switched,
+        let is_alone = home.is_alone(&settings);
+        let stage = match home.phase()?.before_leaving() {
+            Phase::Founding
+            | Phase::Switching(Switch::CreateGroup | Switch::ReleaseService)
+            | Phase::PutBack => {
+                if is_alone || are_enough(&home.joined()?) {
+                    Stage::Switching
+                } else {
+                    Stage::Waiting
+                }
+            }
+            Phase::Switching(Switch::Probation | Switch::PutDataBack) if is_alone => Stage::Switching,
+            Phase::Switching(_)
+            | Phase::Restoring
+            | Phase::Member
+            | Phase::Witness
+            | Phase::Recovering
+            | Phase::Leaving(_) => Stage::Switched,
         };
         let invitations = Arc::new(Self {
             home,
@@ -144,7 +166,7 @@ impl Invitations {
     }
 
     pub(crate) fn is_needed(&self) -> anyhow::Result<bool> {
-        if self.home.has(SWITCHING)? {
+        if self.is_switching()? {
             return Ok(true);
         }
         let invitation: Option<Invitation> = self.home.read_json(INVITATION)?;
@@ -156,17 +178,20 @@ impl Invitations {
         if self.has_news.swap(false, Ordering::SeqCst) {
             self.switch_if_complete()?;
         }
-        if self.home.has(SWITCHING)? {
+        if self.is_switching()? {
             switch::try_to_finish(&self.home)?;
         }
         Ok(())
     }
 
     fn switch_if_complete(&self) -> anyhow::Result<()> {
-        let has_begun = self.home.has(SWITCHING)?;
-        if self.home.role()? != Role::Founder && !has_begun {
-            return Ok(());
-        }
+        let has_begun = match self.home.phase()? {
+            Phase::Switching(_) => true,
+            Phase::Founding | Phase::PutBack => false,
+            Phase::Restoring | Phase::Member | Phase::Witness | Phase::Recovering | Phase::Leaving(_) => {
+                return Ok(());
+            }
+        };
 
         let settings = self.settings()?;
         let mut present = self.home.joined()?;
@@ -180,6 +205,10 @@ impl Invitations {
         let reached = switch::run(&self.home, &settings)?;
         *self.stage.lock() = reached;
         Ok(())
+    }
+
+    fn is_switching(&self) -> anyhow::Result<bool> {
+        Ok(matches!(self.home.phase()?, Phase::Switching(_)))
     }
 
     fn invitation(&self) -> anyhow::Result<Invitation> {
@@ -229,7 +258,7 @@ impl Invitations {
             copies.iter().filter_map(|machine| machine.ip()).chain(seated.clone()).collect();
         let alive = known.into_iter().filter(|ip| self.responds(settings.addresses().at(*ip))).collect();
 
-        let top = match home.role()? {
+        let top = match home.phase()?.role() {
             Role::Founder => PathBuf::from("/"),
             Role::Member | Role::Witness => StateDir::of(&home.host, &settings).data(),
         };
@@ -238,7 +267,7 @@ impl Invitations {
     }
 
     fn note_joined(&self, machine: IpAddr, is_witness: bool) -> anyhow::Result<()> {
-        if self.home.role()? != Role::Founder {
+        if self.home.phase()?.role() != Role::Founder {
             return Ok(());
         }
 
@@ -288,7 +317,7 @@ impl Desk for Invitations {
             }
             Step::AdmitBackup => {
                 ensure!(
-                    self.home.role()? != Role::Founder,
+                    self.home.phase()?.role() != Role::Founder,
                     "the group has not taken the service over yet: let its machines join first, or set it up with --alone"
                 );
                 self.admit(&mut invitation, machine)?;

@@ -10,8 +10,9 @@ use standby::status::{Activity, Status};
 use crate::departure::{
     Departure, Outcome, Step, check_quorum_without, decide, is_copy_redundant, successors,
 };
-use crate::home::{DEPARTURE, Home, Role, SWITCHING, unless_damaged};
+use crate::home::{Home, ROLE, unless_damaged};
 use crate::host::Host;
+use crate::phase::{DEPARTURE, Phase, Switch};
 use crate::restore::Restore;
 use crate::settings::Settings;
 use crate::state_dir::StateDir;
@@ -121,13 +122,17 @@ impl Leaving<'_> {
             return Ok(interrupted);
         }
 
-        match unless_damaged(self.home.role())? {
-            // The switch may have stopped the service, but no runner has started it yet.
-            Some(Role::Founder) if self.home.has(SWITCHING)? => {
+        match self.home.phase_despite_damage()?.before_leaving() {
+            // The switch may have stopped the service, and its own directories have the data.
+            Phase::Switching(Switch::CreateGroup | Switch::ReleaseService) => {
                 Ok(Departure { next: Step::ReleaseService, ..self.new_departure(Outcome::Restored)? })
             }
-            Some(Role::Founder | Role::Witness) => self.new_departure(Outcome::Untouched),
-            Some(Role::Member) | None => self.new_departure(Outcome::Retired),
+            Phase::Founding | Phase::PutBack | Phase::Witness => self.new_departure(Outcome::Untouched),
+            Phase::Switching(Switch::Probation | Switch::AwaitCopies | Switch::PutDataBack)
+            | Phase::Restoring
+            | Phase::Member
+            | Phase::Recovering
+            | Phase::Leaving(_) => self.new_departure(Outcome::Retired),
         }
     }
 
@@ -211,7 +216,8 @@ impl Leaving<'_> {
 
     /// A switch that has begun must go on, since it may have stopped the service.
     fn check_no_switch(&self) -> anyhow::Result<()> {
-        if self.home.role()? == Role::Founder && self.home.has(SWITCHING)? {
+        let phase = self.home.phase()?.before_leaving();
+        if matches!(phase, Phase::Switching(Switch::CreateGroup | Switch::ReleaseService)) {
             self.home.start_invitations()?;
             bail!("the service is being moved under the runner: try again in a moment; {WAY_OUT}");
         }
@@ -221,7 +227,7 @@ impl Leaving<'_> {
     /// Returns the outcome, and the status from which it follows.
     fn find_outcome(&self) -> anyhow::Result<(Outcome, Status)> {
         let _progress = spinner("checking that the group can do without this machine");
-        let role = self.home.role()?;
+        let role = self.home.phase()?.role();
         let has_copy = self.state_dir().has_copy()?;
 
         self.host.retry_for(WAIT_FOR_GROUP, || {
@@ -315,7 +321,7 @@ impl Leaving<'_> {
                 dismiss::cancel(&self.home)?;
                 self.member().map_or(Ok(()), |member| member.remove())?;
                 self.state_dir().clear(&departure.redundant)?;
-                self.home.remove()
+                self.home.remove(&[ROLE, DEPARTURE])
             }
         }
     }

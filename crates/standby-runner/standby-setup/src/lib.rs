@@ -18,6 +18,7 @@
 //! | `survey`, `requirements`, `accounts`, `place`, `comparison` | what the service uses; whether a machine has that |
 //! | `container_files` | what a container has written outside its volumes |
 //! | `single_file`, `offered_files` | copies a file that cannot be mirrored; those that `join` copies |
+//! | `phase` | how far these commands have come on this machine |
 //! | `home`, `settings`, `amended`, `units` | a group's files on one machine |
 //! | `store`, `certificates` | its etcd |
 //! | `runner`, `installed` | what it asks of the runner's commands; what they ask of it |
@@ -50,6 +51,7 @@ mod join;
 mod leave;
 mod linux;
 mod offered_files;
+mod phase;
 mod place;
 mod plan;
 mod probation;

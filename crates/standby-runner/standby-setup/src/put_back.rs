@@ -10,7 +10,8 @@ use anyhow::{Context, ensure};
 use serde::{Deserialize, Serialize};
 use standby::Integrity;
 
-use crate::home::{Home, PROBATION, PUT_BACK, Role, SWITCHING};
+use crate::home::Home;
+use crate::phase::{PROBATION, PUT_BACK, Role, SWITCHING};
 use crate::restore::Restore;
 use crate::settings::Settings;
 use crate::state_dir::StateDir;
@@ -45,8 +46,8 @@ impl PutBack {
         Ok(Self { reason, next: Step::TakeLatestData, aside, trouble: None })
     }
 
-    pub(crate) fn noted(home: &Home) -> anyhow::Result<Option<Self>> {
-        home.read_json(PUT_BACK)
+    pub(crate) fn noted(home: &Home) -> anyhow::Result<Self> {
+        home.read_json(PUT_BACK)?.with_context(|| format!("{} is gone", home.file(PUT_BACK).display()))
     }
 
     /// Returns what to tell the operator. After an error, it has to be called again.

@@ -13,8 +13,9 @@ use standby::{Integrity, Position, Record};
 
 use crate::certificates::Authority;
 use crate::departure::{Departure, Step};
-use crate::home::{DEPARTURE, Home, INVITATION, JOINED, RECOVERY, Role, SECRET, SWITCHING, unless_damaged};
+use crate::home::{Home, SECRET, unless_damaged};
 use crate::host::{CopyState, Host};
+use crate::phase::{DEPARTURE, INVITATION, JOINED, Phase, RECOVERY, Role, SWITCHING, Switch};
 use crate::settings::Settings;
 use crate::state_dir::StateDir;
 use crate::store::{self, Member};
@@ -60,17 +61,33 @@ pub fn recover(host: &Host, name: &str, address: Option<IpAddr>) -> anyhow::Resu
     Ok(())
 }
 
+fn check_may_recover(home: &Home, phase: Phase) -> anyhow::Result<()> {
+    match phase {
+        Phase::Founding | Phase::Switching(Switch::CreateGroup | Switch::ReleaseService) | Phase::PutBack => {
+            bail!(
+                "the group has not taken the service over yet, so the service's own directories have its data: run \
+             `standby-runner leave --force`, and then `setup` again"
+            )
+        }
+        Phase::Leaving(begun_in) => {
+            check_may_recover(home, *begun_in)?;
+            let departure: Option<Departure> = home.read_json(DEPARTURE)?;
+            ensure!(
+                departure.is_none_or(|departure| departure.next == Step::StopRunner),
+                "this machine has begun to leave: finish that with `standby-runner leave`"
+            );
+            Ok(())
+        }
+        Phase::Switching(Switch::Probation | Switch::AwaitCopies | Switch::PutDataBack)
+        | Phase::Restoring
+        | Phase::Member
+        | Phase::Witness
+        | Phase::Recovering => Ok(()),
+    }
+}
+
 fn usable_copy(home: &Home, settings: &Settings) -> anyhow::Result<CopyState> {
-    ensure!(
-        unless_damaged(home.role())? != Some(Role::Founder),
-        "the group has not taken the service over yet, so the service's own directories have its data: run \
-         `standby-runner leave --force`, and then `setup` again"
-    );
-    let departure: Option<Departure> = home.read_json(DEPARTURE)?;
-    ensure!(
-        departure.is_none_or(|departure| departure.next == Step::StopRunner),
-        "this machine has begun to leave: finish that with `standby-runner leave`"
-    );
+    check_may_recover(home, home.phase_despite_damage()?)?;
 
     let copy = home.host.runner.copy_in(settings.state_dir())?;
     let has_files = StateDir::of(&home.host, settings).has_copy()?;
@@ -194,7 +211,7 @@ fn leave_old_group(home: &Home, old: &Settings, ip: IpAddr, others: &BTreeSet<Ip
     home.remove_unit(&home.runner_unit())?;
 
     // An earlier attempt may have replaced the certificates already.
-    if !home.has(RECOVERY)? {
+    if home.phase_despite_damage()?.before_leaving() != Phase::Recovering {
         dismiss::remember(home, old, others)?;
     }
     home.write_json(RECOVERY, &ip)?;

@@ -3,13 +3,14 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 use managed_service::Service;
 
 use crate::certificates::Authority;
-use crate::home::{Home, NOTES, PUT_BACK, Role, SECRET, SWITCHING};
+use crate::home::{Home, SECRET};
 use crate::host::Host;
 use crate::invite::{new_token, until_switched};
+use crate::phase::{NOTES, Phase, Role, Switch, unfinished};
 use crate::reachability::{self, Reachability};
 use crate::settings::{Addresses, Choices, Draft, Settings};
 use crate::state_dir::StateDir;
@@ -105,7 +106,7 @@ pub fn setup(host: &Host, options: &SetupOptions) -> anyhow::Result<()> {
 fn switch_alone(home: &Home, line: &str) -> anyhow::Result<()> {
     if let Err(failure) = until_switched(home) {
         // It would try again at the next boot.
-        if !home.has(SWITCHING)? {
+        if !matches!(home.phase()?, Phase::Switching(_)) {
             home.remove_unit(&home.invite_unit())?;
         }
         return Err(failure);
@@ -146,18 +147,19 @@ fn is_for(settings: &Settings, service: &Service) -> bool {
 /// The settings of a `setup` that was interrupted, or whose token has expired.
 fn earlier_attempt(home: &Home, service: &Service) -> anyhow::Result<Option<Settings>> {
     let Some(earlier) = home.settings()? else { return Ok(None) };
-    home.check_nothing_is_unfinished()?;
-    ensure!(
-        !home.has(PUT_BACK)?,
-        "the last attempt has put the plain service back: run `standby-runner leave --force` on each machine first"
-    );
 
-    ensure!(
-        home.role()? == Role::Founder && !home.has(SWITCHING)? && is_for(&earlier, service),
-        "this machine is in a group {} already: see `standby-runner status`, or choose another --id",
-        home.name
-    );
-    Ok(Some(earlier))
+    match home.phase()? {
+        Phase::Founding if is_for(&earlier, service) => Ok(Some(earlier)),
+        Phase::Leaving(_) => Err(unfinished("leave")),
+        Phase::Recovering => Err(unfinished("recover")),
+        Phase::Switching(Switch::PutDataBack | Switch::ReleaseService) | Phase::PutBack => bail!(
+            "the last attempt has put the plain service back: run `standby-runner leave --force` on each machine first"
+        ),
+        Phase::Founding | Phase::Switching(_) | Phase::Restoring | Phase::Member | Phase::Witness => bail!(
+            "this machine is in a group {} already: see `standby-runner status`, or choose another --id",
+            home.name
+        ),
+    }
 }
 
 fn choose_addresses(

@@ -6,9 +6,10 @@
 
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 
-use crate::home::{Home, PROBATION, Role, SWITCHING};
+use crate::home::Home;
+use crate::phase::{PROBATION, Phase, Role, SWITCHING, Switch};
 use crate::probation::{self, Verdict};
 use crate::protocol::Stage;
 use crate::put_back::PutBack;
@@ -19,27 +20,36 @@ const LONGEST_START_OF_RUNNER: Duration = Duration::from_secs(10);
 
 /// After an error, it has to be called again.
 pub(crate) fn run(home: &Home, settings: &Settings) -> anyhow::Result<Stage> {
-    if let Some(put_back) = PutBack::noted(home)? {
-        return put_back.carry_out(home, settings).map(failure);
+    match home.phase()? {
+        Phase::Founding | Phase::Switching(Switch::CreateGroup) => begin(home, settings),
+        Phase::Switching(Switch::Probation) => pass_probation(home, settings),
+        Phase::Switching(Switch::AwaitCopies) => home.start_runner().map(|()| Stage::Switched),
+        Phase::Switching(Switch::PutDataBack | Switch::ReleaseService) | Phase::PutBack => {
+            PutBack::noted(home)?.carry_out(home, settings).map(failure)
+        }
+        Phase::Restoring | Phase::Member | Phase::Witness | Phase::Recovering | Phase::Leaving(_) => {
+            bail!("this machine no longer has a service to move under the runner")
+        }
     }
+}
+
+fn begin(home: &Home, settings: &Settings) -> anyhow::Result<Stage> {
     home.write_json(SWITCHING, &true)?;
 
-    if home.role()? == Role::Founder {
-        if let Err(error) = create_group(home, settings)? {
-            give_up(home, settings)?;
-            let ip = settings.addresses().ip();
-            return Ok(failure(format!(
-                "the service still runs on {ip} alone, because {error:#}; correct that, and run this again"
-            )));
-        }
-        home.write_json(PROBATION, &true)?;
-        home.set_role(Role::Member)?;
+    if let Err(error) = create_group(home, settings)? {
+        give_up(home, settings)?;
+        let ip = settings.addresses().ip();
+        return Ok(failure(format!(
+            "the service still runs on {ip} alone, because {error:#}; correct that, and run this again"
+        )));
     }
 
-    if !home.has(PROBATION)? {
-        home.start_runner()?;
-        return Ok(Stage::Switched);
-    }
+    home.write_json(PROBATION, &true)?;
+    home.set_role(Role::Member)?;
+    pass_probation(home, settings)
+}
+
+fn pass_probation(home: &Home, settings: &Settings) -> anyhow::Result<Stage> {
     if let Verdict::Failed(reason) = start_on_probation(home, settings)? {
         tracing::error!("putting the plain service back, because {reason}");
         return PutBack::new(home, settings, reason)?.carry_out(home, settings).map(failure);

@@ -5,7 +5,8 @@ use std::path::Path;
 
 use super::lab::{Lab, MISHAPS};
 use super::world::{DATA, DIRECTORIES, ENABLED, GROUP, HOME, RUNNER, SETTINGS_FILE, STORE, World, content};
-use crate::home::{Home, INVITATION};
+use crate::home::Home;
+use crate::phase::INVITATION;
 use crate::requirements::walk;
 use crate::token::Invitation;
 
