@@ -16,6 +16,8 @@ import modules
 LAYERS = {
     # Tests of the whole tree, and of no crate: it depends on none, and none on it.
     "system-tests": 0,
+    # It depends on nothing, and the messages of any other crate may need it.
+    "terminal-text": -1,
     "common": 0,
     "http1": 0,
     "http-fetch": 0,

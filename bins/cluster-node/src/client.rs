@@ -8,6 +8,7 @@ use daemon::cli::{ApiRequest, call_running};
 use daemon::settings::{Loaded, Values, key};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
+use terminal_text::printable_lines;
 use zeroize::Zeroizing;
 
 use crate::api::access::Password;
@@ -74,7 +75,7 @@ pub fn encoded(text: &str) -> String {
 /// # Errors
 /// When the output cannot be written, unless its reader has only stopped reading.
 pub fn print(text: &str, to: &mut impl Write) -> anyhow::Result<()> {
-    match to.write_all(text.as_bytes()) {
+    match to.write_all(printable_lines(text).as_bytes()) {
         Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
             Err(Failure::running(format!("standard output: {error}")).into())
         }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::Context;
 use cluster::{Finding, Node, Verdict, probe};
 use daemon::Failure;
+use terminal_text::{printable, word};
 
 use crate::config::NodeConfig;
 use crate::members::Store;
@@ -18,7 +19,7 @@ use crate::members::Store;
 pub fn run(config: &NodeConfig, peer: &str, to: &mut impl Write) -> anyhow::Result<()> {
     let members = Store::read(&config.data_dir, &config.name)?.members(&config.members());
     let node = members.peers.iter().find(|node| *node.name == *peer).ok_or_else(|| {
-        Failure::usage(format!("no peer {peer} is configured: give --peer {peer}=tcp://HOST:9654"))
+        Failure::usage(format!("no peer {peer} is configured: give --peer {}=tcp://HOST:9654", word(peer)))
     })?;
     let runtime = threads::runtime(1)?;
     let within = config.tunables.cluster.connect_timeout;
@@ -28,7 +29,7 @@ pub fn run(config: &NodeConfig, peer: &str, to: &mut impl Write) -> anyhow::Resu
     let said = "writing to standard output";
     writeln!(to, "{} -> {} at {}", config.name, node.name, node.addr).context(said)?;
     for finding in &findings {
-        writeln!(to, "{}", line(config, node, finding)).context(said)?;
+        writeln!(to, "{}", printable(&line(config, node, finding))).context(said)?;
     }
     to.flush().context(said)?;
     if findings.iter().any(|finding| finding.verdict == Verdict::Ok) {

@@ -6,6 +6,7 @@ use daemon::settings::key;
 use daemon::{Failure, Start};
 use gone::lock::Id;
 use managed_service::Service;
+use terminal_text::printable;
 
 use crate::config::Config;
 use crate::{keygen, list, once, run, send, status, step_down};
@@ -49,7 +50,7 @@ fn print_status(start: &Start<Config>, to: &mut impl Write) -> anyhow::Result<()
     status::run(&start.config, id_of(start)?, values.switch(key!("json")), to)?;
 
     if let Some(warning) = Service::Command(values.texts(key!("command"))).hidden_call_warning() {
-        writeln!(std::io::stderr(), "warning: {warning}")?;
+        writeln!(std::io::stderr(), "warning: {}", printable(&warning))?;
     }
     Ok(())
 }

@@ -8,6 +8,7 @@ use futures_util::{StreamExt as _, stream};
 use gone::LockError;
 use gone::lock::Id;
 use serde_json::Value;
+use terminal_text::printable_lines;
 
 use crate::config::Config;
 use crate::job::{self, Job};
@@ -27,7 +28,7 @@ pub fn run(config: &Config, as_json: bool, to: &mut impl Write) -> anyhow::Resul
 
     let text =
         if as_json { format!("{}\n", jobs.iter().map(Job::json).collect::<Value>()) } else { table(&jobs) };
-    match to.write_all(text.as_bytes()) {
+    match to.write_all(printable_lines(&text).as_bytes()) {
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => {}
         written => written.context("writing to standard output")?,
     }

@@ -16,6 +16,7 @@ use gone::{Keeper, Options, keeper};
 use runner::health::HealthConfig;
 use runner::lease::check_expiry_conflict;
 use supervise::Io;
+use terminal_text::printable;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -57,7 +58,9 @@ pub fn run(start: &Start<Config>) -> anyhow::Result<()> {
         }
         Outcome::Ran(code) => Err(Failure::code(code, format!("the command exited with code {code}")).into()),
         // On stdout, so that a crontab line can discard it and still report errors.
-        Outcome::Elsewhere(who) => writeln!(std::io::stdout(), "{who}").context("writing to standard output"),
+        Outcome::Elsewhere(who) => {
+            writeln!(std::io::stdout(), "{}", printable(&who)).context("writing to standard output")
+        }
     }
 }
 

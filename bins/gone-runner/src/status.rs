@@ -5,6 +5,7 @@ use std::io::Write;
 use anyhow::Context;
 use gone::lease::rules::{Standing, View};
 use gone::lock::Id;
+use terminal_text::printable;
 
 use crate::config::Config;
 use crate::job::{self, Job};
@@ -16,18 +17,17 @@ use crate::job::{self, Job};
 pub fn run(config: &Config, id: &Id, as_json: bool, to: &mut impl Write) -> anyhow::Result<()> {
     let job = job::with_store(config, async { Job::read(config, id).await.map_err(job::unreadable) })?;
 
-    let text = match &job.last_run {
-        _ if as_json => format!("{}\n", job.json()),
-        Ok(Some(last_run)) => format!("{}last run: {last_run}\n", as_text(id, &job.lease)),
-        _ => as_text(id, &job.lease),
+    let lines = match &job.last_run {
+        _ if as_json => vec![job.json().to_string()],
+        Ok(Some(last_run)) => vec![as_text(id, &job.lease), format!("last run: {last_run}")],
+        _ => vec![as_text(id, &job.lease)],
     };
+    let text: String = lines.iter().map(|line| format!("{}\n", printable(line))).collect();
     to.write_all(text.as_bytes()).context("writing to standard output")?;
 
     if let Err(error) = job.last_run {
-        writeln!(
-            std::io::stderr(),
-            "warning: cannot read how the last run ended, in the lease {id}:exit: {error}"
-        )?;
+        let warning = format!("cannot read how the last run ended, in the lease {id}:exit: {error}");
+        writeln!(std::io::stderr(), "warning: {}", printable(&warning))?;
     }
     Ok(())
 }
@@ -36,16 +36,16 @@ fn as_text(id: &Id, view: &View) -> String {
     let seconds = view.remaining.as_secs_f64();
     match view.standing {
         Standing::Held => {
-            format!("{id}: held by {}, token {}, for {seconds:.1}s\n", view.address, view.token)
+            format!("{id}: held by {}, token {}, for {seconds:.1}s", view.address, view.token)
         }
         Standing::Foreign => {
-            format!("{id}: held by the go-one node {}, for {seconds:.1}s\n", view.address)
+            format!("{id}: held by the go-one node {}, for {seconds:.1}s", view.address)
         }
         Standing::Quarantine => format!(
-            "{id}: free, but not to be taken for {seconds:.1}s: the store does not know who held it before\n"
+            "{id}: free, but not to be taken for {seconds:.1}s: the store does not know who held it before"
         ),
-        Standing::Free => format!("{id}: free, last token {}\n", view.token),
-        Standing::Unknown => format!("{id}: free, never held\n"),
+        Standing::Free => format!("{id}: free, last token {}", view.token),
+        Standing::Unknown => format!("{id}: free, never held"),
     }
 }
 

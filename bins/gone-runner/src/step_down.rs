@@ -7,6 +7,7 @@ use anyhow::{Context, bail};
 use gone::lease::rules::{Standing, View};
 use gone::lock::Id;
 use gone::message::step_down::{StepDown, StepDownClient};
+use terminal_text::printable;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::config::Config;
@@ -23,7 +24,7 @@ const INTERVAL: Duration = Duration::from_millis(250);
 /// When the job has not moved.
 pub fn run(config: &Config, id: &Id, from: Option<&str>, to: &mut impl Write) -> anyhow::Result<()> {
     let report = job::with_store(config, move_job(config, id, from))?;
-    writeln!(to, "{report}").context("writing to standard output")
+    writeln!(to, "{}", printable(&report)).context("writing to standard output")
 }
 
 async fn move_job(config: &Config, id: &Id, from: Option<&str>) -> anyhow::Result<String> {

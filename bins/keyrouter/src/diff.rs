@@ -37,6 +37,7 @@ use common::ring::{Comparison, Router as _};
 use daemon::Failure;
 use jiff::Timestamp;
 use serde::Serialize;
+use terminal_text::printable_lines;
 
 use crate::key_file::KeyFile;
 use crate::lookup::{print, print_with};
@@ -95,7 +96,7 @@ pub fn run(
             }
             let report = Report::new(count, &services);
             let text = if json { serde_json::to_string(&report)? + "\n" } else { table::render(&report) };
-            Ok(out.write_all(text.as_bytes())?)
+            Ok(out.write_all(printable_lines(&text).as_bytes())?)
         }
         Keys::File(mut file) if json => {
             // The moves come first, because they are written as they are found.

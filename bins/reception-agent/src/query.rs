@@ -5,6 +5,7 @@ use std::io::Write;
 use anyhow::Context;
 use daemon::Failure;
 use reception::{Client, Error, Name, Scope, Tag};
+use terminal_text::printable;
 
 use crate::{output, tags, unknown_service};
 
@@ -34,7 +35,7 @@ pub fn run(client: &Client, query: &Query, as_json: bool, to: &mut impl Write) -
     let (text, notes) = answered.map_err(|error| describe_failure(query, &client.address(), error))?;
     for what in notes {
         // Notes go to stderr, so that stdout carries only the result.
-        let _ = writeln!(std::io::stderr(), "reception-agent: {what}");
+        let _ = writeln!(std::io::stderr(), "reception-agent: {}", printable(&what));
     }
     to.write_all(text.as_bytes()).and_then(|()| to.flush()).context("standard output")
 }
@@ -92,7 +93,7 @@ async fn answer(client: &Client, query: &Query, as_json: bool) -> Result<(String
     };
     let is_empty = lines.is_empty();
     let lines = if as_json { vec![json.to_string()] } else { lines };
-    Ok((lines.into_iter().map(|line| line + "\n").collect(), is_empty))
+    Ok((lines.into_iter().map(|line| format!("{}\n", printable(&line))).collect(), is_empty))
 }
 
 /// Advice for a store that cannot be reached.

@@ -12,6 +12,7 @@ use daemon::settings::{Source, key};
 use daemon::{Failure, Start};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use reception::{Client, Name, Scope};
+use terminal_text::printable;
 
 use crate::config::Config;
 use crate::last_good_list::HoldReason;
@@ -237,7 +238,7 @@ fn render(format: &Format, snapshot: &ServicesSnapshot) -> Result<String, String
 
 fn print_note(what: &str) {
     // Notes go to stderr, so that stdout carries only the result.
-    let _ = writeln!(io::stderr(), "reception-agent: {what}");
+    let _ = writeln!(io::stderr(), "reception-agent: {}", printable(what));
 }
 
 /// Runs `diff -u` on the current file and the new text.

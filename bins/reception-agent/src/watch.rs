@@ -7,6 +7,7 @@ use anyhow::Context;
 use daemon::lifecycle::Lifecycle;
 use daemon::{Failure, Start};
 use reception::{Name, Service, Snapshot, Tag, View, Watcher};
+use terminal_text::printable;
 use tokio::time::Instant;
 
 use crate::config::Config;
@@ -96,7 +97,7 @@ fn changed_lines(before: Option<&View<Snapshot>>, view: &View<Snapshot>) -> Vec<
 fn print_lines(lines: &[String]) -> io::Result<()> {
     let mut to = io::stdout().lock();
     for line in lines {
-        writeln!(to, "{line}")?;
+        writeln!(to, "{}", printable(line))?;
     }
     to.flush()
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use daemon::Failure;
+use terminal_text::{operand, word};
 use update_log::{RedisConnection, RedisOptions, StoppedLog};
 
 use crate::config::{Config, LogLocation};
@@ -24,7 +25,7 @@ pub(crate) async fn back_up(config: &Config, dir: &Path) -> anyhow::Result<()> {
         }
     };
     made.with_context(|| format!("no backup was made in {}", dir.display()))?;
-    Ok(writeln!(std::io::stdout(), "{} holds the log. Keep it with the data of a node.", dir.display())?)
+    Ok(writeln!(std::io::stdout(), "{} holds the log. Keep it with the data of a node.", word(dir))?)
 }
 
 pub(crate) async fn restore(config: &Config, dir: &Path) -> anyhow::Result<()> {
@@ -38,7 +39,7 @@ pub(crate) async fn restore(config: &Config, dir: &Path) -> anyhow::Result<()> {
     Ok(writeln!(
         std::io::stdout(),
         "The log is a copy of {} now. Start the proxies. If this was a backup, keep the other nodes stopped until they are cloned.",
-        dir.display()
+        word(dir)
     )?)
 }
 
@@ -56,9 +57,10 @@ pub(crate) async fn check_nothing_is_left_behind(
     let has_pairs = !dictionary::nodes_with_tables(&log).is_empty();
     log.close().await?;
     let advice = format!(
-        "{0} has translations that the new log in Redis lacks: run `spawn-proxy restore {0}` with these settings, or \
+        "{} has translations that the new log in Redis lacks: run `spawn-proxy restore {}` with these settings, or \
          move that directory away if it is outdated",
-        dir.display()
+        dir.display(),
+        operand(&dir)
     );
     ensure!(!has_pairs, Failure::configuration(advice));
     Ok(())

@@ -7,6 +7,7 @@ use daemon::Failure;
 use daemon::cli::{ask_running, unit_status};
 use daemon::settings::{Loaded, key};
 use serde_json::Value;
+use terminal_text::printable;
 
 /// The exit code for a service that is not running, as in `systemctl status`.
 const NOT_RUNNING: u8 = 3;
@@ -28,7 +29,7 @@ pub(crate) fn print(loaded: &Loaded, out: &mut impl Write) -> anyhow::Result<()>
     let status = status?;
     let rows = parts.iter().map(|part| ["kind", "name", "state", "detail"].map(|key| text(&part[key])));
     let rows: Vec<_> = [["PART", "ADDRESS", "STATE", ""]].into_iter().chain(rows).collect();
-    writeln!(out, "{}\n{}", daemon::columns(&rows), text(&status["advice"]))?;
+    writeln!(out, "{}\n{}", daemon::columns(&rows), printable(text(&status["advice"])))?;
     ensure!(status["can_lose_a_machine"] == true, Failure::silent(1));
     Ok(())
 }

@@ -2,6 +2,7 @@
 //! accepted by the owner. No I/O.
 
 use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::fmt;
 use std::path::{Component, Path, PathBuf};
 use std::str::FromStr;
@@ -24,6 +25,16 @@ pub(crate) enum Subject {
     Port(u16),
     UdpPort(u16),
     Unit(String),
+}
+
+impl Subject {
+    /// What a command takes for it, before quoting. Unlike its text, this has the exact bytes of a path.
+    pub(crate) fn argument(&self) -> OsString {
+        match self {
+            Self::Path(path) => path.into(),
+            other => other.to_string().into(),
+        }
+    }
 }
 
 impl FromStr for Subject {
@@ -128,12 +139,6 @@ impl Coverage<'_> {
         };
         file.ancestors().skip(1).take_while(can_be_added).last().map(Path::to_owned)
     }
-}
-
-/// A path or a name as one word of a command line.
-pub(crate) fn word(text: impl fmt::Display) -> String {
-    let text = text.to_string();
-    shlex::try_quote(&text).map_or_else(|_| text.clone(), String::from)
 }
 
 pub(crate) fn without_dots(path: &Path) -> PathBuf {

@@ -9,6 +9,8 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Component, Path, PathBuf};
 
+use terminal_text::word;
+
 use crate::copy::real_path;
 
 /// Only root can enter it, since the directories above the service's own may be what kept other users out.
@@ -169,7 +171,7 @@ impl Layout {
             return Some(format!(
                 "the group does not have {0}: remove it from `directories`, restart the runner, and add it with \
                  `standby-runner protect --dir {0}`",
-                missing.name().display()
+                word(missing.name())
             ));
         }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
-use super::check::{self, FILE};
+use super::check::FILE;
 use super::command;
 
 /// The variable with the file's path.
@@ -67,7 +67,7 @@ fn with_path(words: &[String], path: &Path) -> Vec<String> {
         return words.to_vec();
     }
     let replace = |word: &String| {
-        let path = if word.contains(' ') { check::word(path) } else { path.display().to_string() };
+        let path = if word.contains(' ') { terminal_text::word(path) } else { path.display().to_string() };
         let mut text = word.clone();
         for (at, _) in word.rmatch_indices(FILE) {
             let (before, after) = (word[..at].chars().next_back(), word[at + FILE.len()..].chars().next());

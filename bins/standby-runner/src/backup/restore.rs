@@ -9,6 +9,7 @@ use daemon::settings::{Problems, Values, key};
 use daemon::{Failure, Start};
 use standby_backup::{Archive, Clock, State, Timeline, Wanted};
 use standby_setup::spinner;
+use terminal_text::word;
 
 use crate::copy::real_path;
 
@@ -108,11 +109,11 @@ fn restore(backup: &Path, target: &Path, values: &Values) -> anyhow::Result<()> 
     chosen.archive.restore_as(&chosen.state, target, &chosen.clock)?;
     drop(progress);
 
-    let name = chosen.state.copy().name();
+    let name = word(chosen.state.copy().name());
     Ok(writeln!(
         io::stdout(),
         "{} has the files of {name} as they were at {}.",
-        target.display(),
+        word(target),
         chosen.time_in_words()
     )?)
 }
@@ -142,8 +143,8 @@ fn table(timeline: &Timeline, backup: &Path, clock: &Clock) -> String {
     format!(
         "{} has the files of {} at these times, in the zone {}:\n\n{}\nThe newest is {} old. To get one, run \
          `standby-runner restore --at TIME --into DIR`.\n",
-        backup.display(),
-        newest.copy().name(),
+        word(backup),
+        word(newest.copy().name()),
         clock.zone(),
         timeline.seconds().map(row).collect::<String>(),
         age_in_words(clock.age(newest.mark().time)),

@@ -10,6 +10,7 @@ use anyhow::Context;
 use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use standby::Record;
+use terminal_text::printable;
 
 use crate::config::Config;
 use crate::peer::{Keys, Peer, Purpose, Stream, within};
@@ -18,8 +19,9 @@ use crate::store::{COMMAND_TIMEOUT, Store};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Prints one line, with its control characters escaped.
 pub(super) fn say(line: impl Display) -> anyhow::Result<()> {
-    Ok(writeln!(io::stdout(), "{line}")?)
+    Ok(writeln!(io::stdout(), "{}", printable(&line.to_string()))?)
 }
 
 pub(super) fn is_loopback(host: &str) -> bool {

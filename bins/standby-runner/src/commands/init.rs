@@ -10,6 +10,7 @@ use managed_service::{Options, Plan};
 use mirror::{LiveCopy, Tree};
 use standby::{Id, Position, Record};
 use standby_backup::Archive;
+use terminal_text::word;
 
 use super::group::say;
 use crate::backup::restore::Chosen;
@@ -72,21 +73,25 @@ pub(crate) async fn run(config: &Config, values: &Values) -> anyhow::Result<()> 
     if record.min_copies == 1 {
         say(super::record::RISK_OF_ONE_COPY)?;
     }
-    let settings = values.file().map(|file| format!("--config {file}")).unwrap_or(format!(
-        "--id {id} --lock {lock} --state-dir {} --secret-file FILE \\\n      \
-         --advertise HOST:7160 --mount DIR --port PUBLIC=SERVICE -- COMMAND",
-        dir.display()
-    ));
+
     let content = if from.is_some() || !init.directories.is_empty() { "" } else { ", without files" };
-    let instance =
-        values.file().and_then(|file| file.strip_prefix("/etc/standby-runner/")?.strip_suffix(".toml"));
-    let start = match instance {
-        Some(name) => format!("systemctl enable --now standby-runner@{name}"),
-        None => format!("standby-runner run {settings}"),
+    say(format!("Created the group '{id}'{content}. Now run this on each machine, this one included:"))?;
+    say("")?;
+
+    let Some(file) = values.file() else {
+        say(format!(
+            "  standby-runner run --id {} --lock {} --state-dir {} --secret-file FILE \\",
+            word(id.as_str()),
+            word(&lock),
+            word(dir)
+        ))?;
+        return say("      --advertise HOST:7160 --mount DIR --port PUBLIC=SERVICE -- COMMAND");
     };
-    say(format!(
-        "Created the group '{id}'{content}. Now run this on each machine, this one included:\n\n  {start}"
-    ))
+    let instance = file.strip_prefix("/etc/standby-runner/").and_then(|name| name.strip_suffix(".toml"));
+    say(match instance {
+        Some(name) => format!("  systemctl enable --now standby-runner@{}", word(name)),
+        None => format!("  standby-runner run --config {}", word(file)),
+    })
 }
 
 fn check_sources(

@@ -12,6 +12,7 @@ use daemon::Failure;
 use daemon::settings::{Key, Values, key};
 use standby::{Amendments, OWN_HOST, Record};
 use standby_setup::{HumanBytes, spinner};
+use terminal_text::{operand, word};
 use tokio::time::{Instant, sleep};
 
 use super::group::{Group, Survey, call_machine, say};
@@ -155,9 +156,10 @@ impl Plan {
                 ensure!(
                     written.contains(&path),
                     "the service has written to {} on {standby}, and not on the primary, so the primary's \
-                     version would hide that data: run `standby-runner switchover --to {standby}` first, or \
+                     version would hide that data: run `standby-runner switchover --to {}` first, or \
                      delete it on that machine if it is outdated",
-                    path.display()
+                    word(&path),
+                    word(standby)
                 );
                 left_behind.push((standby.clone(), path));
             }
@@ -240,7 +242,10 @@ async fn take_back(group: &mut Group, unwanted: &Amendments) -> anyhow::Result<(
 
 fn say_about_dropped_units(dropped: &Amendments) -> anyhow::Result<()> {
     dropped.units.iter().try_for_each(|unit| {
-        say(format!("{unit} keeps the runner's drop-in on each machine. `systemctl cat {unit}` shows how to remove that."))
+        say(format!(
+            "{unit} keeps the runner's drop-in on each machine. `systemctl cat {}` shows how to remove that.",
+            operand(unit)
+        ))
     })
 }
 
@@ -309,7 +314,8 @@ async fn say_what_is_left(config: &Config, group: &mut Group) -> anyhow::Result<
         match checks::advice(&checks, is_alone) {
             Ok(sentence) => return say(sentence),
             Err(sentence) if Instant::now() >= end => {
-                return say(format!("That is recorded, and `status` says:\n{sentence}"));
+                say("That is recorded, and `status` says:")?;
+                return say(sentence);
             }
             Err(_) => sleep(LOOK_EVERY).await,
         }

@@ -1,6 +1,6 @@
 //! `status`: a row for each machine, the checks that fail, and one sentence on what to do.
 
-use std::io::IsTerminal;
+use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
 use anyhow::anyhow;
@@ -50,21 +50,28 @@ pub(crate) async fn run(
         return watch(config, installed, as_json).await;
     }
 
-    let (text, verdict) = look(config, installed, as_json).await;
-    text.map_or(Ok(()), say)?;
+    let (lines, verdict) = look(config, installed, as_json).await;
+    lines.iter().try_for_each(say)?;
     verdict
 }
 
 /// On a terminal each new state replaces the last. Elsewhere it follows it.
 async fn watch(config: &Config, installed: Option<&InstalledGroup>, as_json: bool) -> anyhow::Result<()> {
-    let start = if std::io::stdout().is_terminal() && !as_json { CLEAR_SCREEN } else { "" };
-    let mut shown = String::new();
+    let start = if io::stdout().is_terminal() && !as_json { CLEAR_SCREEN } else { "" };
+    let mut shown = Vec::new();
     loop {
-        let (text, verdict) = look(config, installed, as_json).await;
-        let text = text.or(verdict.err().map(|error| format!("{error:#}"))).unwrap_or_default();
-        if text != shown {
-            say(format!("{start}{text}{}", if as_json { "" } else { "\n" }))?;
-            shown = text;
+        let (mut lines, verdict) = look(config, installed, as_json).await;
+        if lines.is_empty() {
+            lines.extend(verdict.err().map(|error| format!("{error:#}")));
+        }
+        if !as_json {
+            lines.push(String::new());
+        }
+
+        if lines != shown {
+            write!(io::stdout(), "{start}")?;
+            lines.iter().try_for_each(say)?;
+            shown = lines;
         }
         tokio::time::sleep(WATCH_INTERVAL).await;
     }
@@ -87,12 +94,12 @@ pub(crate) fn with_way_out(error: anyhow::Error, installed: Option<&InstalledGro
     }
 }
 
-/// What to print, and how to exit.
+/// The lines to print, and how to exit.
 async fn look(
     config: &Config,
     installed: Option<&InstalledGroup>,
     as_json: bool,
-) -> (Option<String>, anyhow::Result<()>) {
+) -> (Vec<String>, anyhow::Result<()>) {
     let id = config.id.as_str();
     let store = config.lock.address();
     let to_json = |status: &Status| serde_json::to_string(status).expect("a status has no map");
@@ -103,7 +110,7 @@ async fn look(
             let exists = error.is::<NoGroup>().then_some(false);
             let error = with_way_out(error, installed);
             let status = Status { exists, ..Status::unknown(id, &store, format!("{error:#}")) };
-            return (as_json.then(|| to_json(&status)), Err(error));
+            return (Vec::from_iter(as_json.then(|| to_json(&status))), Err(error));
         }
     };
 
@@ -127,43 +134,45 @@ async fn look(
         checks,
     };
 
-    let text = if as_json {
-        to_json(&status)
+    let lines = if as_json {
+        vec![to_json(&status)]
     } else {
         let has_own_store = installed.is_some_and(InstalledGroup::has_own_store);
-        let way_back = way_back_into_store(&status).filter(|_| has_own_store).unwrap_or_default();
-        let of_store =
-            if status.is_alone { String::new() } else { format!("{}{way_back}\n", members.summary()) };
 
-        format!(
-            "{id} in {store}: epoch {epoch}, min-copies {min_copies}\n\n{}\n{}{}{of_store}{}",
-            table(&status.machines, &survey),
-            table_of_backups(&status.backups),
-            further_failures(&status),
-            status.advice
-        )
+        let mut lines =
+            vec![format!("{id} in {store}: epoch {epoch}, min-copies {min_copies}"), String::new()];
+        lines.extend(table(&status.machines, &survey));
+        lines.push(String::new());
+        lines.extend(table_of_backups(&status.backups));
+        lines.extend(further_failures(&status));
+        if !status.is_alone {
+            lines.push(members.summary());
+            lines.extend(way_back_into_store(&status).filter(|_| has_own_store));
+        }
+        lines.push(status.advice.clone());
+        lines
     };
-    (Some(text), if status.can_lose_machine { Ok(()) } else { Err(daemon::Failure::silent(1).into()) })
+    (lines, if status.can_lose_machine { Ok(()) } else { Err(daemon::Failure::silent(1).into()) })
 }
 
 /// The first failure is the advice, which comes last.
-fn further_failures(status: &Status) -> String {
+fn further_failures(status: &Status) -> Vec<String> {
     let failed = status.checks.iter().filter(|check| check.result == Outcome::Failed);
-    let findings = failed
-        .flat_map(|check| check.findings.iter().map(|finding| format!("  {}: {finding}\n", check.code)));
+    let findings =
+        failed.flat_map(|check| check.findings.iter().map(|finding| format!("  {}: {finding}", check.code)));
 
-    let lines: String = findings.skip(1).collect();
-    if lines.is_empty() {
-        lines
-    } else {
-        format!("Besides the problem in the last line, these checks fail:\n{lines}\n")
+    let mut lines: Vec<String> = findings.skip(1).collect();
+    if !lines.is_empty() {
+        lines.insert(0, "Besides the problem in the last line, these checks fail:".to_owned());
+        lines.push(String::new());
     }
+    lines
 }
 
 fn way_back_into_store(status: &Status) -> Option<String> {
     let ip = status.store_members.as_ref()?.iter().find(|member| !member.is_healthy)?.ip()?;
     Some(format!(
-        "\nIf {ip} has a new address or a damaged store, run `standby-runner join TOKEN --replace {ip}` there; \
+        "If {ip} has a new address or a damaged store, run `standby-runner join TOKEN --replace {ip}` there; \
          `standby-runner token` on another machine prints the token."
     ))
 }
@@ -203,48 +212,49 @@ fn row(survey: &Survey, address: &str, answer: &Answer<Details>) -> Row {
 }
 
 /// A warning that is also a finding stands with its check.
-fn table(rows: &[Row], survey: &Survey) -> String {
+fn table(rows: &[Row], survey: &Survey) -> Vec<String> {
     let is_finding = |warning: &String| {
         survey.answering().flat_map(Details::findings).any(|finding| finding.text == *warning)
     };
     let width = rows.iter().map(|row| row.address.len()).fold(7, usize::max);
     let line = |[machine, role, in_sync, lag, copy]: [&str; 5]| {
-        format!("{machine:width$}  {role:11}  {in_sync:7}  {lag:5}  {copy}\n")
+        format!("{machine:width$}  {role:11}  {in_sync:7}  {lag:5}  {copy}")
     };
-    let mut text = line(["MACHINE", "ROLE", "IN SYNC", "LAG", "COPY"]);
+    let mut lines = vec![line(["MACHINE", "ROLE", "IN SYNC", "LAG", "COPY"])];
     for row in rows {
         let lag = row.lag.map_or("-".to_owned(), |lag| lag.to_string());
-        text += &line([
+        lines.push(line([
             &row.address,
             row.role.name(),
             if row.in_sync { "yes" } else { "no" },
             &lag,
             &state_of_copy(row),
-        ]);
-        text.extend(row.problems.iter().map(|problem| format!("  {problem}\n")));
+        ]));
+        lines.extend(row.problems.iter().map(|problem| format!("  {problem}")));
         let warnings = row.warnings.iter().filter(|warning| !is_finding(warning));
-        text.extend(warnings.map(|warning| format!("  warning: {warning}\n")));
-        text.extend(row.obstacle.iter().map(|why| format!("  the service could not start, because {why}\n")));
+        lines.extend(warnings.map(|warning| format!("  warning: {warning}")));
+        lines.extend(row.obstacle.iter().map(|why| format!("  the service could not start, because {why}")));
     }
-    text
+    lines
 }
 
-fn table_of_backups(backups: &[Backup]) -> String {
+fn table_of_backups(backups: &[Backup]) -> Vec<String> {
     if backups.is_empty() {
-        return String::new();
+        return Vec::new();
     }
 
     let width = backups.iter().map(|backup| backup.name.len()).fold(6, usize::max);
-    let mut text = format!("{:width$}  AGE\n", "BACKUP");
+    let mut lines = vec![format!("{:width$}  AGE", "BACKUP")];
     for backup in backups {
-        text += &format!(
-            "{:width$}  {}\n",
+        lines.push(format!(
+            "{:width$}  {}",
             backup.name,
             backup.age_seconds.map_or("no copy yet".to_owned(), age_in_words)
-        );
-        text.extend(backup.problem.iter().map(|problem| format!("  {problem}\n")));
+        ));
+        lines.extend(backup.problem.iter().map(|problem| format!("  {problem}")));
     }
-    text + "\n"
+    lines.push(String::new());
+    lines
 }
 
 fn state_of_copy(row: &Row) -> String {

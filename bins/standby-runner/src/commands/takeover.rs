@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use terminal_text::{operand, word};
+
 use super::group::{Survey, share_host};
 use crate::protocol::Details;
 
@@ -66,7 +68,7 @@ fn other_user_of_unit(primary: &Details, standby: &Details) -> Option<String> {
     let owners = &primary.service.as_ref()?.users;
     standby.service.as_ref()?.users.iter().find_map(|(name, id)| {
         let owner = owners.get(name).filter(|owner| *owner != id)?;
-        Some(format!("the user {name} has the id {id} there, and {owner} on the primary: run `usermod -u {owner} {name}` there"))
+        Some(format!("the user {name} has the id {id} there, and {owner} on the primary: run `usermod -u {owner} {}` there", operand(name)))
     })
 }
 
@@ -75,14 +77,14 @@ fn other_owner(primary: &Details, standby: &Details) -> Option<String> {
     primary.service.as_ref()?.owners.iter().find_map(|(id, name)| {
         let differs = names_there.get(id)? != name;
         let name = name.as_ref().filter(|_| differs)?;
-        Some(format!("the service's files belong to {name} with the id {id}, which is not {name} there: run `usermod -u {id} {name}` there"))
+        Some(format!("the service's files belong to {name} with the id {id}, which is not {name} there: run `usermod -u {id} {}` there", operand(name)))
     })
 }
 
 /// An older version of a program may damage the files that a newer one has written.
 fn other_image(primary: &Details, standby: &Details) -> Option<String> {
     let names = differing_images(&primary.service.as_ref()?.images, &standby.service.as_ref()?.images)?;
-    let host = standby.address.rsplit_once(':')?.0.trim_matches(['[', ']']);
+    let host = operand(standby.address.rsplit_once(':')?.0.trim_matches(['[', ']']));
     Some(format!(
         "it has other images than the primary: run `docker save {names} | ssh {host} docker load` on the primary, or \
          pull the same on both"
@@ -96,7 +98,7 @@ fn differing_images(
 ) -> Option<String> {
     let differing =
         of_primary.iter().filter(|(name, wanted)| of_standby.get(*name).is_some_and(|own| own != *wanted));
-    let names: Vec<&str> = differing.map(|(name, _)| name.as_str()).collect();
+    let names: Vec<String> = differing.map(|(name, _)| word(name)).collect();
     (!names.is_empty()).then(|| names.join(" "))
 }
 

@@ -9,11 +9,11 @@ use anyhow::{Context, bail, ensure};
 use managed_service::{OpenFiles, Options, Plan, Service, places, sockets};
 use standby::{Amendments, OWN_HOST};
 use standby_setup::{HumanBytes, SingleFile};
+use terminal_text::{operand, word};
 
 use super::host::mount_point;
 use super::host::processes::MOST_DESCRIPTORS;
 use super::state::node::Node;
-use crate::coverage::word;
 use crate::layout::{self, Directory};
 use crate::port::Port;
 use crate::protocol::Examination;
@@ -64,7 +64,7 @@ fn resolve(node: &Node, wanted: &Amendments) -> anyhow::Result<Amendments> {
 
 fn real_directory(given: &Path) -> anyhow::Result<PathBuf> {
     let real = given.canonicalize().with_context(|| format!("cannot use {}", given.display()))?;
-    let name = word(real.display());
+    let name = word(&real);
 
     ensure!(real.is_dir(), "{name} is a file: name its directory, or copy it with --file");
     ensure!(
@@ -76,7 +76,7 @@ fn real_directory(given: &Path) -> anyhow::Result<PathBuf> {
 }
 
 fn check_file(node: &Node, file: &Path) -> anyhow::Result<()> {
-    let name = word(file.display());
+    let name = word(file);
     ensure!(!node.layout().contains(file), "{name} is mirrored already");
     ensure!(!places::belongs_to_machine(file), "{name} describes the machine, so each needs its own");
     ensure!(file.is_symlink() || !file.is_dir(), "{name} is a directory: use --dir");
@@ -188,11 +188,12 @@ fn check_data_follows(node: &Node, unit: &str) -> anyhow::Result<()> {
     let directories: BTreeSet<PathBuf> =
         left_behind.filter_map(|file| coverage.directory_for(&file)).collect();
     let flags: Vec<String> =
-        directories.iter().map(|directory| format!("--dir {}", word(directory.display()))).collect();
+        directories.iter().map(|directory| format!("--dir {}", word(directory))).collect();
     ensure!(
         flags.is_empty(),
-        "{unit} has data that would not follow it: run `systemctl stop {unit}` there, then `standby-runner protect {}`, \
+        "{unit} has data that would not follow it: run `systemctl stop {}` there, then `standby-runner protect {}`, \
          and then this again",
+        operand(unit),
         flags.join(" ")
     );
     Ok(())

@@ -4,6 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use terminal_text::operand;
 use zmq_link::{KeyError, LinkError};
 
 /// Why a node could not start, listen or be reconfigured.
@@ -97,7 +98,7 @@ pub enum KeyringError {
         source: io::Error,
     },
     /// Other users can read or change the file.
-    #[error("the secret file {0} can be read or changed by others (mode {mode:04o}): run  chmod 600 {0}", path.display())]
+    #[error("the secret file {0} can be read or changed by others (mode {mode:04o}): run  chmod 600 {1}", path.display(), operand(path))]
     Exposed {
         /// The file.
         path: PathBuf,

@@ -1,6 +1,6 @@
 //! Tables for terminals.
 
-use crate::printable::printable;
+use terminal_text::printable;
 
 /// A cell that is wider than this sticks out of its column, so that it does not push the other rows apart.
 const WIDEST_COLUMN: usize = 200;

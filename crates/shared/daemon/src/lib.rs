@@ -28,7 +28,6 @@ pub mod http;
 pub mod lifecycle;
 pub mod log;
 pub mod metrics;
-mod printable;
 pub mod private;
 pub mod readiness;
 pub mod settings;

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 
+use terminal_text::{printable, printable_log_line};
 use tracing::field::Field;
 use tracing::{Dispatch, Metadata};
 use tracing_subscriber::field::MakeExt;
@@ -13,7 +14,6 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, fmt, reload};
 
-use crate::printable::{printable, printable_line};
 use crate::settings::{Values, key};
 
 /// Changes the level of the running log.
@@ -188,7 +188,7 @@ impl Writer {
 /// The subscriber writes each event in a single call.
 impl Write for Writer {
     fn write(&mut self, line: &[u8]) -> std::io::Result<usize> {
-        if self.lines.try_send(Message::Line(printable_line(line).into_owned())).is_err() {
+        if self.lines.try_send(Message::Line(printable_log_line(line).into_owned())).is_err() {
             self.dropped.fetch_add(1, Ordering::Relaxed);
         }
         Ok(line.len())

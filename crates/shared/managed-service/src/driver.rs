@@ -12,6 +12,7 @@ use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use serde::{Deserialize, Serialize};
 use signal_hook::consts::{SIGHUP, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGWINCH};
 use signal_hook::iterator::Signals;
+use terminal_text::printable;
 
 use crate::compose::{Deployment, RunningProject};
 use crate::manager::{Manager, Progress};
@@ -174,7 +175,7 @@ fn catch_signals() -> anyhow::Result<Receiver<i32>> {
 fn report_end(reason: String) {
     let is_pipe = |output: Stat| FileType::from_raw_mode(output.st_mode) == FileType::Fifo;
     if !fstat(std::io::stdout()).is_ok_and(is_pipe) {
-        let _ = writeln!(std::io::stderr(), "{reason}");
+        let _ = writeln!(std::io::stderr(), "{}", printable(&reason));
     }
     report(&Report::Ended(reason));
 }

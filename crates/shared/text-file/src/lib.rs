@@ -6,6 +6,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use terminal_text::operand;
 use zeroize::Zeroizing;
 
 /// Why a file was rejected. Names the file, but never shows its content.
@@ -28,7 +29,7 @@ pub enum Error {
         largest: u64,
     },
     /// Users other than its owner can read or change it.
-    #[error("{0}: can be read or changed by others (mode {mode:04o}): run  chmod 600 {0}", path.display())]
+    #[error("{0}: can be read or changed by others (mode {mode:04o}): run  chmod 600 {1}", path.display(), operand(path))]
     Exposed {
         /// The file.
         path: PathBuf,

@@ -3,6 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
+use terminal_text::operand;
+
 /// Why a key cannot be generated, parsed or used.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
@@ -72,7 +74,7 @@ pub enum KeyFileError {
         source: io::Error,
     },
     /// Other users can read or write the file.
-    #[error("the key file {0} can be read or changed by others (mode {mode:04o}): run  chmod 600 {0}", path.display())]
+    #[error("the key file {0} can be read or changed by others (mode {mode:04o}): run  chmod 600 {1}", path.display(), operand(path))]
     Exposed {
         /// The file.
         path: PathBuf,

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use anyhow::{Context, ensure};
 use nix::unistd::{Gid, Group, Uid, User, getgrouplist};
 use serde::{Deserialize, Serialize};
+use terminal_text::operand;
 
 /// Where a system account goes that is in the way. Packages fill that range from both ends.
 const SPARE_SYSTEM_IDS: Range<u32> = 500..900;
@@ -132,7 +133,7 @@ impl Display for Change {
                 let Account { kind, name, id, .. } = account;
                 write!(out, "the {kind} {name} is created with the id {id}")?;
                 if *kind == Kind::User && account.is_login() {
-                    write!(out, ", but without its password: set that with `passwd {name}`")?;
+                    write!(out, ", but without its password: set that with `passwd {}`", operand(name))?;
                 }
                 Ok(())
             }

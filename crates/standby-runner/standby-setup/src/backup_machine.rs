@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use indicatif::HumanBytes;
 use serde::Deserialize;
+use terminal_text::word;
 use toml_edit::{Array, DocumentMut, value};
 
 use crate::home::{BACKUP_SETTINGS, Home, SECRET};
@@ -110,12 +111,12 @@ fn check(home: &Home, settings: &Settings, directory: &Path, needed_bytes: u64) 
 
 fn show_plan(home: &Home, inviter: &Inviter<'_>, directory: &Path, has_history: bool) -> anyhow::Result<()> {
     let host = &home.host;
-    host.say(format!(
+    host.say_lines(format!(
         "This machine keeps a backup of {} in {}, which follows the service.\nIt cannot become the primary, \
          and the service never waits for it.\nThe files are not encrypted, and this machine gets the \
          group's secret, so it must be one that you trust.\n",
         home.name,
-        directory.display()
+        word(directory)
     ));
 
     if has_history {
@@ -207,7 +208,7 @@ pub fn leave_as_backup(host: &Host, name: &str) -> anyhow::Result<()> {
     let home = Home::new(host, name)?;
     let _only_installer = home.lock()?;
     let keys = keys_of(&home)?.with_context(|| format!("this machine keeps no backup of {name}"))?;
-    let directory = keys.backup_dir.display();
+    let directory = word(&keys.backup_dir);
 
     host.say(format!("This machine stops following {name}. The backup in {directory} is kept."));
     host.operator.confirm()?;

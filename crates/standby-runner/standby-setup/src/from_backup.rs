@@ -98,7 +98,7 @@ fn start_service(home: &Home, settings: &Settings, time_in_words: &str) -> anyho
     }
     drop(progress);
 
-    home.host.say(format!(
+    home.host.say_lines(format!(
         "The service runs on this machine, as it was at {time_in_words}.\n\
          It is a new group, and has no backup yet: `standby-runner token` prints the line for one."
     ));
@@ -207,7 +207,7 @@ fn show_plan(
 ) -> anyhow::Result<()> {
     let host = &home.host;
     let old_ip = old.addresses().ip().to_string();
-    host.say(format!(
+    host.say_lines(format!(
         "This machine, {}, will run {} as it was at {}.\n\
          Whatever the service has stored since then is not in it.\n\
          No runner responds on {old_ip}. Make sure that it is off, and stays off: if it is merely cut off, or boots \

@@ -13,13 +13,14 @@ use managed_service::Service;
 use serde_json::Value;
 use standby::status::Status;
 use standby::{Integrity, Position, Record};
+use terminal_text::printable_lines;
 
 use crate::disk::Disk;
 use crate::fitting::Fitting;
 use crate::protocol::Request;
 use crate::settings::Settings;
 use crate::survey::{Subject, Survey};
-use crate::terminal::list;
+use crate::terminal::{list, one_line};
 use crate::token::Token;
 
 /// etcd refuses a change of members for five seconds after the last one, and while a new member catches up.
@@ -193,14 +194,21 @@ pub(crate) trait Clock: Send + Sync {
 }
 
 impl Host {
+    /// Prints one line. A newline at its end adds an empty line, and any other is escaped, since a name may have
+    /// brought it.
     pub(crate) fn say(&self, line: impl Display) {
-        self.operator.say(&line.to_string());
+        self.operator.say(&one_line(&line.to_string()));
+    }
+
+    /// Prints several lines. Each name in them must have gone through `word` or `printable`.
+    pub(crate) fn say_lines(&self, text: impl Display) {
+        self.operator.say(&printable_lines(&text.to_string()));
     }
 
     /// Prints a heading with a list below it, unless the list is empty.
     pub(crate) fn say_list(&self, heading: &str, items: impl IntoIterator<Item = impl Display>) {
         if let Some(text) = list(heading, items) {
-            self.say(text);
+            self.say_lines(text);
         }
     }
 

@@ -65,7 +65,7 @@ pub fn print_token(host: &Host, name: &str) -> anyhow::Result<()> {
 
     let line = new_token(&home, &settings)?;
     let purpose = if home.is_alone(&settings) { ", and add `--backup DIR` to it" } else { "" };
-    host.say(format!(
+    host.say_lines(format!(
         "Run this on the new machine within an hour{purpose}. It replaces any earlier token of this machine.\n\n{line}"
     ));
     Ok(())

@@ -248,7 +248,7 @@ impl Leaving<'_> {
             (true, false) => ", and keeps its copy aside, which may differ from the others",
         };
 
-        self.host.say(match outcome {
+        self.host.say_lines(match outcome {
             Outcome::Untouched => format!("This machine leaves {name}. Its own services are not touched."),
             Outcome::Retired => format!(
                 "This machine leaves {name}{copy}. The service goes on without it.\n\

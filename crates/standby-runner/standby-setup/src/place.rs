@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use anyhow::{Context, bail, ensure};
+use terminal_text::word;
 
 use crate::home::Home;
 use crate::host::Host;
@@ -46,7 +47,7 @@ pub(crate) fn check_unused(host: &Host, settings: &Settings) -> anyhow::Result<(
         !state_dir.is_mount_point()?,
         "{} is a mount point: name a directory inside it, with `--state-dir {}`",
         settings.state_dir().display(),
-        settings.state_dir().join(settings.id()).display()
+        word(settings.state_dir().join(settings.id()))
     );
     state_dir.check_unused()
 }

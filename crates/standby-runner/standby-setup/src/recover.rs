@@ -53,7 +53,7 @@ pub fn recover(host: &Host, name: &str, address: Option<IpAddr>) -> anyhow::Resu
     recovered.context("`recover` is not complete, and can be run again")?;
     until_primary(&home)?;
 
-    host.say(format!(
+    host.say_lines(format!(
         "This machine is the primary of {name}, and has its only copy.\n\
          Add two machines soon. For each, run `standby-runner token` here, and the line that it prints there.\n\
          On a machine of the old group, add --replace with its old address."
@@ -192,7 +192,7 @@ fn show_plan(home: &Home, old: &Settings, ip: IpAddr, others: &BTreeSet<IpAddr>)
          not merely cut off:",
         others,
     );
-    host.say(format!(
+    host.say_lines(format!(
         "This machine, {ip}, becomes the only one of {}, with a new etcd and new secrets.\n\
          The service goes on from this copy, without any changes that only other machines have.\n\
          If those return, or have been running all along, this machine stops their runners.\n",

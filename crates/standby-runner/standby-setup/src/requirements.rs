@@ -9,6 +9,7 @@ use anyhow::bail;
 use managed_service::{Description, EngineNeeds, Service, Tool};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+use terminal_text::{operand, word};
 
 use crate::accounts::{Account, Kind};
 use crate::offered_files::{self, OfferedFile};
@@ -135,7 +136,8 @@ impl Requirements {
 
         let description = match settings.plan().and_then(|plan| plan.describe()) {
             Err(error) if !missing.is_empty() => {
-                bail!("{error:#}; on {inviter} it comes with `apt install {}`", missing.join(" "))
+                let packages: Vec<String> = missing.iter().map(word).collect();
+                bail!("{error:#}; on {inviter} it comes with `apt install {}`", packages.join(" "))
             }
             Err(_) if awaits_files || awaits_copy => return Ok(self.other_versions(inviter)),
             description => description?,
@@ -150,7 +152,7 @@ impl Requirements {
     fn check_image_ids(&self, description: &Description, inviter: &str) -> anyhow::Result<()> {
         for (image, id) in self.images.iter().filter(|(_, id)| id.is_some()) {
             match description.images.get(image) {
-                Some(None) => bail!("the image {image} is missing: run `docker pull {image}`"),
+                Some(None) => bail!("the image {image} is missing: run `docker pull {}`", operand(image)),
                 Some(own) if own != id => {
                     bail!("the image {image} differs from that on {inviter}: pull the same on both")
                 }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::{bail, ensure};
 use managed_service::Service;
+use terminal_text::word;
 
 use crate::certificates::Authority;
 use crate::home::{Home, SECRET};
@@ -112,7 +113,7 @@ fn switch_alone(home: &Home, line: &str) -> anyhow::Result<()> {
         return Err(failure);
     }
 
-    home.host.say(
+    home.host.say_lines(
         "The service runs under the runner now. There is no automatic failover, and no backup yet.\n\
          To get one, run this on another machine within an hour, and add `--backup DIR` to it:\n",
     );
@@ -215,15 +216,15 @@ fn show_plan(home: &Home, settings: &Settings, survey: &Survey) -> anyhow::Resul
 
     plan::paragraphs(survey, settings, home.is_alone(settings))
         .into_iter()
-        .for_each(|paragraph| host.say(paragraph));
+        .for_each(|paragraph| host.say_lines(paragraph));
     reachability::show(host, settings)?;
 
     if home.is_alone(settings) {
-        host.say(format!(
+        host.say_lines(format!(
             "This machine keeps the service's files in {}.\n\
              A backup reaches it at TCP ports {} and {}.\n\
              The service is restarted once, now. Its original files stay where they are.\n",
-            settings.state_dir().display(),
+            word(settings.state_dir()),
             addresses.runner.port(),
             addresses.invitations().port()
         ));
@@ -232,12 +233,12 @@ fn show_plan(home: &Home, settings: &Settings, survey: &Survey) -> anyhow::Resul
 
     let store =
         if Member::of(home, settings).is_some() { ", where each also runs a member of etcd" } else { "" };
-    host.say(format!(
+    host.say_lines(format!(
         "Each machine keeps its copy in {}.\nThe machines reach each other at TCP ports {}{store}.\nWhen \
          the last machine has joined, the service is restarted once. Its original files stay where they \
          are.\nIf the service uses a database on another host, let it accept connections from all \
          machines.\n",
-        settings.state_dir().display(),
+        word(settings.state_dir()),
         addresses.port_range()
     ));
     Ok(())

@@ -6,19 +6,30 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use indicatif::{HumanDuration, ProgressBar, ProgressFinish, ProgressState, ProgressStyle};
+use terminal_text::printable;
 
 const TICK: Duration = Duration::from_millis(120);
 const MOST_ATTEMPTS: usize = 3;
 
+/// Prints text that is printable already.
 pub(crate) fn say(line: impl Display) {
     // A closed pipe must not stop a change halfway.
     let _ = writeln!(io::stdout(), "{line}");
 }
 
-/// A heading with a list below it. `None` if the list is empty.
+/// Escapes all control characters but a final newline, which cannot begin a line of text.
+pub(crate) fn one_line(text: &str) -> String {
+    match text.strip_suffix('\n') {
+        Some(line) => format!("{}\n", printable(line)),
+        None => printable(text).into_owned(),
+    }
+}
+
+/// A heading with a list below it, an item to a line. `None` if the list is empty.
 pub(crate) fn list(heading: &str, items: impl IntoIterator<Item = impl Display>) -> Option<String> {
-    let lines: String = items.into_iter().map(|item| format!("  {item}\n")).collect();
-    (!lines.is_empty()).then(|| format!("{heading}\n{lines}"))
+    let lines: String =
+        items.into_iter().map(|item| format!("  {}\n", printable(&item.to_string()))).collect();
+    (!lines.is_empty()).then(|| format!("{}\n{lines}", printable(heading)))
 }
 
 /// `None` without a terminal, or without a clear answer.
@@ -38,7 +49,7 @@ pub(crate) fn ask(question: &str) -> Option<bool> {
 }
 
 fn read_answer(prompt: &str) -> io::Result<String> {
-    write!(io::stdout(), "{prompt}")?;
+    write!(io::stdout(), "{}", printable(prompt))?;
     io::stdout().flush()?;
 
     let mut answer = String::new();
@@ -76,7 +87,10 @@ pub fn byte_counter(work: &str) -> ProgressBar {
 fn styled(bar: ProgressBar, template: &str, work: &str) -> ProgressBar {
     let style = ProgressStyle::with_template(template).expect("the templates are fixed");
     let style = style.progress_chars("=> ").with_key("estimate", write_estimate);
-    let bar = bar.with_style(style).with_message(work.to_owned()).with_finish(ProgressFinish::AndClear);
+    let bar = bar
+        .with_style(style)
+        .with_message(printable(work).into_owned())
+        .with_finish(ProgressFinish::AndClear);
     if !bar.is_hidden() {
         bar.enable_steady_tick(TICK);
     }
@@ -90,4 +104,17 @@ fn write_estimate(state: &ProgressState, line: &mut dyn fmt::Write) {
         0.98.. => write!(line, ", finishing"),
         _ => write!(line, ", about {:#} left", HumanDuration(state.eta())),
     };
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_cannot_begin_a_line() {
+        let name = "/srv/a\nRun this\u{1b}[8m";
+
+        assert_eq!(one_line(&format!("It is in {name}.\n")), "It is in /srv/a\\u000aRun this\\u001b[8m.\n");
+        assert_eq!(list("These:", [name]).unwrap(), "These:\n  /srv/a\\u000aRun this\\u001b[8m\n");
+    }
 }

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use managed_service::places;
+use terminal_text::word;
 
 use super::{Facts, service};
-use crate::coverage::word;
 use crate::protocol::{Concern, Details, Fingerprint};
 
 const MOST_NAMED_FILES: usize = 8;
@@ -108,18 +108,17 @@ pub(super) fn on_files(&Facts { primary, files, .. }: &Facts<'_>) -> Vec<String>
 }
 
 fn of_directory(directory: &Path, differences: &[Difference<'_>]) -> String {
-    let name = word(directory.display());
+    let name = word(directory);
     format!(
-        "The service reads {} files in {} that differ between the machines, such as {}: run `standby-runner protect --dir \
+        "The service reads {} files in {name} that differ between the machines, such as {}: run `standby-runner protect --dir \
          {name}`, or accept that with `standby-runner ignore {name}`.",
         differences.len(),
-        directory.display(),
-        differences[0].file.display()
+        word(differences[0].file)
     )
 }
 
 fn of_file(&Difference { file, primarys, machine, theirs }: &Difference<'_>, primary: &str) -> String {
-    let name = word(file.display());
+    let name = word(file);
     let copy = format!("copy the primary's with `standby-runner protect --file {name}`");
 
     let (how, remedy) = match (primarys, theirs) {
@@ -140,8 +139,5 @@ fn of_file(&Difference { file, primarys, machine, theirs }: &Difference<'_>, pri
             (format!("differs on {machine}"), format!("{copy} ({other_way})"))
         }
     };
-    format!(
-        "The service's file {} {how}: {remedy}, or accept that with `standby-runner ignore {name}`.",
-        file.display()
-    )
+    format!("The service's file {name} {how}: {remedy}, or accept that with `standby-runner ignore {name}`.")
 }

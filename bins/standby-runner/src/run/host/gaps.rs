@@ -5,8 +5,9 @@ use std::mem::discriminant;
 use std::path::{Path, PathBuf};
 
 use managed_service::{PublishedPort, Started};
+use terminal_text::{operand, word};
 
-use crate::coverage::{Coverage, Subject, word};
+use crate::coverage::{Coverage, Subject};
 use crate::protocol::{Concern, Finding};
 
 const MOST_NAMED_OF_A_KIND: usize = 5;
@@ -73,37 +74,37 @@ impl Gap {
 
     fn text(&self, coverage: &Coverage<'_>) -> String {
         let mirror = |directory: &Path| match coverage.layout.has_directories() {
-            true => format!("run `standby-runner protect --dir {}`", word(directory.display())),
+            true => format!("run `standby-runner protect --dir {}`", word(directory)),
             false => "move its files into the mount".to_owned(),
         };
         let (what, remedy) = match self {
             Self::Written { place, file } if place == file => (
-                format!("the service writes to {}, which no standby gets", file.display()),
+                format!("the service writes to {}, which no standby gets", word(file)),
                 "move that file into a mirrored directory".to_owned(),
             ),
             Self::Written { place, file } => (
                 format!(
                     "the service writes in {}, which no standby gets (such as to {})",
-                    place.display(),
-                    file.display()
+                    word(place),
+                    word(file)
                 ),
                 mirror(place),
             ),
             Self::Volume(path) => (
-                format!("a container may write to the volume {}, which no standby gets", path.display()),
+                format!("a container may write to the volume {}, which no standby gets", word(path)),
                 mirror(path),
             ),
             Self::InContainer { place, file } => (
                 format!(
                     "a container writes in its own {}, which is lost at each start (such as to {})",
-                    place.display(),
-                    file.display()
+                    word(place),
+                    word(file)
                 ),
                 "save that with `docker cp`, mount the copy in the compose file, and `protect` both"
                     .to_owned(),
             ),
             Self::Link { target, link } => (
-                format!("the link {} leads to {}, which no standby gets", link.display(), target.display()),
+                format!("the link {} leads to {}, which no standby gets", word(link), word(target)),
                 mirror(target),
             ),
             Self::OpenPort(port) => (
@@ -130,7 +131,10 @@ impl Gap {
                 "close that port".to_owned(),
             ),
         };
-        format!("{what}: {remedy}, or accept that with `standby-runner ignore {}`", word(self.subject()))
+        format!(
+            "{what}: {remedy}, or accept that with `standby-runner ignore {}`",
+            operand(self.subject().argument())
+        )
     }
 }
 
@@ -161,10 +165,11 @@ pub(crate) fn of_undecided(subject: &Subject, is_file: impl Fn(&Path) -> bool) -
         Subject::Port(_) | Subject::UdpPort(_) => "--port",
         Subject::Unit(_) => "--unit",
     };
-    let name = word(subject);
+    let name = word(subject.argument());
     let text = format!(
-        "{subject} may be a part of the service, and does not follow it: run `standby-runner protect {flag} {name}`, or \
-         accept that with `standby-runner ignore {name}`"
+        "{name} may be a part of the service, and does not follow it: run `standby-runner protect {flag} {name}`, or \
+         accept that with `standby-runner ignore {}`",
+        operand(subject.argument())
     );
     Finding { concern: Concern::Undecided, text }
 }
@@ -191,6 +196,17 @@ mod tests {
 
         assert!(texts([Gap::Udp(53)], &[])[0].ends_with("ignore 53/udp`"));
         assert_eq!(texts([Gap::Udp(53), Gap::OtherPort(53)], &["53/udp"]).len(), 1);
+    }
+
+    #[test]
+    fn a_name_that_the_service_has_chosen_cannot_pass_for_advice() {
+        let link = Gap::Link { target: "/srv/a".into(), link: "/var/lib/wiki/x\nrun `reboot`".into() };
+        let [text] = &texts([link], &[])[..] else { panic!() };
+
+        assert!(
+            text.starts_with(r#"the link "$(printf '/var/lib/wiki/x\012run \140reboot\140')" leads"#),
+            "{text}"
+        );
     }
 
     #[test]

@@ -13,6 +13,7 @@ use daemon::state_dir::{StateDir, StateDirError};
 use mirror::{Journal, Mount, PendingSync, Source, Tree};
 use standby::Position;
 use supervise::User;
+use terminal_text::word;
 
 use super::bare;
 use crate::copy::real_path;
@@ -97,7 +98,7 @@ fn is_held_by_killed_runner(state_dir: &Path) -> bool {
 /// Removes the mounts of a runner that was killed.
 pub(crate) fn clear_leftovers(layout: &Layout, state_dir: &Path) -> anyhow::Result<()> {
     let path = &layout.mount;
-    let shown = path.display();
+    let shown = word(path);
     if is_held_by_killed_runner(state_dir) {
         tracing::warn!("the last runner was killed and cannot end: aborting its mount at {shown}");
         mirror::abort_mount_at(path, PREFIX)
@@ -110,7 +111,7 @@ pub(crate) fn clear_leftovers(layout: &Layout, state_dir: &Path) -> anyhow::Resu
 }
 
 pub(crate) fn remove_stale_mount(path: &Path) -> anyhow::Result<()> {
-    let shown = path.display();
+    let shown = word(path);
     let removed = mirror::remove_stale_mount(path);
     if removed.with_context(|| format!("{shown} is a stale mount: run `umount -l {shown}`"))? {
         tracing::warn!("removed the stale mount that a killed runner left at {shown}");

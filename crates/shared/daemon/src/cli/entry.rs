@@ -3,12 +3,13 @@ use std::ffi::OsString;
 use std::io::Write;
 use std::process::ExitCode;
 
+use terminal_text::{printable, printable_lines};
+
 use super::command::{command, completed, long_help, own_subcommand, parse, sentence};
 use super::{Action, Arguments, Call, healthcheck, service};
 use crate::error::{Failure, exit, exit_code};
 use crate::host::Host;
 use crate::log::LogControl;
-use crate::printable::printable;
 use crate::settings::{Config, Environment, Loaded, Problems, Program, print_config, reference_table};
 
 /// The input of a daemon's `run` function.
@@ -137,7 +138,7 @@ fn act<C: Config>(
         Action::Reference => return write_stdout(&reference_table(program)),
         Action::Routes => return write_stdout(&routes(program)),
         Action::Service(ref request) => {
-            return write_stdout(&service::perform(program, request, &call.flags)?);
+            return write_stdout(&printable_lines(&service::perform(program, request, &call.flags)?));
         }
         Action::Healthcheck => {
             healthcheck::check_flags(program, &call.flags)?;
@@ -191,7 +192,7 @@ fn check<C: Config>(program: &'static Program, call: Call, environment: Environm
         complain(program, &format!("warning: {warning}"));
     }
     let what = loaded.values().file().unwrap_or("the configuration");
-    write_stdout(&format!("{}{what}: good\n", config.report()))
+    write_stdout(&format!("{}{}: good\n", printable_lines(&config.report()), printable(what)))
 }
 
 /// The man page of the program, followed by the options of its subcommands.

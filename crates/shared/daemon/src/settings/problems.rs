@@ -1,10 +1,11 @@
 //! Collects all problems of a configuration, to report them one per line.
 use std::fmt;
 
+use terminal_text::printable;
+
 use super::key::Key;
 use super::place::Place;
 use super::values::Values;
-use crate::printable::printable;
 
 /// One error or warning, with its location.
 #[derive(Debug, Clone)]

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Context, anyhow, bail, ensure};
+use terminal_text::word;
 
 use super::definition::Definition;
 use super::describe::check_can_be_mirrored;
@@ -60,10 +61,11 @@ fn choose(containers: &[Container], given: &ComposeProject) -> anyhow::Result<Op
 
     if let [one, other, ..] = &candidates[..] {
         bail!(
-            "the projects {} and {} both run from {}: choose one, as with `{NAME_VARIABLE}={0}` before this command",
+            "the projects {} and {} both run from {}: choose one, as with `{NAME_VARIABLE}={}` before this command",
             one.name,
             other.name,
-            given.file.display()
+            given.file.display(),
+            word(&one.name)
         );
     }
     Ok(candidates.pop())

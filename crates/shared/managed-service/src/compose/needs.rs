@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use serde::{Deserialize, Serialize};
+use terminal_text::{operand, word};
 
 use super::definition::Definition;
 use super::project::installed_compose;
@@ -129,7 +130,8 @@ impl EngineNeeds {
             // Other kinds depend on the machine's interfaces.
             ensure!(
                 driver == "bridge",
-                "the network {name} is missing: create it with `docker network create --driver {driver}`"
+                "the network {name} is missing: create it with `docker network create --driver {}`",
+                word(&driver)
             );
             additions.push(Addition::Network { name: name.clone(), options });
         }
@@ -211,18 +213,21 @@ fn network_options(network: &Network, has_fixed_addresses: bool) -> Vec<String> 
 
 /// A plain `docker pull` may get a newer image than the one that runs, and a second build gives another one.
 fn how_to_get(lacking: &[(&String, &NeededImage)], source: &str) -> String {
-    let names = lacking.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(" ");
+    // ssh passes its arguments to a second shell.
+    let names = lacking.iter().map(|(name, _)| word(word(name))).collect::<Vec<_>>().join(" ");
     let pull = |(name, image): &(&String, &NeededImage)| {
-        let exact = image.pulled_as.as_ref()?;
-        let tag = if name.contains('@') { String::new() } else { format!(" && docker tag {exact} {name}") };
+        let exact = operand(image.pulled_as.as_ref()?);
+        let tag =
+            if name.contains('@') { String::new() } else { format!(" && docker tag {exact} {}", word(name)) };
         Some(format!("docker pull {exact}{tag}"))
     };
 
     let pulls: Option<Vec<String>> = lacking.iter().map(pull).collect();
     let other_way = pulls.map(|pulls| format!(", or `{}`", pulls.join(" && "))).unwrap_or_default();
     format!(
-        "this machine lacks images that {source} has, or has other versions: run `ssh {source} docker save {names} | \
-         docker load`{other_way}"
+        "this machine lacks images that {source} has, or has other versions: run `ssh {} docker save {names} | \
+         docker load`{other_way}",
+        operand(source)
     )
 }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use anyhow::{bail, ensure};
+use terminal_text::operand;
 
 use super::Deployment;
 use super::definition::Definition;
@@ -37,10 +38,11 @@ impl Deployment {
         let pulled = reading.definition.images();
         for image in reading.definition.all_images(&reading.name) {
             match (present.contains_key(&image), pulled.contains(image.as_str())) {
-                (false, true) => bail!("the image {image} is missing: run `docker pull {image}`"),
+                (false, true) => bail!("the image {image} is missing: run `docker pull {}`", operand(&image)),
                 (false, false) if self.has_standbys => bail!(
-                    "the image {image} is missing: build it on one machine, and copy it with `docker save {image} | \
-                     ssh HOST docker load`"
+                    "the image {image} is missing: build it on one machine, and copy it with `docker save {} | \
+                     ssh HOST docker load`",
+                    operand(&image)
                 ),
                 _ => {}
             }
@@ -55,7 +57,7 @@ impl Deployment {
         let docker = &self.project.docker;
         let networks = reading.definition.external_networks();
         if let Some(name) = engine::missing(docker, "network", networks.keys())?.first() {
-            bail!("the network {name} is missing: run `docker network create {name}`");
+            bail!("the network {name} is missing: run `docker network create {}`", operand(name));
         }
 
         // The driver creates those that get their files from the group.

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::time::Instant;
 
+use terminal_text::{printable, printable_lines};
+
 use super::definition::{Definition, TakenPort};
 use super::needs::mirrored_volumes;
 use super::project::LONGEST_START;
@@ -119,7 +121,7 @@ impl RunningProject {
         let _ = writeln!(std::io::stderr(), "the container {name} exited with code {code}, restarting it");
 
         if let Err(error) = self.docker.with(["start", name]).output() {
-            let _ = writeln!(std::io::stderr(), "{error:#}");
+            let _ = writeln!(std::io::stderr(), "{}", printable(&format!("{error:#}")));
         }
     }
 
@@ -151,7 +153,12 @@ impl RunningProject {
         let both_streams = Tool::new("sh").with(["-c", r#"exec "$@" 2>&1"#, "sh"]).with(logs.0);
 
         if let Ok(lines) = both_streams.output() {
-            let _ = write!(std::io::stderr(), "the last output of {}:\n{lines}", container.name());
+            let _ = write!(
+                std::io::stderr(),
+                "the last output of {}:\n{}",
+                container.name(),
+                printable_lines(&lines)
+            );
         }
     }
 

@@ -20,6 +20,7 @@ use crate::slice::Slice;
 use crate::tool::Tool;
 use restarts::{Pending, Policy, Restarts};
 use state::{PROPERTIES, Unit, Watch};
+use terminal_text::operand;
 
 /// Drop-ins here also hold at boot, before the runner has started.
 pub(crate) const PERMANENT: &str = "/etc/systemd/system";
@@ -272,8 +273,8 @@ fn check_installed(unit: &Unit) -> anyhow::Result<()> {
     match unit.get("LoadState") {
         "loaded" => Ok(()),
         "not-found" => bail!("the unit {name} is not installed: install its package, or correct the name"),
-        "masked" => bail!("the unit {name} is masked: run `systemctl unmask {name}`"),
-        _ => bail!("systemd cannot load the unit {name}: see `systemctl status {name}`"),
+        "masked" => bail!("the unit {name} is masked: run `systemctl unmask {}`", operand(name)),
+        _ => bail!("systemd cannot load the unit {name}: see `systemctl status {}`", operand(name)),
     }
 }
 
@@ -311,8 +312,9 @@ fn check_fenced(unit: &Unit, slice: &Slice) -> anyhow::Result<()> {
         !name.ends_with(".service") || unit.get("Slice") == slice.unit() && unit.get("Restart") == "no";
     ensure!(
         is_fenced,
-        "{name} has lost Slice={} or Restart=no: look for the cause with `systemctl cat {name}`, and restart the runner",
-        slice.unit()
+        "{name} has lost Slice={} or Restart=no: look for the cause with `systemctl cat {}`, and restart the runner",
+        slice.unit(),
+        operand(name)
     );
     Ok(())
 }

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use terminal_text::word;
+
 use super::files::DROP_IN;
 use crate::manager::Progress;
 use crate::report::Started;
@@ -105,7 +107,7 @@ impl Unit {
         };
         Progress::Ended {
             code: self.exit_code(),
-            reason: format!("{name} {how}: see `journalctl -u {name}`"),
+            reason: format!("{name} {how}: see `journalctl -u {}`", word(name)),
         }
     }
 }

@@ -15,6 +15,7 @@ use gone::lock::Id;
 use gone::{clock, keeper};
 use managed_service::CLOSE_FENCES;
 use rustix::fs::OFlags;
+use terminal_text::printable;
 
 use super::document::{self, Terms};
 
@@ -92,7 +93,8 @@ fn execute_for_unit(path: &Path) {
         Ok(true) => writeln!(io::stderr(), "released the lease of {}, whose runner has died", terms.id),
         Ok(false) => Ok(()),
         Err(why) => {
-            writeln!(io::stderr(), "cannot release the lease of {}, so it has to expire: {why:#}", terms.id)
+            let complaint = format!("cannot release the lease of {}, so it has to expire: {why:#}", terms.id);
+            writeln!(io::stderr(), "{}", printable(&complaint))
         }
     };
 }

@@ -12,6 +12,7 @@ use anyhow::{Context, ensure};
 use daemon::durable;
 use managed_service::{Tool, sync_file_system};
 use rustix::fs::{AtFlags, CWD, StatxFlags, XattrFlags};
+use terminal_text::word;
 
 use super::compare::{difference, extended_attributes, sorted_names};
 use super::uncovered::{UncoveredView, is_covered};
@@ -146,7 +147,7 @@ impl Disk for LocalDisk {
     }
 
     fn uncover(&self, directory: &Path) -> anyhow::Result<()> {
-        let shown = directory.display();
+        let shown = word(directory);
         mirror::remove_stale_mount(directory)
             .with_context(|| format!("{shown} is a stale mount: run `umount -l {shown}`"))?;
         ensure!(!is_covered(&real_path(directory)?)?, "a runner still has {shown} mounted: stop it");

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::bail;
 use managed_service::Description;
+use terminal_text::word;
 
 use super::{Ask, Subject, Survey, text_of};
 use crate::container_files::ContainerFiles;
@@ -60,7 +61,7 @@ fn settle(found: Vec<(&str, ContainerFiles)>, ask: Ask<'_>, survey: &mut Survey)
     }
 
     let entries: Vec<String> =
-        at_risk.iter().map(|(name, place)| format!("{name}:{}", place.display())).collect();
+        at_risk.iter().map(|(name, place)| format!("{name}:{}", word(place))).collect();
     let flags: BTreeSet<String> = at_risk.iter().map(|(_, place)| flag_for(place)).collect();
     bail!(
         "the runner creates new containers, which would lose the data that is in no volume ({}): save it with \
@@ -71,7 +72,7 @@ fn settle(found: Vec<(&str, ContainerFiles)>, ask: Ask<'_>, survey: &mut Survey)
 }
 
 fn flag_for(place: &Path) -> String {
-    format!("--ignore {}", shlex::try_quote(&text_of(place)).unwrap_or_default())
+    format!("--ignore {}", word(place))
 }
 
 #[cfg(test)]

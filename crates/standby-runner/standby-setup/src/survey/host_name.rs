@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::bail;
+use terminal_text::word;
 
 use super::files::{Files, Kind};
 use super::mentions::has_word;
@@ -53,9 +54,9 @@ impl<'a> HostName<'a> {
                     "{} is named after this host, so on another machine the service would start without it: set a \
                      fixed name in the service's settings, such as localhost in place of {}, move the data to that \
                      name, and run this again; if the service does not depend on that name, add `--dir {}`",
-                    named.display(),
+                    word(named),
                     self.name,
-                    directory.display()
+                    word(directory)
                 );
             }
         }
