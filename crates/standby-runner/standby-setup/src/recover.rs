@@ -15,7 +15,7 @@ use crate::certificates::Authority;
 use crate::departure::{Departure, Step};
 use crate::home::{Home, SECRET, unless_damaged};
 use crate::host::{CopyState, Host};
-use crate::phase::{DEPARTURE, INVITATION, JOINED, Phase, RECOVERY, Role, SWITCHING, Switch};
+use crate::phase::{DEPARTURE, Phase, RECOVERY, Role, Switch};
 use crate::settings::Settings;
 use crate::state_dir::StateDir;
 use crate::store::{self, Member};
@@ -215,7 +215,7 @@ fn leave_old_group(home: &Home, old: &Settings, ip: IpAddr, others: &BTreeSet<Ip
         dismiss::remember(home, old, others)?;
     }
     home.write_json(RECOVERY, &ip)?;
-    home.delete(&[INVITATION, JOINED, SWITCHING, DEPARTURE])
+    home.delete_notes_except(RECOVERY)
 }
 
 fn found_new_group(home: &Home, old: &Settings, ip: IpAddr) -> anyhow::Result<()> {

@@ -112,6 +112,17 @@ fn the_service_moves_to_the_machine_of_its_backup() {
 }
 
 #[test]
+fn recover_ends_an_interrupted_restore_for_good() {
+    let lab = one_server();
+    let description = back_up(&lab);
+    lab.machine(0).files.write_durably("/etc/standby-runner/wiki/restoring.json", r#"{"restored": null}"#);
+
+    lab.recover(0);
+    lab.refuses(0, "in a group wiki already", |host| set_up_from(host, &description));
+    lab.expect_service_on(&[0]);
+}
+
+#[test]
 fn a_floating_address_must_be_free_and_on_the_subnet() {
     let lab = Lab::of(World::new(2));
     let with_address = |address: &str| {
