@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
@@ -326,15 +326,6 @@ pub(crate) fn present_boot() -> io::Result<String> {
 fn file_time_now() -> SystemTime {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::RealtimeCoarse);
     Time(now.tv_sec, now.tv_nsec).into()
-}
-
-/// Makes a path absolute, and resolves symbolic links in the part that exists.
-pub(crate) fn real_path(path: &Path) -> io::Result<PathBuf> {
-    let path = std::path::absolute(path)?;
-    match (path.canonicalize(), path.parent().zip(path.file_name())) {
-        (Err(_), Some((parent, name))) => Ok(real_path(parent)?.join(name)),
-        (found, _) => found,
-    }
 }
 
 pub(crate) fn is_empty(directory: &Path) -> anyhow::Result<bool> {

@@ -9,10 +9,10 @@ use daemon::{Failure, Start};
 use floating_address::FloatingAddress;
 use managed_service::Service;
 use runner::api::ApiConfig;
+use safe_path::real_path;
 use standby_setup::{Backup, Choices, JoinOptions, Reachability, SetupOptions};
 
 use crate::backup::restore::Chosen;
-use crate::copy::real_path;
 use crate::coverage::Subject;
 use crate::own_program::this_machine;
 use crate::peer::Keys;

@@ -4,14 +4,12 @@
 //! under its whole path, as a tar archive would, and each is bound to its place while this machine is the primary.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::io;
-use std::os::unix::fs::{MetadataExt, chown};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
+use safe_path::{Entry, Handle, real_path};
 use terminal_text::word;
-
-use crate::copy::real_path;
 
 /// Only root can enter it, since the directories above the service's own may be what kept other users out.
 pub(crate) const PRIVATE_MOUNTS: &str = "/run/standby-runner";
@@ -71,14 +69,16 @@ impl Directory {
         for part in &self.in_copy {
             relative.push(part);
             let path = to.join(&relative);
-            if path.exists() {
-                continue;
+            match Handle::directory(&path) {
+                Ok(_) => continue,
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => return Err(error),
             }
 
-            let model = from.join(&relative).metadata()?;
-            fs::create_dir(&path)?;
-            chown(&path, Some(model.uid()), Some(model.gid()))?;
-            fs::set_permissions(&path, model.permissions())?;
+            let model = Handle::directory(&from.join(&relative))?.metadata()?;
+            let created = Entry::at(&path)?.create_private_directory()?;
+            created.set_owner(Some(model.uid()), Some(model.gid()))?;
+            created.set_mode(model.mode())?;
         }
         Ok(())
     }
@@ -212,6 +212,8 @@ fn deepest_single(data: &Path, path: PathBuf) -> PathBuf {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     fn layout(directories: &[&str]) -> Result<Layout, String> {

@@ -9,13 +9,13 @@ use anyhow::ensure;
 use daemon::settings::{Address, Problems, Values, key};
 use daemon::{Failure, Start};
 use gone::lock::Id;
+use safe_path::real_path;
 use standby_backup::{Follower, Retention};
 use tokio::sync::{Notify, watch};
 
 use super::following::Following;
 use super::known::Known;
 use super::{contact, receiving, upkeep};
-use crate::copy::real_path;
 use crate::peer::Keys;
 
 /// The settings of `backup --follow`.

@@ -7,11 +7,10 @@ use std::path::{Path, PathBuf};
 use anyhow::ensure;
 use daemon::settings::{Problems, Values, key};
 use daemon::{Failure, Start};
+use safe_path::real_path;
 use standby_backup::{Archive, Clock, State, Timeline, Wanted};
 use standby_setup::spinner;
 use terminal_text::word;
-
-use crate::copy::real_path;
 
 /// The settings of `restore`.
 #[derive(Debug)]

@@ -1,12 +1,13 @@
 //! `backup`: has the primary refill a new directory, which so holds the files of one moment.
 
+use std::io;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use anyhow::{Context, anyhow, ensure};
 use daemon::Failure;
 use daemon::settings::{Values, key};
 use mirror::{Change, Tree};
+use safe_path::{Handle, real_path};
 use standby::Position;
 use standby_backup::Draft;
 use standby_setup::{HumanBytes, ProgressBar, byte_counter, spinner};
@@ -16,7 +17,6 @@ use super::group::{Group, say};
 use super::progress;
 use crate::backup::orders::{Orders, Refilled};
 use crate::config::Config;
-use crate::copy::real_path;
 use crate::mount_name::mount_name;
 use crate::peer::Keys;
 use crate::protocol::{self, Feed, Order, unix_time};
@@ -55,12 +55,11 @@ pub(crate) async fn run(config: &Config, values: &Values, dir: &Path) -> anyhow:
     // It gets its name last, so that half a backup is never taken for a whole one.
     let partial = dir.with_added_extension(format!("partial-{:08x}", rand::random::<u32>()));
     let written = async {
-        fs::create_dir_all(&partial)?;
-        let tree = Tree::open(&partial)?;
+        let tree = Tree::of(&Handle::create_directories(&partial, 0o777)?)?;
         let (received, entry) = fill(config, &group, tree.clone(), earlier).await?;
 
         tree.sync()?;
-        fs::rename(&partial, &dir)?;
+        safe_path::Entry::at(&partial)?.replace(&safe_path::Entry::at(&dir)?)?;
         tree.sync()?;
 
         // Without it, the next backup only takes longer.
@@ -69,7 +68,9 @@ pub(crate) async fn run(config: &Config, values: &Values, dir: &Path) -> anyhow:
         }
         anyhow::Ok(received)
     };
-    let written = written.await.inspect_err(|_| drop(fs::remove_dir_all(&partial)));
+    let written = written
+        .await
+        .inspect_err(|_| drop(safe_path::Entry::at(&partial).and_then(|partial| partial.remove())));
     let received = HumanBytes(written.with_context(|| format!("no backup was made in {shown}"))?);
     say(format!(
         "{shown} holds the backup, for which {received} were fetched. To restore it, `pause` the service and copy \

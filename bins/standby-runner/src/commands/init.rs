@@ -8,6 +8,7 @@ use daemon::Failure;
 use daemon::settings::{Values, key};
 use managed_service::{Options, Plan};
 use mirror::{LiveCopy, Tree};
+use safe_path::real_path;
 use standby::{Id, Position, Record};
 use standby_backup::Archive;
 use terminal_text::word;
@@ -15,7 +16,7 @@ use terminal_text::word;
 use super::group::say;
 use crate::backup::restore::Chosen;
 use crate::config::{Config, InitConfig};
-use crate::copy::{DATA, LocalCopy, real_path};
+use crate::copy::{DATA, LocalCopy};
 use crate::layout::Layout;
 use crate::store::{COMMAND_TIMEOUT, Store};
 
@@ -113,7 +114,8 @@ fn check_sources(
     let state_dir = real_path(config.state_dir()?)?;
     let own_directories = || init.directories.iter().map(|directory| directory.place.as_path()).collect();
     for source in from.map_or_else(own_directories, |from| vec![from]) {
-        let real = source.canonicalize().with_context(|| format!("cannot copy {}", source.display()))?;
+        let real = real_path(source).and_then(|real| real.symlink_metadata().map(|_| real));
+        let real = real.with_context(|| format!("cannot copy {}", source.display()))?;
         ensure!(real.is_dir(), "cannot copy {}: it is a file, so name its directory", source.display());
         ensure!(
             !state_dir.starts_with(real),
@@ -182,7 +184,7 @@ async fn restore(
 ) -> anyhow::Result<()> {
     let data = copy.path().join(DATA);
     let progress = standby_setup::spinner("restoring");
-    backup.archive.restore(&backup.state, &data, &backup.clock)?;
+    backup.archive.restore(&backup.state, &copy.tree, &backup.clock)?;
     drop(progress);
 
     let layout = Layout::of_directories(config.id.as_str(), init.directories.clone());

@@ -63,7 +63,8 @@ fn resolve(node: &Node, wanted: &Amendments) -> anyhow::Result<Amendments> {
 }
 
 fn real_directory(given: &Path) -> anyhow::Result<PathBuf> {
-    let real = given.canonicalize().with_context(|| format!("cannot use {}", given.display()))?;
+    let real = safe_path::real_path(given).and_then(|real| real.symlink_metadata().map(|_| real));
+    let real = real.with_context(|| format!("cannot use {}", given.display()))?;
     let name = word(&real);
 
     ensure!(real.is_dir(), "{name} is a file: name its directory, or copy it with --file");

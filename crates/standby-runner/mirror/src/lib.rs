@@ -45,7 +45,7 @@ pub use aside::{UNFINISHED, keep_aside};
 pub use audit::audit;
 pub use change::{Attributes, Change, Edit, Operation, Time};
 pub use compare::{Mismatch, verify};
-pub use copy::copy_tree;
+pub use copy::{copy_tree, link_tree};
 pub use fuse::{
     Mount, MountInfo, MountWatch, PendingSync, abort_mount, abort_mount_at, mounts, mounts_of,
     remove_stale_mount,

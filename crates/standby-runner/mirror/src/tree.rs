@@ -16,6 +16,7 @@ use parking_lot::ReentrantMutex;
 use rustix::buffer::spare_capacity;
 use rustix::fs::{self, FileType, Mode, OFlags, ResolveFlags, SeekFrom};
 use rustix::io::Errno;
+use safe_path::Handle;
 use standby::Room;
 
 use crate::change::Time;
@@ -46,9 +47,14 @@ pub(crate) fn is_unreadable(error: &io::Error) -> bool {
 pub struct Tree(Arc<File>);
 
 impl Tree {
-    /// Opens a directory.
+    /// Opens a directory. Root follows no link on the way that another user could have made.
     pub fn open(path: &Path) -> io::Result<Self> {
-        Ok(Self(Arc::new(fs::open(path, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?.into())))
+        Self::of(&Handle::directory(path)?)
+    }
+
+    /// The tree below a directory that is open already.
+    pub fn of(directory: &Handle) -> io::Result<Self> {
+        Ok(Self(Arc::new(directory.reader()?)))
     }
 
     /// Writes everything on its file system to disk.

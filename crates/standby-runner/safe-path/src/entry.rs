@@ -2,7 +2,7 @@
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{File, Metadata};
-use std::io;
+use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -38,6 +38,11 @@ impl Entry {
         &self.directory
     }
 
+    /// Its name in that directory.
+    pub fn name(&self) -> &OsStr {
+        &self.name
+    }
+
     /// Opens whatever has this name now.
     pub fn open(&self) -> io::Result<Handle> {
         self.directory.open_entry(&self.name, OFlags::empty())
@@ -62,9 +67,12 @@ impl Entry {
     }
 
     /// Creates a file that only its creator can read, and fails if the name is taken.
-    pub fn create_file(&self) -> io::Result<File> {
+    pub fn create_file(&self, content: &[u8]) -> io::Result<Handle> {
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-        Ok(fs::openat(&self.directory, &self.name, flags, Mode::RUSR | Mode::WUSR)?.into())
+        let mut file = File::from(fs::openat(&self.directory, &self.name, flags, Mode::RUSR | Mode::WUSR)?);
+
+        file.write_all(content)?;
+        Ok(Handle::of_file(file))
     }
 
     /// Creates a symbolic link, and opens it.
@@ -132,7 +140,7 @@ mod tests {
             let entry = Entry::at(&top.join("link")).unwrap();
             let link = entry.open().unwrap();
 
-            assert!(entry.create_file().is_err() && entry.create_private_directory().is_err());
+            assert!(entry.create_file(b"").is_err() && entry.create_private_directory().is_err());
             assert!(link.reader().is_err() && link.names().is_err());
             assert!(entry.directory().below(Path::new("link/file")).is_err());
             link.set_mode(0o777).unwrap();
@@ -152,7 +160,7 @@ mod tests {
 
         fs::rename(top.join("directory"), top.join("moved")).unwrap();
         symlink(&*outside, top.join("directory")).unwrap();
-        entry.create_file().unwrap();
+        entry.create_file(b"").unwrap();
 
         assert!(top.join("moved/new").exists() && !outside.join("new").exists());
     }

@@ -145,6 +145,10 @@ impl Handle {
         format!("/proc/self/fd/{}", self.0.as_raw_fd()).into()
     }
 
+    pub(crate) fn of_file(file: File) -> Self {
+        Self(Arc::new(file))
+    }
+
     pub(crate) fn of_start(path: &str) -> io::Result<Self> {
         Ok(Self(Arc::new(fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?.into())))
     }

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context, anyhow, ensure};
 use mirror::{Applier, Change, Tree};
+use safe_path::Handle;
 
 use crate::archive::Archive;
 use crate::disk;
@@ -55,7 +56,7 @@ impl Archive {
     ///
     /// # Errors
     /// If the backup is damaged, or the files cannot be written. The directory then holds a part of them.
-    pub fn restore(&self, state: &State, target: &Path, clock: &Clock) -> anyhow::Result<()> {
+    pub fn restore(&self, state: &State, tree: &Tree, clock: &Clock) -> anyhow::Result<()> {
         let cannot_write = |error: io::Error| {
             let advice = match error.kind() {
                 io::ErrorKind::PermissionDenied => "run this as root",
@@ -66,10 +67,9 @@ impl Archive {
         };
         let files = state.copy.files();
         let source = Tree::open(&files).with_context(|| format!("cannot read {}", files.display()))?;
-        let tree = Tree::open(target).with_context(|| format!("cannot open {}", target.display()))?;
 
-        mirror::copy_tree(&source, &tree).map_err(cannot_write)?;
-        state.copy.check_contents(&tree)?;
+        mirror::copy_tree(&source, tree).map_err(cannot_write)?;
+        state.copy.check_contents(tree)?;
         if !state.copy.has_checksums() {
             tracing::warn!(target: "setup", "{} has no checksums, so damage in it would not be noticed", files.display());
         }
@@ -102,17 +102,19 @@ impl Archive {
             "{shown} cannot be replaced, since it is in use: name a new directory inside it"
         );
 
-        let partial = target.with_added_extension(format!("partial-{}", std::process::id()));
-        let created = target
-            .parent()
-            .map_or(Ok(()), std::fs::create_dir_all)
-            .and_then(|()| std::fs::create_dir(&partial));
-        created.with_context(|| format!("cannot create {}", partial.display()))?;
+        let cannot_create = || format!("cannot create {shown}");
+        let (parent, name) = target.parent().zip(target.file_name()).with_context(cannot_create)?;
+        let parent = Handle::create_directories(parent, 0o777).with_context(cannot_create)?;
+        let partial =
+            parent.entry(Path::new(name).with_added_extension(format!("partial-{}", std::process::id())));
+        let tree =
+            partial.create_private_directory().and_then(|new| Tree::of(&new)).with_context(cannot_create)?;
 
+        let give_name = || partial.replace(&parent.entry(name)).and_then(|()| parent.reader()?.sync_all());
         let restored = self
-            .restore(state, &partial, clock)
-            .and_then(|()| disk::rename(&partial, target).with_context(|| format!("cannot replace {shown}")));
-        restored.inspect_err(|_| drop(disk::remove_tree(&partial)))
+            .restore(state, &tree, clock)
+            .and_then(|()| give_name().with_context(|| format!("cannot replace {shown}")));
+        restored.inspect_err(|_| drop(disk::remove_tree(&target.with_file_name(partial.name()))))
     }
 }
 

@@ -10,7 +10,7 @@ use crate::disk::{Disk, Kind};
 /// Holds only what is whole elsewhere: a copy in the making, or files that are being deleted.
 pub(crate) const UNFINISHED: &str = ".standby-runner-unfinished";
 /// Holds the entries of a directory on their way aside. They move together, so their hard links survive.
-const GATHERED: &str = ".standby-runner-aside";
+pub(crate) const GATHERED: &str = ".standby-runner-aside";
 /// More places than these mean that a program keeps creating files.
 const MOST_PLACES: usize = 100;
 
@@ -36,6 +36,10 @@ pub(crate) fn set_aside(
 ) -> anyhow::Result<()> {
     let gathered = directory.join(GATHERED);
     disk.remove(&directory.join(UNFINISHED))?;
+    // We only ever give that name to a directory.
+    if disk.kind(&gathered)? == Some(Kind::File) {
+        disk.remove(&gathered)?;
+    }
 
     for target in (1..=MOST_PLACES).map(place) {
         let mut names = content(disk, directory)?;

@@ -13,6 +13,7 @@ use toml_edit::{Array, DocumentMut, value};
 use crate::home::{BACKUP_SETTINGS, Home, SECRET};
 use crate::host::Host;
 use crate::inviter::Inviter;
+use crate::place;
 use crate::protocol::{Offer, Step};
 use crate::settings::Settings;
 use crate::terminal::spinner;
@@ -92,6 +93,8 @@ fn check(home: &Home, settings: &Settings, directory: &Path, needed_bytes: u64) 
             group.directories().iter().chain([group.state_dir()]).any(|own| directory.starts_with(own));
         ensure!(!is_inside, "{shown} lies inside the files of {}: name a directory outside", group.id());
     }
+
+    place::check_is_roots(&home.host, directory, "--backup")?;
 
     let runner = settings.addresses().runner;
     let free = home.disk().volume(directory)?.free_bytes;

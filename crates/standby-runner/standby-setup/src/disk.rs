@@ -7,6 +7,7 @@ use std::time::SystemTime;
 
 /// The file systems of one machine. Only [`Disk::write`] is durable by itself: a power cut may undo any other change
 /// until its file system is synced. A path that cannot be read is an error, and never counts as absent.
+/// So is a path that leads through a link which the service could have made.
 pub(crate) trait Disk: Send + Sync {
     /// `None` if there is no such file.
     fn read(&self, file: &Path) -> anyhow::Result<Option<String>>;
@@ -32,8 +33,11 @@ pub(crate) trait Disk: Send + Sync {
     /// Syncs the file system that has this path, or would have it.
     fn sync(&self, path: &Path) -> anyhow::Result<()>;
 
-    /// Copies a whole directory to a new name. Within one mount it links the files, which takes no room.
+    /// Copies a whole directory to a new name.
     fn copy(&self, from: &Path, to: &Path) -> anyhow::Result<()>;
+
+    /// Like [`Disk::copy`], but within one mount it links the files, which takes no room.
+    fn link_or_copy(&self, from: &Path, to: &Path) -> anyhow::Result<()>;
 
     /// Gives a directory the owner, the mode and the extended attributes of another.
     fn copy_attributes(&self, from: &Path, to: &Path) -> anyhow::Result<()>;
@@ -43,6 +47,9 @@ pub(crate) trait Disk: Send + Sync {
 
     /// The file system that has this path, or would have it.
     fn volume(&self, path: &Path) -> anyhow::Result<Volume>;
+
+    /// A directory in which another user than root could make this path lead elsewhere.
+    fn open_to_others(&self, path: &Path) -> anyhow::Result<Option<PathBuf>>;
 
     /// Describes each directory as it is below the runner's mounts.
     fn measure(&self, directories: &[PathBuf]) -> anyhow::Result<Vec<Measure>>;

@@ -54,6 +54,8 @@ mod offered_files;
 mod phase;
 mod place;
 mod plan;
+#[cfg(test)]
+mod planted_links;
 mod probation;
 mod protocol;
 mod put_back;

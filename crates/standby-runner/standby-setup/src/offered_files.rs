@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, ensure};
 use managed_service::Service;
 use managed_service::places::is_shared;
+use safe_path::Entry;
 use serde::{Deserialize, Serialize};
 
 use crate::settings::Settings;
@@ -67,7 +68,7 @@ impl OfferedFile {
         let failure =
             || format!("the directory {} is in the way of a link or a file: move it", path.display());
         let kept = unused.with_context(failure)?;
-        std::fs::rename(path, &kept).with_context(failure)?;
+        Entry::at(path).and_then(|directory| directory.rename(&Entry::at(&kept)?)).with_context(failure)?;
         Ok(kept)
     }
 }

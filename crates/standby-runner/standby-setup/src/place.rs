@@ -41,6 +41,8 @@ pub(crate) fn check_unused(host: &Host, settings: &Settings) -> anyhow::Result<(
         );
     }
 
+    check_is_roots(host, settings.state_dir(), "--state-dir")?;
+
     // What `leave` keeps goes beside it, and has to fit there.
     let state_dir = StateDir::of(host, settings);
     ensure!(
@@ -50,6 +52,19 @@ pub(crate) fn check_unused(host: &Host, settings: &Settings) -> anyhow::Result<(
         word(settings.state_dir().join(settings.id()))
     );
     state_dir.check_unused()
+}
+
+/// Root keeps its own files in this directory, and uses them by their paths. A user who could put another directory in
+/// its place would have root write anywhere.
+pub(crate) fn check_is_roots(host: &Host, directory: &Path, flag: &str) -> anyhow::Result<()> {
+    match host.disk.open_to_others(directory)? {
+        None => Ok(()),
+        Some(open) => bail!(
+            "another user can write to {}, and so could replace {}: give {flag} a path whose parents only root can write to",
+            open.display(),
+            directory.display()
+        ),
+    }
 }
 
 /// The mounts of a primary would hide whatever lies in the service's directories.

@@ -122,7 +122,7 @@ impl Restore<'_> {
         self.clear_the_way(directory, source)?;
 
         let unfinished = directory.join(UNFINISHED);
-        disk.copy(source, &unfinished)?;
+        disk.link_or_copy(source, &unfinished)?;
         disk.sync(directory)?;
 
         let names = content(disk, source)?;

@@ -1,15 +1,16 @@
 //! A file that lies in a shared directory, such as `/etc/vsftpd.conf`. It cannot be mirrored, because editors replace
 //! it by renaming. So each machine has its own, and `join` and `protect` make them equal.
 
-use std::fs::{self, File, Permissions};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, lchown, symlink};
+use std::fs;
+use std::io::{self, Read};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use managed_service::{Service, sync_file_system};
+use managed_service::Service;
+use safe_path::{Entry, Handle};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -100,12 +101,9 @@ impl Access {
         })
     }
 
-    fn give_to(&self, path: &Path) -> anyhow::Result<()> {
-        lchown(path, Some(self.user.id(Kind::User)?), Some(self.group.id(Kind::Group)?))?;
-        if !path.is_symlink() {
-            fs::set_permissions(path, Permissions::from_mode(self.mode))?;
-        }
-        Ok(())
+    fn give_to(&self, file: &Handle) -> anyhow::Result<()> {
+        file.set_owner(Some(self.user.id(Kind::User)?), Some(self.group.id(Kind::Group)?))?;
+        Ok(file.set_mode(self.mode)?)
     }
 }
 
@@ -153,18 +151,18 @@ impl SingleFile {
     }
 
     fn read_with(path: &Path, owner: fn(Kind, u32) -> Owner) -> anyhow::Result<Option<Self>> {
-        let file = match path.symlink_metadata() {
+        let file = match Entry::at(path).and_then(|entry| entry.open()) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             file => file.map_err(anyhow::Error::from),
         };
 
-        let read = |file: fs::Metadata| {
-            let parents = path.ancestors().skip(1).map(|parent| Ok(Access::of(&parent.metadata()?, owner)));
+        let access_of = |parent: &Path| Ok(Access::of(&Handle::directory(parent)?.metadata()?, owner));
+        let read = |file: Handle| {
             Ok(Self {
                 path: path.to_owned(),
-                content: read_content(path, &file)?,
-                access: Access::of(&file, owner),
-                parents: parents.collect::<io::Result<_>>()?,
+                content: read_content(&file)?,
+                access: Access::of(&file.metadata()?, owner),
+                parents: path.ancestors().skip(1).map(access_of).collect::<io::Result<_>>()?,
             })
         };
         file.and_then(read).map(Some).with_context(|| format!("cannot read {}", path.display()))
@@ -218,12 +216,13 @@ impl SingleFile {
         let place =
             place.with_context(|| format!("{} has too many versions: delete some", first.display()))?;
 
-        // The directories above the original may have been what kept other users out.
-        fs::create_dir_all(crate::aside::parent(&place))
-            .and_then(|()| fs::set_permissions(replaced, Permissions::from_mode(0o700)))
-            .map_err(anyhow::Error::from)
-            .and_then(|()| self.write_to(&place))
-            .with_context(|| format!("cannot keep {} as {}", self.path.display(), place.display()))?;
+        let keep = || {
+            // The directories above the original may have been what kept other users out.
+            Handle::create_directories(replaced, 0o755)?.set_mode(0o700)?;
+            Handle::create_directories(crate::aside::parent(&place), 0o755)?;
+            self.write_to(&place)
+        };
+        keep().with_context(|| format!("cannot keep {} as {}", self.path.display(), place.display()))?;
         Ok(place)
     }
 
@@ -232,52 +231,53 @@ impl SingleFile {
         let missing: Vec<_> = parents.take_while(|(parent, _)| !parent.exists()).collect();
 
         for (parent, access) in missing.into_iter().rev() {
-            fs::create_dir(parent)?;
-            access.give_to(parent)?;
+            access.give_to(&Entry::at(parent)?.create_private_directory()?)?;
         }
         Ok(())
     }
 
     fn write_to(&self, place: &Path) -> anyhow::Result<()> {
-        let directory = crate::aside::parent(place);
-        let unfinished = directory.join(crate::aside::UNFINISHED);
+        let place = Entry::at(place)?;
+        let directory = place.directory();
+        let unfinished = directory.entry(crate::aside::UNFINISHED);
         // It may be left from an attempt that was interrupted.
-        let _ = fs::remove_file(&unfinished);
+        unfinished.remove()?;
 
-        match &self.content {
-            Content::Link(target) => symlink(target, &unfinished)?,
-            Content::Base64(text) => {
-                let mut file = File::options().write(true).create_new(true).mode(0o600).open(&unfinished)?;
-                file.write_all(&BASE64_STANDARD.decode(text)?)?;
-            }
-        }
-        self.access.give_to(&unfinished).inspect_err(|_| drop(fs::remove_file(&unfinished)))?;
+        let created = match &self.content {
+            Content::Link(target) => unfinished.create_link(target)?,
+            Content::Base64(text) => unfinished.create_file(&BASE64_STANDARD.decode(text)?)?,
+        };
+        self.access.give_to(&created).inspect_err(|_| drop(unfinished.remove()))?;
 
-        sync_file_system(directory)?;
-        fs::rename(&unfinished, place)?;
-        Ok(File::open(directory)?.sync_all()?)
+        directory.sync_file_system()?;
+        unfinished.replace(&place)?;
+        Ok(directory.reader()?.sync_all()?)
     }
 }
 
-fn read_content(path: &Path, file: &fs::Metadata) -> anyhow::Result<Content> {
-    if file.is_symlink() {
-        return Ok(Content::Link(path.read_link()?));
+fn read_content(file: &Handle) -> anyhow::Result<Content> {
+    let found = file.metadata()?;
+    if found.is_symlink() {
+        return Ok(Content::Link(file.link_target()?));
     }
-    if !file.is_file() {
+    if !found.is_file() {
         bail!("it is not a regular file");
     }
     ensure!(
-        file.len() <= LARGEST_SINGLE_FILE,
+        found.len() <= LARGEST_SINGLE_FILE,
         "it is too large to be copied: move it into a mirrored directory"
     );
 
     let mut bytes = Vec::new();
-    File::open(path)?.take(LARGEST_SINGLE_FILE).read_to_end(&mut bytes)?;
+    file.reader()?.take(LARGEST_SINGLE_FILE).read_to_end(&mut bytes)?;
     Ok(Content::Base64(BASE64_STANDARD.encode(bytes)))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs::Permissions;
+    use std::os::unix::fs::{PermissionsExt, symlink};
+
     use testkit::TempDir;
 
     use super::*;

@@ -11,12 +11,12 @@ use anyhow::{Context, ensure};
 use daemon::Failure;
 use daemon::state_dir::{StateDir, StateDirError};
 use mirror::{Journal, Mount, PendingSync, Source, Tree};
+use safe_path::{Handle, real_path};
 use standby::Position;
 use supervise::User;
 use terminal_text::word;
 
 use super::bare;
-use crate::copy::real_path;
 use crate::layout::{self, Directory, Layout, PRIVATE_MOUNTS};
 use crate::mount_name::{PREFIX, is_ours};
 use crate::mount_watchdog::has_main_thread_ended;
@@ -72,7 +72,8 @@ fn prepare_mount(path: &Path, state_dir: &Path) -> anyhow::Result<PathBuf> {
 
     let path = real_path(path)?;
     ensure!(are_apart(&path, &real_path(state_dir)?), refused(NOT_APART));
-    std::fs::create_dir_all(&path).with_context(|| format!("cannot create the directory {shown}"))?;
+    Handle::create_directories(&path, 0o777)
+        .with_context(|| format!("cannot create the directory {shown}"))?;
     ensure!(!is_taken(&path)?, refused(TAKEN));
     let hidden = "is not empty, and the mount would hide its files: move them away; if they are the service's \
                   data, `standby-runner init --from` copies them into the group";

@@ -21,6 +21,7 @@ use std::sync::Arc;
 
 use fuser::{BackgroundSession, Config, MountOption, SessionACL};
 use rustix::mount::UnmountFlags;
+use safe_path::{Entry, Handle};
 
 use crate::source::Source;
 use calls::Calls;
@@ -55,6 +56,9 @@ impl Mount {
         name: &str,
         on_sync: impl Fn(PendingSync) + Send + Sync + 'static,
     ) -> io::Result<Self> {
+        // A link may have taken the place of a directory since the path was resolved.
+        Handle::directory(path)?;
+
         let on_sync: OnSync = Arc::new(on_sync);
         let start = |users| Session::start(&source, path, name, users, on_sync.clone());
         // Without privileges, only the own user may be let in.
@@ -76,7 +80,9 @@ impl Mount {
         if watch.has(at) {
             return Ok(());
         }
-        watch.add(at, || Ok(rustix::mount::mount_bind(self.path.join(directory), at)?))
+
+        let place = Handle::directory(at)?;
+        watch.add(at, || Ok(rustix::mount::mount_bind(self.path.join(directory), place.alias())?))
     }
 
     /// Tells whether it is still there.
@@ -120,7 +126,11 @@ impl Drop for Mount {
         // By force, or a shell that stands in the directory would delay the failover. Without privileges this
         // fails, and the session unmounts.
         for path in self.session.passthrough.watch.listed_paths().iter().rev() {
-            let _ = rustix::mount::unmount(path, UnmountFlags::FORCE | UnmountFlags::DETACH);
+            let _ = unmount(path, UnmountFlags::FORCE | UnmountFlags::DETACH);
         }
     }
+}
+
+fn unmount(path: &Path, flags: UnmountFlags) -> io::Result<()> {
+    Ok(rustix::mount::unmount(Entry::at(path)?.alias(), flags | UnmountFlags::NOFOLLOW)?)
 }

@@ -122,7 +122,7 @@ fn watch_writes(events: &OwnedFd, top: &Path) -> io::Result<()> {
     let mut pending = vec![top.to_owned()];
     for _ in 0..MOST_WATCHED_DIRECTORIES {
         let Some(directory) = pending.pop() else { break };
-        match inotify::add_watch(events, &directory, writes) {
+        match inotify::add_watch(events, &directory, writes | WatchFlags::DONT_FOLLOW) {
             // Such as `lost+found`, for a runner that is not root.
             Err(Errno::ACCESS) => continue,
             added => added?,

@@ -1,20 +1,21 @@
-//! The file systems of this machine.
+//! The file systems of this machine. Whatever may lie in a directory of the service is reached through `safe_path`.
 
 use std::any::Any;
 use std::ffi::OsString;
-use std::fs::{self, DirBuilder};
+use std::fs;
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, chown};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use daemon::durable;
-use managed_service::{Tool, sync_file_system};
-use rustix::fs::{AtFlags, CWD, StatxFlags, XattrFlags};
+use mirror::Tree;
+use rustix::fs::{AtFlags, CWD, StatxFlags};
+use safe_path::{Entry, Handle};
 use terminal_text::word;
 
-use super::compare::{difference, extended_attributes, sorted_names};
+use super::compare::difference;
 use super::uncovered::{UncoveredView, is_covered};
 use crate::disk::{Disk, Kind, Measure, Volume};
 use crate::requirements::{MOST_FILES, size_of, walk};
@@ -35,65 +36,69 @@ impl Disk for LocalDisk {
     }
 
     fn kind(&self, path: &Path) -> anyhow::Result<Option<Kind>> {
-        let found = unless_absent(path.symlink_metadata(), path)?;
+        let found = unless_absent(Entry::at(path).and_then(|entry| entry.metadata()), path)?;
         Ok(found.map(|found| if found.is_dir() { Kind::Directory } else { Kind::File }))
     }
 
     fn names(&self, directory: &Path) -> anyhow::Result<Vec<OsString>> {
-        Ok(unless_absent(sorted_names(directory), directory)?.unwrap_or_default())
+        let names = Handle::directory(directory).and_then(|directory| directory.names());
+        Ok(unless_absent(names, directory)?.unwrap_or_default())
     }
 
     fn create_directory(&self, directory: &Path, mode: u32) -> anyhow::Result<()> {
-        let created = DirBuilder::new().recursive(true).mode(mode).create(directory);
+        let created = Handle::create_directories(directory, mode).map(drop);
         created.with_context(|| format!("cannot create {}", directory.display()))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> anyhow::Result<()> {
-        ensure!(
-            !self.exists(to)?,
-            "{} has appeared just now: stop the program that writes there",
-            to.display()
-        );
-        fs::rename(from, to).with_context(|| format!("cannot rename {} to {}", from.display(), to.display()))
+        match Entry::at(from).and_then(|from| from.rename(&Entry::at(to)?)) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+                bail!("{} has appeared just now: stop the program that writes there", to.display())
+            }
+            renamed => {
+                renamed.with_context(|| format!("cannot rename {} to {}", from.display(), to.display()))
+            }
+        }
     }
 
     fn remove(&self, path: &Path) -> anyhow::Result<()> {
-        let removed = match self.kind(path)? {
-            None => Ok(()),
-            Some(Kind::Directory) => fs::remove_dir_all(path),
-            Some(Kind::File) => fs::remove_file(path),
-        };
-        removed.with_context(|| format!("cannot remove {}", path.display()))
+        let Some(entry) = unless_absent(Entry::at(path), path)? else { return Ok(()) };
+        entry.remove().with_context(|| format!("cannot remove {}", path.display()))
     }
 
     fn sync(&self, path: &Path) -> anyhow::Result<()> {
-        sync_file_system(nearest_existing(path)?)
+        let synced = Handle::nearest_directory(path).and_then(|directory| directory.sync_file_system());
+        synced.with_context(|| format!("cannot sync the file system of {}: check its disk", path.display()))
     }
 
     fn copy(&self, from: &Path, to: &Path) -> anyhow::Result<()> {
-        let cp = |options: &[&str]| {
-            let paths = [from, to].map(|path| path.display().to_string());
-            let tool = Tool::new("cp").with(options).with(["--archive", "--no-target-directory", "--"]);
-            tool.with(paths).output_without_timeout().map(drop)
-        };
+        create_from(from, to, mirror::copy_tree)
+    }
+
+    fn link_or_copy(&self, from: &Path, to: &Path) -> anyhow::Result<()> {
         ensure!(!self.exists(to)?, "cannot copy to {}, which exists", to.display());
 
         // Links can fail within one mount too, as between two projects with quotas.
-        if self.volume(from)?.is_same_mount(self.volume(to)?) && cp(&["--link"]).is_ok() {
+        if self.volume(from)?.is_same_mount(self.volume(to)?)
+            && create_from(from, to, mirror::link_tree).is_ok()
+        {
             return Ok(());
         }
         self.remove(to)?;
-        cp(&[])
+        self.copy(from, to)
     }
 
     fn copy_attributes(&self, from: &Path, to: &Path) -> anyhow::Result<()> {
         let copy = || {
-            let model = from.metadata()?;
-            chown(to, Some(model.uid()), Some(model.gid()))?;
-            for (name, value) in extended_attributes(&from.canonicalize()?)? {
-                rustix::fs::setxattr(to, name, &value, XattrFlags::empty())?;
+            let model = Handle::directory(from)?;
+            let target = Handle::directory(to)?;
+            let found = model.metadata()?;
+
+            target.set_owner(Some(found.uid()), Some(found.gid()))?;
+            for (name, value) in model.extended_attributes()? {
+                target.set_extended_attribute(&name, &value)?;
             }
-            fs::set_permissions(to, model.permissions())
+            target.set_mode(found.mode())
         };
         copy().with_context(|| format!("cannot give {} the attributes of {}", to.display(), from.display()))
     }
@@ -103,17 +108,12 @@ impl Disk for LocalDisk {
     }
 
     fn volume(&self, path: &Path) -> anyhow::Result<Volume> {
-        let path = nearest_existing(path)?;
-        let failed = || format!("cannot read the file system of {}", path.display());
-        let space = rustix::fs::statvfs(path).with_context(failed)?;
-        let found =
-            rustix::fs::statx(CWD, path, AtFlags::empty(), StatxFlags::MNT_ID).with_context(failed)?;
+        let volume = Handle::nearest_directory(path).and_then(|directory| volume_at(&directory.alias()));
+        volume.with_context(|| format!("cannot read the file system of {}", path.display()))
+    }
 
-        Ok(Volume {
-            device: rustix::fs::makedev(found.stx_dev_major, found.stx_dev_minor),
-            mount: found.stx_mnt_id,
-            free_bytes: space.f_bavail.saturating_mul(space.f_frsize),
-        })
+    fn open_to_others(&self, path: &Path) -> anyhow::Result<Option<PathBuf>> {
+        safe_path::open_to_others(path).with_context(|| format!("cannot use {}", path.display()))
     }
 
     fn measure(&self, directories: &[PathBuf]) -> anyhow::Result<Vec<Measure>> {
@@ -122,8 +122,10 @@ impl Disk for LocalDisk {
         let view = UncoveredView::of(&places)?;
 
         let measure = |place: &PathBuf| {
+            let volume = volume_at(nearest_existing(&view.path_of(place))?);
             Ok(Measure {
-                volume: self.volume(&view.path_of(place))?,
+                volume: volume
+                    .with_context(|| format!("cannot read the file system of {}", place.display()))?,
                 used_bytes: size_of(&[view.path_of(place)]),
                 inner_mount: view.mount_inside(place)?,
             })
@@ -171,12 +173,25 @@ fn nearest_existing(path: &Path) -> anyhow::Result<&Path> {
     Ok(Path::new("."))
 }
 
-/// Resolves the links in the part that exists.
 fn real_path(path: &Path) -> anyhow::Result<PathBuf> {
-    let existing = nearest_existing(path)?;
-    let mut real = existing.canonicalize().with_context(|| format!("cannot read {}", existing.display()))?;
-    real.extend(path.strip_prefix(existing).unwrap_or(path));
-    Ok(real)
+    safe_path::real_path(path).with_context(|| format!("cannot use {}", path.display()))
+}
+
+/// The new directory is private until `fill` gives it the attributes of the other.
+fn create_from(from: &Path, to: &Path, fill: fn(&Tree, &Tree) -> io::Result<()>) -> anyhow::Result<()> {
+    let create = || fill(&Tree::open(from)?, &Tree::of(&Entry::at(to)?.create_private_directory()?)?);
+    create().with_context(|| format!("cannot copy {} to {}", from.display(), to.display()))
+}
+
+fn volume_at(path: &Path) -> io::Result<Volume> {
+    let space = rustix::fs::statvfs(path)?;
+    let found = rustix::fs::statx(CWD, path, AtFlags::empty(), StatxFlags::MNT_ID)?;
+
+    Ok(Volume {
+        device: rustix::fs::makedev(found.stx_dev_major, found.stx_dev_minor),
+        mount: found.stx_mnt_id,
+        free_bytes: space.f_bavail.saturating_mul(space.f_frsize),
+    })
 }
 
 #[cfg(test)]

@@ -117,6 +117,15 @@ impl Disk for Process {
         Ok(())
     }
 
+    fn link_or_copy(&self, from: &Path, to: &Path) -> anyhow::Result<()> {
+        self.copy(from, to)
+    }
+
+    fn open_to_others(&self, path: &Path) -> anyhow::Result<Option<PathBuf>> {
+        let is_in_home = self.open(path)?.starts_with("/home/ann/");
+        Ok(is_in_home.then(|| "/home/ann".into()))
+    }
+
     fn copy_attributes(&self, _from: &Path, to: &Path) -> anyhow::Result<()> {
         self.open(to).map(drop)
     }

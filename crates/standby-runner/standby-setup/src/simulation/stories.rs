@@ -428,6 +428,9 @@ fn the_flags_of_setup_reach_all_machines_unless_one_has_its_own() {
     lab.refuses(0, "lie inside one another", |host| {
         setup(host, &setup_options(&state_dir("/srv/wiki/copy")))
     });
+    lab.refuses(0, "another user can write to /home/ann", |host| {
+        setup(host, &setup_options(&state_dir("/home/ann/copy")))
+    });
     lab.refuses(0, "has files", |host| setup(host, &setup_options(&state_dir("/etc"))));
 
     lab.machine(0).files.write_durably("/etc/token", "the token");
