@@ -52,8 +52,13 @@ pub fn restrict(dir: &Path, is_own: impl Fn(&str) -> bool) {
     }
 }
 
+/// Whether its group or others have any access to a file. If they can read it, they can also lock it.
+pub fn is_open_to_others(found: &Metadata) -> bool {
+    found.mode() & OTHERS != 0
+}
+
 fn close_to_others(path: &Path, found: &Metadata) -> io::Result<()> {
-    if found.mode() & OTHERS == 0 {
+    if !is_open_to_others(found) {
         return Ok(());
     }
     fs::set_permissions(path, Permissions::from_mode(found.mode() & !OTHERS))

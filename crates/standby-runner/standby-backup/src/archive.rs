@@ -1,10 +1,11 @@
 //! A backup's directory, and the copies in it.
 
-use std::fs::{self, File};
+use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
+use daemon::private;
 use serde::{Deserialize, Serialize};
 use standby::Id;
 
@@ -179,9 +180,49 @@ impl Archive {
     /// If the lock cannot be taken. A directory without that file has no follower.
     pub fn hold(&self) -> anyhow::Result<Option<File>> {
         let path = self.directory.join(LOCK);
-        match File::open(&path).and_then(|file| file.lock_shared().map(|()| file)) {
+        match File::open(&path).and_then(|file| lock_shared(&file).map(|()| file)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             locked => locked.map(Some).with_context(|| format!("cannot lock {}", path.display())),
+        }
+    }
+}
+
+/// Does not wait for a lock that any local user could be holding.
+fn lock_shared(file: &File) -> io::Result<()> {
+    if !private::is_open_to_others(&file.metadata()?) {
+        return file.lock_shared();
+    }
+
+    match file.try_lock_shared() {
+        Ok(()) | Err(TryLockError::WouldBlock) => Ok(()),
+        Err(TryLockError::Error(error)) => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use testkit::TempDir;
+
+    use super::*;
+    use crate::Follower;
+
+    #[test]
+    fn no_other_user_can_hold_a_lock_of_a_backup() {
+        let top = TempDir::new();
+        let lock_files = [top.write(LOCK, ""), top.write("follower.lock", "")];
+        for file in &lock_files {
+            fs::set_permissions(file, fs::Permissions::from_mode(0o644)).unwrap();
+        }
+
+        let of_stranger = File::open(top.join(LOCK)).unwrap();
+        of_stranger.lock().unwrap();
+        assert!(Archive { directory: top.to_path_buf() }.hold().unwrap().is_some());
+
+        let _follower = Follower::open(&top, "wiki").unwrap();
+        for file in &lock_files {
+            assert!(!private::is_open_to_others(&file.metadata().unwrap()), "{}", file.display());
         }
     }
 }

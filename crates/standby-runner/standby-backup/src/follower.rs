@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use anyhow::{Context, bail, ensure};
+use daemon::private;
 use mirror::{Change, Tree};
 use parking_lot::{Mutex, MutexGuard};
 use standby::{Id, Position};
@@ -114,7 +115,7 @@ impl Follower {
         let cannot_write = || format!("cannot write to {shown}");
 
         fs::create_dir_all(directory).with_context(cannot_write)?;
-        let running = File::create(directory.join(RUNNING)).with_context(cannot_write)?;
+        let running = create_lock_file(&directory.join(RUNNING)).with_context(cannot_write)?;
         match running.try_lock() {
             Err(TryLockError::WouldBlock) => {
                 bail!("another `standby-runner backup --follow` writes to {shown}: stop it first")
@@ -464,8 +465,15 @@ fn prepare(directory: &Path) -> io::Result<()> {
 
     fs::create_dir_all(directory.join(COPIES))?;
     fs::create_dir_all(directory.join(CHANGES))?;
-    File::options().append(true).create(true).open(directory.join(LOCK))?;
+    create_lock_file(&directory.join(LOCK))?;
     disk::remove_tree(&directory.join(NEXT))
+}
+
+/// Whoever can read it can lock it. The directory's mode is not enough, since a copy of the backup may lose that.
+fn create_lock_file(path: &Path) -> io::Result<File> {
+    let file = private::file_options().append(true).create(true).open(path)?;
+    file.set_permissions(fs::Permissions::from_mode(0o600))?;
+    Ok(file)
 }
 
 fn find_tip(archive: &Archive) -> anyhow::Result<Tip> {

@@ -60,7 +60,7 @@ pub(crate) trait Disk: Send + Sync {
     /// The file that was written last, to show to the operator. In a huge tree, it is only an estimate.
     fn newest_file(&self, directory: &Path) -> Option<(PathBuf, SystemTime)>;
 
-    /// Locks a file until the result is dropped. `None` if another process has it.
+    /// Locks a file until the result is dropped. `None` if another process has it. No other user can have it.
     fn lock(&self, file: &Path) -> anyhow::Result<Option<Box<dyn Any>>>;
 
     fn exists(&self, path: &Path) -> anyhow::Result<bool> {

@@ -144,8 +144,9 @@ impl Disk for LocalDisk {
     }
 
     fn lock(&self, file: &Path) -> anyhow::Result<Option<Box<dyn Any>>> {
-        let lock = fs::File::create(file).with_context(|| format!("cannot create {}", file.display()))?;
-        Ok(if lock.try_lock().is_ok() { Some(Box::new(lock)) } else { None })
+        let lock =
+            super::lock_file::try_lock(file).with_context(|| format!("cannot lock {}", file.display()))?;
+        Ok(lock.map(|lock| Box::new(lock) as Box<dyn Any>))
     }
 
     fn uncover(&self, directory: &Path) -> anyhow::Result<()> {

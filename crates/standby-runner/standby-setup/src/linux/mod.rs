@@ -6,6 +6,7 @@ mod disk;
 mod etcd;
 mod fitting;
 mod foreign_ids;
+mod lock_file;
 mod network;
 mod owned_files;
 mod running_as;
