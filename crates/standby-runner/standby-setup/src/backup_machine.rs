@@ -43,7 +43,7 @@ struct BackupKeys {
 pub fn join_as_backup(host: &Host, token: &str, directory: &Path) -> anyhow::Result<()> {
     let token: Token = token.parse()?;
     let machine = host.network.address_towards(Some(token.address.ip()))?;
-    let inviter = Inviter { host, token, machine };
+    let inviter = Inviter::new(host, token, machine)?;
 
     let offer: Offer = inviter.ask_patiently(Step::Describe)?;
     let settings = Settings::parse(&offer.settings)?;
@@ -55,7 +55,7 @@ pub fn join_as_backup(host: &Host, token: &str, directory: &Path) -> anyhow::Res
     show_plan(&home, &inviter, directory, has_history)?;
     host.operator.confirm()?;
 
-    let secret: String = inviter.ask_patiently(Step::AdmitBackup)?;
+    let secret: String = inviter.use_token(Step::AdmitBackup)?;
     if let Some(earlier) = keys_of(&home)?.filter(|earlier| earlier.backup_dir != directory) {
         stop(&home, &earlier)?;
     }

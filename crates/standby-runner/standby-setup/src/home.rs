@@ -15,6 +15,9 @@ use crate::settings::Settings;
 
 const SETTINGS: &str = "/etc/standby-runner";
 const DATA: &str = "/var/lib/standby-runner";
+/// Lets this machine prove that it is the one that has used a token. It belongs to no group, since `join` needs it
+/// before it knows the group's name.
+pub(crate) const JOIN_KEY: &str = "/etc/standby-runner/join.key";
 const LONGEST_NAME: usize = 64;
 
 pub(crate) const SECRET: &str = "secret";
@@ -43,6 +46,12 @@ pub(crate) fn unless_damaged<T>(note: anyhow::Result<T>) -> anyhow::Result<Optio
         Err(error) if error.is::<DamagedNote>() => Ok(None),
         note => note.map(Some),
     }
+}
+
+/// The text of a file with a new secret.
+pub(crate) fn random_secret() -> String {
+    let digits: String = rand::random::<[u8; 32]>().iter().map(|byte| format!("{byte:02x}")).collect();
+    format!("{digits}\n")
 }
 
 /// One group on this machine.
@@ -149,8 +158,7 @@ impl Home {
     }
 
     pub(crate) fn write_random(&self, name: &str) -> anyhow::Result<()> {
-        let secret: String = rand::random::<[u8; 32]>().iter().map(|byte| format!("{byte:02x}")).collect();
-        self.write(name, &format!("{secret}\n"))
+        self.write(name, &random_secret())
     }
 
     /// Keeps a second installer of this group out, until the result is dropped.
@@ -160,6 +168,14 @@ impl Home {
         lock.with_context(|| {
             format!("another setup, join, leave or recover of {name} runs on this machine: wait for it")
         })
+    }
+
+    /// Keeps other processes from changing the invitation, until the result is dropped. Otherwise an admission could
+    /// write back a token that was just revoked or replaced.
+    pub(crate) fn lock_invitation(&self) -> anyhow::Result<Box<dyn Any>> {
+        let file = PathBuf::from(format!("/run/standby-runner-{}.token.lock", self.name));
+        self.host
+            .retry(|| self.disk().lock(&file)?.context("another process is changing the token: try again"))
     }
 
     /// The runner's state directory, unless the operator changes that.

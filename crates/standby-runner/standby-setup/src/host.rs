@@ -170,8 +170,8 @@ pub(crate) trait Network: Send + Sync {
 pub(crate) trait Desk: Send + Sync {
     fn token(&self) -> anyhow::Result<Token>;
 
-    /// `proved` is the token that the other end has shown.
-    fn respond(&self, proved: &Token, request: &Request) -> anyhow::Result<Value>;
+    /// `proved` is the token that the other end has shown, and `source` is where its connection comes from.
+    fn respond(&self, proved: &Token, source: IpAddr, request: &Request) -> anyhow::Result<Value>;
 }
 
 pub(crate) trait Operator: Send + Sync {

@@ -20,7 +20,7 @@ use crate::settings::{Addresses, Settings};
 use crate::state_dir::StateDir;
 use crate::store::Member;
 use crate::terminal::spinner;
-use crate::token::{Invitation, Token};
+use crate::token::{Caller, Invitation, Token};
 use crate::{place, switch};
 
 /// With the founder, these make the three machines that a store needs.
@@ -71,6 +71,32 @@ pub fn print_token(host: &Host, name: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// `token --revoke`: ends this machine's token. It needs neither the store nor another machine.
+///
+/// # Errors
+/// If the token cannot be read or written.
+pub fn revoke_token(host: &Host, name: &str) -> anyhow::Result<()> {
+    let (home, _) = Home::existing(host, name)?;
+    let _only_writer = home.lock_invitation()?;
+
+    let Some(mut invitation) = home.read_json::<Invitation>(INVITATION)? else {
+        host.say("This machine has no token. A token is revoked on the machine that has printed it.");
+        return Ok(());
+    };
+    invitation.revoke();
+    home.write_json(INVITATION, &invitation)?;
+
+    if invitation.admitted.is_empty() {
+        host.say("The token of this machine is revoked. Nobody has used it.");
+    } else {
+        host.say(format!(
+            "The token of this machine is revoked. It was used by {}, and whoever has used it keeps the group's secret.",
+            invitation.users()
+        ));
+    }
+    Ok(())
+}
+
 /// Returns the line to join with, once it works.
 pub(crate) fn new_token(home: &Home, settings: &Settings) -> anyhow::Result<String> {
     let host = &home.host;
@@ -78,10 +104,13 @@ pub(crate) fn new_token(home: &Home, settings: &Settings) -> anyhow::Result<Stri
     let token = Token::new(addresses.invitations(), host.clock.date());
     let seats =
         if home.phase()?.role() == Role::Founder && !home.is_alone(settings) { MACHINES_TO_BEGIN } else { 1 };
-    home.write_json(INVITATION, &Invitation { token: token.clone(), seats, admitted: Vec::new() })?;
+
+    let only_writer = home.lock_invitation()?;
+    home.write_json(INVITATION, &Invitation::new(token.clone(), seats))?;
+    drop(only_writer);
 
     // It may just be ending, because its last token has expired.
-    let inviter = Inviter { host, token: token.clone(), machine: addresses.ip() };
+    let inviter = Inviter::new(host, token.clone(), addresses.ip())?;
     let responds = || {
         home.start_invitations()?;
         inviter.ask::<Stage>(Step::Progress)
@@ -96,7 +125,8 @@ pub(crate) fn until_switched(home: &Home) -> anyhow::Result<()> {
     let host = &home.host;
     let _progress = spinner("copying the service's data, and restarting it under the runner");
     let Invitation { token, .. } = home.read_json(INVITATION)?.context("this machine has no token")?;
-    let inviter = Inviter { host, machine: token.address.ip(), token };
+    let own_ip = token.address.ip();
+    let inviter = Inviter::new(host, token, own_ip)?;
 
     loop {
         match host.retry(|| inviter.ask(Step::Progress))? {
@@ -219,12 +249,11 @@ impl Invitations {
         self.home.settings()?.context("this machine has left the group")
     }
 
-    fn admit(&self, invitation: &mut Invitation, machine: IpAddr) -> anyhow::Result<()> {
-        if !invitation.admitted.contains(&machine) {
-            invitation.admitted.push(machine);
-            self.home.write_json(INVITATION, invitation)?;
-        }
-        tracing::info!(%machine, "a machine has used the token, and gets the group's secrets");
+    fn admit(&self, invitation: &mut Invitation, caller: &Caller) -> anyhow::Result<()> {
+        invitation.admit(caller);
+        self.home.write_json(INVITATION, invitation)?;
+
+        tracing::info!(machine = %caller.machine, source = %caller.source, "a machine has used the token, and gets the group's secrets");
         Ok(())
     }
 
@@ -296,14 +325,19 @@ impl Desk for Invitations {
         Ok(self.invitation()?.token)
     }
 
-    fn respond(&self, proved: &Token, &Request { machine, step }: &Request) -> anyhow::Result<Value> {
+    fn respond(&self, proved: &Token, source: IpAddr, request: &Request) -> anyhow::Result<Value> {
+        let &Request { machine, step, proof } = request;
+        let caller = Caller { machine, source, proof };
+
         let changing = self.changing.lock();
+        let admits = matches!(step, Step::Admit | Step::AdmitBackup);
+        let _only_writer = admits.then(|| self.home.lock_invitation()).transpose()?;
         let mut invitation = self.invitation()?;
-        ensure!(invitation.token == *proved, "the token was replaced just now: use the new one");
+        ensure!(invitation.token.has_same_secret(proved), "the token was replaced just now: use the new one");
 
         // The copy of much data can outlast the token, and the command that waits for it here needs no seat.
         if !matches!(step, Step::Progress) || machine != proved.address.ip() {
-            invitation.check(machine, self.home.host.clock.date()).map_err(anyhow::Error::msg)?;
+            invitation.check(&caller, self.home.host.clock.date()).map_err(anyhow::Error::msg)?;
         }
 
         match step {
@@ -312,7 +346,7 @@ impl Desk for Invitations {
                 Ok(to_value(self.offer()?)?)
             }
             Step::Admit => {
-                self.admit(&mut invitation, machine)?;
+                self.admit(&mut invitation, &caller)?;
                 Ok(to_value(self.secrets()?)?)
             }
             Step::AdmitBackup => {
@@ -320,16 +354,16 @@ impl Desk for Invitations {
                     self.home.phase()?.role() != Role::Founder,
                     "the group has not taken the service over yet: let its machines join first, or set it up with --alone"
                 );
-                self.admit(&mut invitation, machine)?;
+                self.admit(&mut invitation, &caller)?;
                 Ok(to_value(self.secrets()?.secret)?)
             }
             Step::File { index } => {
-                ensure!(invitation.admitted.contains(&machine), "{machine} has not been admitted");
+                ensure!(invitation.has_admitted(&caller), "{machine} has not been admitted");
                 drop(changing);
                 Ok(to_value(self.home.host.fitting.file(&self.settings()?, index)?)?)
             }
             Step::Joined { is_witness } => {
-                ensure!(invitation.admitted.contains(&machine), "{machine} has not been admitted");
+                ensure!(invitation.has_admitted(&caller), "{machine} has not been admitted");
                 self.note_joined(machine, is_witness)?;
                 Ok(Value::Null)
             }

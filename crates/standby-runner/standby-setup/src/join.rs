@@ -45,7 +45,7 @@ pub fn join(host: &Host, token: &str, options: &JoinOptions) -> anyhow::Result<(
     );
     place::check_address(host, ip)?;
 
-    let inviter = Inviter { host, token, machine: ip };
+    let inviter = Inviter::new(host, token, ip)?;
     let offer: Offer = inviter.ask_patiently(Step::Describe)?;
     let mut settings = Settings::parse(&offer.settings)?.for_machine(ip)?;
     let home = Home::new(host, settings.id())?;
@@ -210,7 +210,7 @@ impl Joining<'_> {
     fn install(&self) -> anyhow::Result<()> {
         let Self { home, inviter, options, .. } = self;
         let progress = spinner("joining");
-        let secrets: Secrets = inviter.ask_patiently(Step::Admit)?;
+        let secrets: Secrets = inviter.use_token(Step::Admit)?;
 
         match (&self.earlier, self.replaced()) {
             (None, _) => home.delete(&NOTES)?,

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::certificates::Authority;
 use crate::requirements::Requirements;
+use crate::token::Proof;
 
 pub(crate) const OTHER_VERSION: &str = "cannot read the message: run the same version on all machines";
 
@@ -14,6 +15,9 @@ pub(crate) struct Request {
     /// The address with which the machine joins.
     pub(crate) machine: IpAddr,
     pub(crate) step: Step,
+    /// Version 0.5 does not send it.
+    #[serde(default)]
+    pub(crate) proof: Option<Proof>,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -98,9 +102,17 @@ mod tests {
     }
 
     #[test]
+    fn a_request_of_version_0_5_is_read() {
+        let request: Request = serde_json::from_str(r#"{"machine":"10.0.0.2","step":"Admit"}"#).unwrap();
+        assert_eq!(request.proof, None);
+    }
+
+    #[test]
     fn no_bytes_crash_either_end() {
         let machine = "10.0.0.2".parse().unwrap();
-        let request = Request { machine, step: Step::Joined { is_witness: true } };
+        let token = Token::new((machine, 7164).into(), UNIX_EPOCH);
+        let proof = Some(Proof::new("key", &token));
+        let request = Request { machine, step: Step::Joined { is_witness: true }, proof };
         let offer = Offer {
             settings: SETTINGS.into(),
             requirements: Requirements::default(),
@@ -113,7 +125,7 @@ mod tests {
         corpus.write("request", serde_json::to_vec(&request).unwrap());
         corpus.write("offer", serde_json::to_vec(&offer).unwrap());
         corpus.write("settings", SETTINGS);
-        corpus.write("token", Token::new((machine, 7164).into(), UNIX_EPOCH).to_string());
+        corpus.write("token", token.to_string());
         testkit::fuzz(&corpus, &[b"65535", b"[", b"{", b"'", b"\n[api]\n", b"\xff"], read);
     }
 }

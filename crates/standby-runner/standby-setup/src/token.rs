@@ -1,5 +1,6 @@
 //! The token that lets a machine join: where to ask, until when, and a secret. No I/O.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
@@ -14,6 +15,8 @@ use sha2::{Digest, Sha256};
 /// Has the version of the token and of the protocol, and keeps a token from looking like a flag.
 const PREFIX: &str = "muster1-";
 const LIFETIME: Duration = Duration::from_secs(3600);
+/// The end time of a revoked token. It has passed by any clock, and for any version.
+const REVOKED: u64 = 0;
 const SECRET_BYTES: usize = 16;
 /// Tells a token that was cut off or mistyped from a wrong one.
 const CHECKSUM_BYTES: usize = 3;
@@ -35,10 +38,20 @@ impl Token {
         seconds(now) >= self.expires
     }
 
+    /// Unlike `==`, this also holds if one of them was revoked.
+    pub(crate) fn has_same_secret(&self, other: &Self) -> bool {
+        self.secret == other.secret
+    }
+
     /// Both ends prove with these that they have the token, before anything else is said.
     pub(crate) fn keys(&self) -> anyhow::Result<SharedKeys> {
         SharedKeys::derive(&[URL_SAFE_NO_PAD.encode(self.secret)], "standby-runner join 1")
     }
+}
+
+/// Whether this is a whole token for `join`, valid or not.
+pub fn is_token(text: &str) -> bool {
+    decode(text.trim()).is_some()
 }
 
 fn seconds(time: SystemTime) -> u64 {
@@ -86,27 +99,109 @@ fn decode(text: &str) -> Option<Token> {
     })
 }
 
+/// A value that only one machine can compute for a token. Anybody can claim an address, and other users of the
+/// machine and its neighbours behind a NAT even send from it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Proof([u8; 32]);
+
+impl Proof {
+    /// It differs for each token, so that no inviting machine learns what another would accept.
+    pub(crate) fn new(key_of_machine: &str, token: &Token) -> Self {
+        Self(Sha256::new().chain_update(token.secret).chain_update(key_of_machine).finalize().into())
+    }
+
+    /// What the inviting machine stores and compares, so that the time of a comparison tells nothing of the proof.
+    fn digest(self) -> [u8; 32] {
+        Sha256::digest(self.0).into()
+    }
+}
+
+/// Somebody who has the token.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Caller {
+    /// The address that it claims.
+    pub(crate) machine: IpAddr,
+    /// The address from which its connection comes.
+    pub(crate) source: IpAddr,
+    pub(crate) proof: Option<Proof>,
+}
+
+/// How an admitted machine is recognised when it calls again.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Identity {
+    ProofDigest([u8; 32]),
+    /// Version 0.5 sends no proof.
+    Source(IpAddr),
+}
+
 /// A token, and who has used it.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Invitation {
     pub(crate) token: Token,
     /// How many machines it is for.
-    pub(crate) seats: usize,
+    seats: usize,
     pub(crate) admitted: Vec<IpAddr>,
+    /// Of the admitted machines. Version 0.5 stores none.
+    #[serde(default)]
+    identities: BTreeMap<IpAddr, Identity>,
 }
 
 impl Invitation {
-    /// Whether this machine may use the token. One that has used it may repeat its `join`.
-    pub(crate) fn check(&self, machine: IpAddr, now: SystemTime) -> Result<(), String> {
+    pub(crate) fn new(token: Token, seats: usize) -> Self {
+        Self { token, seats, admitted: Vec::new(), identities: BTreeMap::new() }
+    }
+
+    /// Whether this caller may use the token. One that has used it may repeat its `join`.
+    pub(crate) fn check(&self, caller: &Caller, now: SystemTime) -> Result<(), String> {
         const ADVICE: &str = "get a new one with `standby-runner token`";
+        if self.token.expires == REVOKED {
+            return Err(format!("the token was revoked: {ADVICE}"));
+        }
         if self.token.has_expired(now) {
             return Err(format!("the token has expired: {ADVICE}"));
         }
-        if self.admitted.len() >= self.seats && !self.admitted.contains(&machine) {
-            let users: Vec<String> = self.admitted.iter().map(IpAddr::to_string).collect();
-            return Err(format!("the token was used by {}: {ADVICE}", users.join(" and ")));
+
+        let has_free_seat = self.admitted.len() < self.seats && !self.admitted.contains(&caller.machine);
+        if has_free_seat || self.has_admitted(caller) {
+            return Ok(());
         }
-        Ok(())
+        Err(format!("the token was used by {}: {ADVICE}", self.users()))
+    }
+
+    pub(crate) fn has_admitted(&self, caller: &Caller) -> bool {
+        if !self.admitted.contains(&caller.machine) {
+            return false;
+        }
+        match self.identities.get(&caller.machine) {
+            Some(Identity::ProofDigest(digest)) => caller.proof.map(Proof::digest) == Some(*digest),
+            Some(Identity::Source(source)) => caller.source == *source,
+            None => caller.source == caller.machine,
+        }
+    }
+
+    /// Gives a seat to a caller that has passed [`Self::check`].
+    pub(crate) fn admit(&mut self, caller: &Caller) {
+        if self.has_admitted(caller) {
+            return;
+        }
+
+        let identity = match caller.proof {
+            Some(proof) => Identity::ProofDigest(proof.digest()),
+            None => Identity::Source(caller.source),
+        };
+        self.admitted.push(caller.machine);
+        self.identities.insert(caller.machine, identity);
+    }
+
+    /// The token stays stored, since a command of this machine may follow the switch with it.
+    pub(crate) fn revoke(&mut self) {
+        self.token.expires = REVOKED;
+    }
+
+    /// The admitted machines, for a message.
+    pub(crate) fn users(&self) -> String {
+        self.admitted.iter().map(IpAddr::to_string).collect::<Vec<_>>().join(" and ")
     }
 }
 
@@ -155,14 +250,50 @@ mod tests {
         }
     }
 
-    #[test]
-    fn a_token_serves_its_machines_for_an_hour() {
-        let [first, second]: [IpAddr; 2] = ["10.0.0.2", "10.0.0.3"].map(|ip| ip.parse().unwrap());
-        let token = Token::new("10.0.0.1:7164".parse().unwrap(), UNIX_EPOCH);
-        let invitation = Invitation { token, seats: 1, admitted: vec![first] };
+    fn invitation(seats: usize) -> Invitation {
+        Invitation::new(Token::new("10.0.0.1:7164".parse().unwrap(), UNIX_EPOCH), seats)
+    }
 
-        assert_eq!(invitation.check(first, UNIX_EPOCH + LIFETIME / 2), Ok(()));
-        assert!(invitation.check(second, UNIX_EPOCH).unwrap_err().contains("was used by 10.0.0.2"));
-        assert!(invitation.check(first, UNIX_EPOCH + LIFETIME).unwrap_err().contains("has expired"));
+    fn caller(machine: &str, source: &str, proof: Option<u8>) -> Caller {
+        let proof = proof.map(|byte| Proof([byte; 32]));
+        Caller { machine: machine.parse().unwrap(), source: source.parse().unwrap(), proof }
+    }
+
+    #[test]
+    fn a_token_serves_its_machines_for_an_hour_or_until_it_is_revoked() {
+        let [first, second] = ["10.0.0.2", "10.0.0.3"].map(|ip| caller(ip, ip, Some(1)));
+        let mut invitation = invitation(1);
+        invitation.admit(&first);
+
+        assert_eq!(invitation.check(&first, UNIX_EPOCH + LIFETIME / 2), Ok(()));
+        assert!(invitation.check(&second, UNIX_EPOCH).unwrap_err().contains("was used by 10.0.0.2"));
+        assert!(invitation.check(&first, UNIX_EPOCH + LIFETIME).unwrap_err().contains("has expired"));
+
+        invitation.revoke();
+        assert!(invitation.check(&first, UNIX_EPOCH).unwrap_err().contains("was revoked"));
+    }
+
+    #[test]
+    fn the_proof_tells_an_admitted_machine_and_no_address_does() {
+        let mut invitation = invitation(2);
+        invitation.admit(&caller("10.0.0.2", "192.0.2.1", Some(1)));
+        let accepts =
+            |source, proof| invitation.check(&caller("10.0.0.2", source, proof), UNIX_EPOCH).is_ok();
+
+        assert!(accepts("192.0.2.9", Some(1)));
+        assert!(!accepts("192.0.2.1", Some(2)) && !accepts("192.0.2.1", None) && !accepts("10.0.0.2", None));
+    }
+
+    #[test]
+    fn a_machine_of_version_0_5_is_told_by_its_connection() {
+        let mut invitation = invitation(1);
+        invitation.admit(&caller("10.0.0.2", "192.0.2.1", None));
+
+        assert!(invitation.has_admitted(&caller("10.0.0.2", "192.0.2.1", None)));
+        assert!(!invitation.has_admitted(&caller("10.0.0.2", "10.0.0.9", None)));
+
+        invitation.identities.clear();
+        assert!(invitation.has_admitted(&caller("10.0.0.2", "10.0.0.2", Some(1))));
+        assert!(!invitation.has_admitted(&caller("10.0.0.2", "10.0.0.9", Some(1))));
     }
 }

@@ -122,7 +122,8 @@ fn explain(token: &Token, error: ConnectError) -> anyhow::Error {
         }
         ConnectError::OtherProtocol(how) => anyhow!("another program listens on {address} ({how}): {advice}"),
         ConnectError::Io(error) => anyhow::Error::new(NoResponse(format!(
-            "cannot reach {address} ({error}): check that the machine is up, and that no firewall closes that port"
+            "cannot reach {address} ({error}): check that the machine is up, and that no firewall closes that port; \
+             the port also closes when the token is revoked"
         ))),
     }
 }
@@ -151,10 +152,11 @@ async fn respond(socket: TcpStream, keys: Arc<LastKeys>, desk: Arc<dyn Desk>) ->
     // The command `token` may have replaced it since the last connection.
     let token = desk.token()?;
     let keys = keys.of(&token)?;
+    let source = socket.peer_addr()?.ip();
     let mut stream = timeout(HANDSHAKE_TIMEOUT, keys.accept(socket)).await??;
     let request = timeout(HANDSHAKE_TIMEOUT, receive(&mut stream, LONGEST_REQUEST)).await??;
 
-    let response = threads::blocking(move || desk.respond(&token, &request)).await;
+    let response = threads::blocking(move || desk.respond(&token, source, &request)).await;
     timeout(RESPONSE_TIMEOUT, send(&mut stream, &response.map_err(|error| format!("{error:#}")))).await?
 }
 

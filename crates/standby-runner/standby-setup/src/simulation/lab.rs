@@ -205,8 +205,8 @@ impl Lab {
     pub(super) fn expect_has_left(&self, number: usize) {
         const MAY_STAY: [&str; 2] =
             ["/var/lib/standby-runner/wiki.before-", "/var/lib/standby-runner/wiki.kept-"];
-        const HARMLESS: [&str; 4] =
-            ["/standby-runner", "/etc/standby-runner/wiki", "/role.json", "/departure.json"];
+        const HARMLESS: [&str; 5] =
+            ["/standby-runner", "/join.key", "/etc/standby-runner/wiki", "/role.json", "/departure.json"];
 
         let machine = self.machine(number);
         for path in machine.files.paths().filter(|path| path.contains("standby-runner")) {

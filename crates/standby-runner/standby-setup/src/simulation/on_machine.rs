@@ -206,7 +206,8 @@ impl Network for Process {
         let inviter = self.in_world(|world| world.machine_at(token.address.ip())).ok_or_else(away)?;
 
         let invitations = self.trial().invitations.lock().remove(&inviter).ok_or_else(away)?;
-        let response = run_process(|| invitations.respond(token, request)).ok_or_else(away)?;
+        let source = self.look(|machine| machine.ip);
+        let response = run_process(|| invitations.respond(token, source, request)).ok_or_else(away)?;
         self.trial().invitations.lock().insert(inviter, invitations);
         response
     }

@@ -5,11 +5,12 @@ use std::path::Path;
 use super::files::Node;
 use super::lab::{Lab, MISHAPS, setup_options};
 use super::world::{BACKUP, DIRECTORIES, GROUP, SETTINGS_FILE, World};
+use crate::home::JOIN_KEY;
 use crate::host::Host;
 use crate::settings::Choices;
 use crate::{
-    Backup, InstalledGroup, JoinOptions, SetupOptions, join, join_as_backup, leave_as_backup, setup,
-    setup_from,
+    Backup, InstalledGroup, JoinOptions, SetupOptions, join, join_as_backup, leave_as_backup, revoke_token,
+    setup, setup_from,
 };
 
 const STATE_DIR: &str = "/var/lib/standby-runner/wiki";
@@ -98,6 +99,36 @@ fn a_backup_joins_and_leaves_and_no_member_can() {
         lab.run(1, |host| leave_as_backup(host, GROUP));
         lab.expect_has_left(1);
     });
+}
+
+#[test]
+fn a_used_token_serves_nobody_else_at_that_address() {
+    let lab = one_server();
+    let token = lab.last_token();
+    let join = |host: &Host| join_as_backup(host, &token, Path::new(BACKUP_DIR));
+    lab.run(1, join);
+    lab.run(1, join);
+
+    // Another user of that machine, or another machine with its address, lacks only this file.
+    lab.machine(1).files.remove(JOIN_KEY);
+    lab.refuses(1, "the token was used by 10.0.0.2", join);
+}
+
+#[test]
+fn a_revoked_token_admits_nobody_even_after_a_power_cut() {
+    let lab = one_server();
+    let token = lab.last_token();
+    let join = |host: &Host| join_as_backup(host, &token, Path::new(BACKUP_DIR));
+
+    lab.run(0, |host| revoke_token(host, GROUP));
+    lab.refuses(1, "the token was revoked", join);
+
+    lab.switch_off(&[0]);
+    lab.boot(&[0]);
+    lab.refuses(1, "cannot reach", join);
+
+    let new_token = lab.token(0);
+    lab.run(1, |host| join_as_backup(host, &new_token, Path::new(BACKUP_DIR)));
 }
 
 #[test]
