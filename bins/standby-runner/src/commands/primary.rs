@@ -6,6 +6,7 @@ use anyhow::{Context, ensure};
 use daemon::Failure;
 use daemon::settings::{Values, key};
 use rustix::process::Signal;
+use terminal_text::printable;
 
 use super::checks::copies::difference;
 use super::group::{Group, say};
@@ -37,7 +38,7 @@ pub(crate) async fn switchover(config: &Config, values: &Values) -> anyhow::Resu
             tokio::time::sleep(Duration::from_millis(50)).await;
             group.record = group.store.existing().await?;
             if group.record.epoch != epoch {
-                progress.set_message(format!("starting the service on {successor}"));
+                progress.set_message(format!("starting the service on {}", printable(&successor)));
             }
         }
         anyhow::Ok(())
