@@ -14,6 +14,7 @@ use standby_setup::{Backup, Choices, JoinOptions, Reachability, SetupOptions};
 
 use crate::backup::restore::Chosen;
 use crate::coverage::Subject;
+use crate::join_token;
 use crate::own_program::this_machine;
 use crate::peer::Keys;
 
@@ -81,6 +82,8 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
         Ok(this_machine(runtime.handle(), values.knows(key!("yes")) && values.switch(key!("yes"))))
     };
     let group = || values.opt_text(key!("id")).ok_or(Failure::running("no group is set up on this machine"));
+    let token =
+        || join_token::read(start.arguments.get("token"), values.opt_path(key!("token-file")).as_deref());
 
     let ended = match subcommand {
         "setup" if values.is_set(key!("from")) => setup_from_backup(config, values, host),
@@ -92,16 +95,15 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
         }
         "join" if values.is_set(key!("backup")) => {
             let directory = backup_directory(config, values)?;
-            standby_setup::join_as_backup(
-                &host()?,
-                start.arguments.get("token").unwrap_or_default(),
-                &directory,
-            )
+            let token = token()?;
+            standby_setup::join_as_backup(&host()?, &token, &directory)
         }
         "join" => {
             let options = join_options(config, values)?;
-            standby_setup::join(&host()?, start.arguments.get("token").unwrap_or_default(), &options)
+            let token = token()?;
+            standby_setup::join(&host()?, &token, &options)
         }
+        "token" if values.switch(key!("revoke")) => standby_setup::revoke_token(&host()?, &group()?),
         "token" => standby_setup::print_token(&host()?, &group()?),
         "leave" if values.switch(key!("only-backup")) => standby_setup::leave_as_backup(&host()?, &group()?),
         "leave" => standby_setup::leave(&host()?, &group()?, values.switch(key!("force"))),
@@ -209,7 +211,7 @@ fn backup_directory(config: &Config, values: &Values) -> anyhow::Result<PathBuf>
         !is_for_member && choices_of_machine(values)?.is_empty(),
         Failure::usage(
             "a backup is not a member of the group, and listens on no port: leave out all flags but \
-             --backup and --yes"
+             --backup, --token-file and --yes"
         )
     );
     Ok(real_path(&values.path(key!("backup")))?)

@@ -28,6 +28,7 @@ mod coverage;
 mod dismissed;
 mod group_file;
 pub mod installer;
+pub mod join_token;
 mod last_record;
 mod layout;
 mod marks_file;

@@ -6,6 +6,8 @@ use standby_runner::settings::PROGRAM;
 use standby_runner::{backup, installer};
 
 fn main() -> ExitCode {
+    standby_runner::join_token::hide();
+
     // The guard, the driver and the other helpers are this program, started again. In their processes, these calls never return.
     supervise::enter();
     runner::will::enter();

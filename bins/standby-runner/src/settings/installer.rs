@@ -87,15 +87,21 @@ pub(super) const JOIN: Subcommand = Subcommand {
             "Instead of becoming a member, follow the service with a backup that is kept in this directory",
         )
         .value_name("DIR"),
+        option("token-file", Kind::Path, "Read the token from this file, in place of the argument")
+            .value_name("FILE"),
         ADDRESS,
         YES,
     ],
-    arguments: &[Argument::required("token", "The token that `setup` or `token` has printed")],
+    arguments: &[Argument::optional(
+        "token",
+        "The token that `setup` or `token` has printed, or - to read it from standard input",
+    )],
     ..subcommand("join", "Add this machine to a group")
 };
 
 pub(super) const TOKEN: Subcommand = Subcommand {
     uses: USES_INSTALLED_GROUP,
+    settings: &[option("revoke", Kind::Switch, "End this machine's token, and make no new one")],
     ..subcommand("token", "Print a `join` command with a new token, to add a machine or a backup")
 };
 

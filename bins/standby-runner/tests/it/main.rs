@@ -16,6 +16,7 @@ mod fuzz;
 mod gate;
 mod guide;
 mod harness;
+mod join_token;
 mod pause;
 mod protect;
 mod services;
