@@ -14,7 +14,7 @@ use bytes::Bytes;
 use mirror::{Checksum, Doubt, History, Milestone, Point, Region, RelativePath, Scope};
 use serde::{Deserialize, Serialize};
 pub use standby::status::{Backup, Comparison, Progress};
-use standby::{Amendments, Hello, Id, Position, Report, Room};
+use standby::{Accepted, Amendments, Hello, Id, Position, Report, Room};
 use standby_backup::Mark;
 
 pub use crate::service_details::{Concern, Finding, ServiceDetails, ServiceState};
@@ -282,6 +282,10 @@ impl Details {
 
     pub(crate) fn awaits_restart(&self) -> bool {
         self.service.as_ref().is_some_and(|service| service.awaits_restart)
+    }
+
+    pub(crate) fn accepted(&self) -> Option<&Accepted> {
+        self.service.as_ref()?.accepted.as_ref()
     }
 
     /// The version that began to say what its service is also is the first with `protect` and its calls.

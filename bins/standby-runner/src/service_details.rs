@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
+use standby::Accepted;
 
 /// The service on one machine.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -27,6 +28,8 @@ pub struct ServiceDetails {
     pub compared_files: BTreeSet<PathBuf>,
     /// The values of the settings that say what the service is. Version 0.4 does not send them.
     pub definition: BTreeMap<String, String>,
+    /// What it applies of `protect` and `ignore`. Versions up to 0.5 apply whatever the store has, and do not send it.
+    pub accepted: Option<Accepted>,
     /// The runner is going to restart by itself, for the ports and units that `protect` has changed.
     pub awaits_restart: bool,
     /// The user id that a command runs as.
@@ -58,7 +61,7 @@ pub enum Concern {
     Undecided,
     /// The service leaves its clients' input unread.
     Hang,
-    /// The runner could not start with what `protect` has added.
+    /// The runner does not apply what the record has of `protect` and `ignore`.
     Amendment,
     /// Data can be left behind. A concern of a later version counts as this one.
     #[serde(other)]

@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use daemon::Failure;
 use daemon::settings::{Key, Values, key};
-use standby::{Amendments, OWN_HOST, Record};
+use standby::{Accepted, Amendments, OWN_HOST};
 use standby_setup::{HumanBytes, spinner};
 use terminal_text::{operand, word};
 use tokio::time::{Instant, sleep};
@@ -108,9 +108,9 @@ fn wish(values: &Values) -> anyhow::Result<Amendments> {
     Ok(wanted)
 }
 
-/// An older runner would drop the amendments from the record.
+/// An older runner would drop the amendments from the record, or their signature.
 fn check_versions(survey: &Survey) -> anyhow::Result<()> {
-    match survey.answering().find(|machine| !machine.knows_amendments()) {
+    match survey.answering().find(|machine| machine.accepted().is_none()) {
         Some(old) => bail!(
             "the runner on {} is too old for this command, and nothing was done: upgrade it first",
             old.address
@@ -249,18 +249,34 @@ fn say_about_dropped_units(dropped: &Amendments) -> anyhow::Result<()> {
     })
 }
 
-/// Returns when every machine that reaches the store has read the change.
+/// The newest amendments that the store can prove, or that a runner has accepted. Signing whatever the store has would
+/// make a forgery genuine.
+fn newest_accepted(group: &Group, survey: &Survey) -> anyhow::Result<Accepted> {
+    let of_runners = survey.answering().filter_map(Details::accepted).cloned();
+    let known = of_runners.chain(Accepted::of_stored(&group.record, &group.keys));
+
+    // Before the first signature, a new machine and one that was upgraded have the same revision.
+    let newest =
+        known.max_by_key(|accepted| (accepted.revision, accepted.amendments == group.record.amendments));
+    newest.or_else(|| group.record.amendments.is_empty().then(Accepted::default)).context(
+        "the record is not signed with this secret, and no runner responds that could vouch for it: start one",
+    )
+}
+
+/// Returns when every machine that reaches the store has accepted the change.
 async fn amend(group: &mut Group, change: impl Fn(&mut Amendments)) -> anyhow::Result<()> {
     for _ in 0..WRITE_ATTEMPTS {
         group.record = group.store.existing().await?;
-        let mut amendments = group.record.amendments.clone();
-        change(&mut amendments);
+        let mut next = newest_accepted(group, &group.survey().await)?;
+        next.revision += 1;
+        change(&mut next.amendments);
 
-        let is_unchanged = amendments == group.record.amendments;
-        if is_unchanged || group.store.change(&Record { amendments, ..group.record.clone() }).await? {
-            let counter = group.store.existing().await?.counter;
-            let has_read = |machine: &Details| machine.report.counter >= counter || !machine.reaches_store;
-            wait_for(group, LONGEST_READ, |survey| survey.answering().all(has_read)).await?;
+        if group.store.change(&next.signed_into(&group.record, &group.keys)).await? {
+            let has_accepted = |machine: &Details| {
+                machine.accepted().is_some_and(|accepted| accepted.revision >= next.revision)
+                    || !machine.reaches_store
+            };
+            wait_for(group, LONGEST_READ, |survey| survey.answering().all(has_accepted)).await?;
             return Ok(());
         }
     }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use daemon::Failure;
-use standby::Record;
 use tokio::time::sleep;
 
 use super::state::node::Node;
@@ -21,12 +20,12 @@ pub(super) async fn restart_in_turn(node: Arc<Node>) {
     loop {
         sleep(LOOK_EVERY).await;
         let Some(record) = node.record().filter(|_| node.awaits_restart()) else { continue };
-        if !is_turn_of(&node.run.address, &Survey::take(&node.keys, record.clone()).await) {
+        if !is_turn_of(&node.run.address, &Survey::take(&node.keys, record).await) {
             continue;
         }
 
         // The next start reads them from there.
-        let remembered = Record { floor: None, ..record };
+        let Some(remembered) = node.record_to_remember() else { continue };
         if node.on_disk(move |copy| last_record::write(copy.path(), &remembered)).await.is_ok() {
             return node.fail(
                 Failure::code(START_AGAIN, "restarting, to apply the ports and units of `protect`").into(),

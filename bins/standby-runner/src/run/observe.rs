@@ -66,7 +66,14 @@ async fn use_store(node: &Arc<Node>, store: &mut Store) -> anyhow::Result<()> {
         return Err(explain(node, halt).into());
     }
     let record = record.ok_or_else(|| store.missing())?;
-    node.update(|machine| machine.read(record));
+    node.accept_amendments(&record);
+    node.update(|machine| machine.read(record.clone()));
+    if let Some(corrected) = node.correction(&record)
+        && correct(store, &record, corrected).await?
+    {
+        return Ok(());
+    }
+
     loop {
         while let Some(record) = node.update(Machine::propose) {
             note_floor(node, &record).await;
@@ -90,6 +97,17 @@ async fn use_store(node: &Arc<Node>, store: &mut Store) -> anyhow::Result<()> {
             return Ok(());
         }
     }
+}
+
+/// Writes as a command does, so the state machine learns of it by the next read. False if the record has changed.
+async fn correct(store: &mut Store, record: &Record, corrected: Record) -> anyhow::Result<bool> {
+    if corrected.amendments != record.amendments {
+        tracing::warn!(
+            "the store had changes to what `protect` and `ignore` have added, which were not signed with the group's \
+             secret, and are undone: check who can write to the store"
+        );
+    }
+    store.write(&corrected.next()).await
 }
 
 /// The primary notes a floor on its own disk first. It goes on if that disk is sick, because the record must still
@@ -145,13 +163,11 @@ fn explain(node: &Node, halt: Halt) -> Failure {
     })
 }
 
-/// Keeps the record on disk, without its floor, which moves all the time. A failed write is repeated, and the probes
-/// report the disk.
+/// Keeps the record on disk. A failed write is repeated, and the probes report the disk.
 pub(super) async fn remember_record(node: Arc<Node>) {
     let mut written = None;
     loop {
-        let record = node.record().map(|record| Record { floor: None, ..record });
-        if let Some(record) = record.filter(|record| written.as_ref() != Some(record)) {
+        if let Some(record) = node.record_to_remember().filter(|record| written.as_ref() != Some(record)) {
             let state_dir = node.copy.path().to_owned();
             written = threads::blocking(move || last_record::write(&state_dir, &record).map(|()| record))
                 .await

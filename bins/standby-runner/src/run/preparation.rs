@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use anyhow::Context;
 use daemon::settings::Address;
 use socket2::{Domain, Socket, Type};
-use standby::Amendments;
+use standby::{Accepted, Amendments};
 use tokio::net::TcpListener;
 
 use super::host::installation::{self, Installation};
@@ -32,17 +32,20 @@ pub(super) async fn prepare_with_amendments(
 ) -> anyhow::Result<(Prepared, Beginning)> {
     // The store has them too, so a file that cannot be read costs only a restart.
     let remembered = last_record::read(config.state_dir()?).ok().flatten();
-    let amendments = remembered.map(|record| record.amendments).unwrap_or_default();
-    let amended = own.amended(&amendments);
+    let is_upgraded = remembered.as_ref().is_some_and(|record| record.signature.is_none());
+    let accepted = remembered.as_ref().map(Accepted::of_own).unwrap_or_default();
+
+    let amendments = &accepted.amendments;
+    let amended = own.amended(amendments);
     let has_additions = !amended.has_same_ports_and_service(&own);
 
-    let (prepared, failure) = match prepare(config, amended, &amendments).await {
+    let (prepared, failure) = match prepare(config, amended, amendments).await {
         Err(error) if has_additions => {
-            (prepare(config, own.clone(), &amendments).await?, Some(format!("{error:#}")))
+            (prepare(config, own.clone(), amendments).await?, Some(format!("{error:#}")))
         }
         prepared => (prepared?, None),
     };
-    Ok((prepared, Beginning { own, amendments, failure }))
+    Ok((prepared, Beginning { own, accepted, is_upgraded, failure }))
 }
 
 async fn prepare(config: &Config, run: RunConfig, amendments: &Amendments) -> anyhow::Result<Prepared> {

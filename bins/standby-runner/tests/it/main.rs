@@ -22,6 +22,7 @@ mod protect;
 mod services;
 mod setbacks;
 mod sick_machines;
+mod signed;
 mod space;
 mod starting;
 mod status;

@@ -45,6 +45,7 @@ pub enum ConnectError {
 pub struct SharedKeys {
     connector: TlsConnector,
     acceptor: TlsAcceptor,
+    known: Arc<Known>,
 }
 
 impl SharedKeys {
@@ -66,10 +67,22 @@ impl SharedKeys {
             .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(own.clone())));
         let mut server = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])?
-            .with_client_cert_verifier(known)
+            .with_client_cert_verifier(known.clone())
             .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(own)));
         server.send_tls13_tickets = 0;
-        Ok(Self { connector: Arc::new(client).into(), acceptor: Arc::new(server).into() })
+        Ok(Self { connector: Arc::new(client).into(), acceptor: Arc::new(server).into(), known })
+    }
+
+    /// A message's signature under each secret, the first secret's first. Ed25519 always gives the same one, so whoever
+    /// has the secret checks a signature by making it again.
+    pub fn signatures(&self, message: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+        // What TLS signs begins with spaces, so no signature can serve for both.
+        let message = [b"secret-tls message\0", message].concat();
+        self.known.keys.iter().map(move |key| {
+            let signer =
+                key.key.choose_scheme(&[SignatureScheme::ED25519]).expect("each key is of that scheme");
+            signer.sign(&message).expect("Ed25519 signs any message")
+        })
     }
 
     /// The client's handshake.

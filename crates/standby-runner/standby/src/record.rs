@@ -35,6 +35,15 @@ impl Setback {
     }
 }
 
+/// Proves that the amendments come from someone with the group's secret.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Signature {
+    /// Each change of the amendments raises it.
+    pub revision: u64,
+    /// It covers the group's id, the revision and the amendments.
+    pub value: String,
+}
+
 /// Changed only by compare-and-set.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
@@ -64,9 +73,13 @@ pub struct Record {
     /// The last one. Versions up to 0.4 ignore this field, and drop it when they write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub setback: Option<Setback>,
-    /// Versions up to 0.4 ignore this field too, and drop it when they write.
+    /// Anyone who can write to the store can change these, so use only those that are [`crate::Accepted`]. Versions up to
+    /// 0.4 ignore this field too, and drop it when they write.
     #[serde(default, skip_serializing_if = "Amendments::is_empty")]
     pub amendments: Amendments,
+    /// Versions up to 0.5 drop this field, and the next primary of a later version writes it again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signature: Option<Signature>,
     /// The backups that follow the group, by name, and how far each had come some minutes ago, in seconds since 1970.
     /// They decide nothing. Versions up to 0.4 drop this field, and each backup then adds itself again.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -89,6 +102,7 @@ impl Record {
             paused: false,
             setback: None,
             amendments: Amendments::default(),
+            signature: None,
             backups: BTreeMap::new(),
         }
     }

@@ -63,7 +63,7 @@ async fn change_record(node: &Node, change: impl FnOnce(&mut Record)) -> anyhow:
 
 fn version_of_introduction(node: &Node, record: &Record) -> u64 {
     let layout = node.layout();
-    let facts = (record.group, record.epoch, &record.copies, &record.amendments, layout.places());
+    let facts = (record.group, record.epoch, &record.copies, node.amendments(), layout.places());
     XxHash3_64::oneshot(&serde_json::to_vec(&facts).unwrap_or_default())
 }
 

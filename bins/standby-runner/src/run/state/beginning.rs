@@ -9,9 +9,10 @@ impl Node {
 
     /// Whether a start would try other ports or units than the last one did.
     fn would_start_differently(&self) -> bool {
-        let Beginning { own, amendments: tried, failure } = &self.beginning;
+        let Beginning { own, accepted: tried, failure, .. } = &self.beginning;
         let wanted = own.amended(&self.amendments());
-        let has_failed = failure.is_some() && wanted.has_same_ports_and_service(&own.amended(tried));
+        let has_failed =
+            failure.is_some() && wanted.has_same_ports_and_service(&own.amended(&tried.amendments));
 
         !wanted.has_same_ports_and_service(&self.run) && !has_failed
     }

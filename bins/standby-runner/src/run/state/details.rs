@@ -59,8 +59,9 @@ impl Node {
         let mut findings = gaps::findings(&gaps, coverage);
         findings.extend(self.undecided.lock().iter().cloned());
         findings.extend(service.and_then(|service| service.hang.lock().clone()));
-        findings
-            .extend(self.unapplied_amendments().map(|text| Finding { concern: Concern::Amendment, text }));
+
+        let of_amendments = self.refused_amendments().into_iter().chain(self.unapplied_amendments());
+        findings.extend(of_amendments.map(|text| Finding { concern: Concern::Amendment, text }));
         findings
     }
 
@@ -131,6 +132,7 @@ impl Node {
             findings,
             compared_files,
             definition: self.definition(&coverage),
+            accepted: Some(self.accepted()),
             awaits_restart: self.awaits_restart(),
             uid: (!self.installation.managed.launch.is_driver).then_some(uid),
             users: installed.users,

@@ -1,6 +1,7 @@
 //! What the tasks share: a [`Node`](node::Node) for the life of the runner, and a [`Term`](term::Term) for each time
 //! that it is the primary.
 
+mod accepted;
 pub(super) mod backups;
 mod beginning;
 mod details;

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use runner::health::HealthConfig;
 use standby::status::Check;
-use standby::{Amendments, Gate, Id, LinkId, Machine, Plan, Record};
+use standby::{Accepted, Amendments, Gate, Id, LinkId, Machine, Plan, Record};
 use tokio::sync::{Notify, watch};
 
 use super::backups::BackupReports;
@@ -70,7 +70,9 @@ pub(crate) struct Beginning {
     /// This machine's own settings.
     pub(crate) own: RunConfig,
     /// Those that its state directory remembered.
-    pub(crate) amendments: Amendments,
+    pub(crate) accepted: Accepted,
+    /// The last runner here was of version 0.5.
+    pub(crate) is_upgraded: bool,
     /// Why it runs without their ports and units.
     pub(crate) failure: Option<String>,
 }
@@ -80,6 +82,7 @@ pub(crate) struct Node {
     /// With the ports and units that `protect` had added when the runner started.
     pub(crate) run: RunConfig,
     pub(crate) beginning: Beginning,
+    pub(super) accepted: Mutex<Accepted>,
     pub(crate) installation: Installation,
     pub(crate) health: watch::Sender<HealthConfig>,
     pub(crate) tuning: watch::Sender<Tuning>,
@@ -156,6 +159,7 @@ impl Node {
 
         Arc::new(Self {
             machine: Mutex::new(machine),
+            accepted: Mutex::new(beginning.accepted.clone()),
             health: watch::Sender::new(run.health.clone()),
             tuning: watch::Sender::new(run.tuning),
             declared: watch::Sender::new(run.declared.clone()),
@@ -361,10 +365,12 @@ impl Node {
         self.service().is_some_and(|service| service.readiness.has_passed())
     }
 
-    /// The last that this runner has read, or else those that its state directory remembers.
+    pub(crate) fn accepted(&self) -> Accepted {
+        self.accepted.lock().clone()
+    }
+
     pub(crate) fn amendments(&self) -> Amendments {
-        let read = self.ask(|machine| machine.record().map(|record| record.amendments.clone()));
-        read.unwrap_or_else(|| self.beginning.amendments.clone())
+        self.accepted().amendments
     }
 
     pub(crate) fn layout(&self) -> Arc<Layout> {
