@@ -19,6 +19,13 @@ pub struct Entry {
     name: OsString,
 }
 
+impl Handle {
+    /// One name in this directory, which need not exist.
+    pub fn entry(&self, name: impl AsRef<OsStr>) -> Entry {
+        Entry::new(self.clone(), name.as_ref())
+    }
+}
+
 impl Entry {
     /// Opens the directory that has this path's last name.
     pub fn at(path: &Path) -> io::Result<Self> {
@@ -28,7 +35,7 @@ impl Entry {
         }
     }
 
-    pub(crate) fn new(directory: Handle, name: &OsStr) -> Self {
+    fn new(directory: Handle, name: &OsStr) -> Self {
         debug_assert!(!name.as_encoded_bytes().contains(&b'/'), "{name:?} is a path");
         Self { directory, name: name.to_owned() }
     }

@@ -13,9 +13,6 @@ use rustix::buffer::spare_capacity;
 use rustix::fs::{self, AtFlags, Gid, Mode, OFlags, Uid, XattrFlags};
 use rustix::io::{Errno, retry_on_intr};
 
-use crate::entry::Entry;
-use crate::resolve::Way;
-
 /// The kernel's limit, for the value of an extended attribute and for the list of their names.
 const LARGEST_ATTRIBUTE: usize = 1 << 16;
 
@@ -24,47 +21,9 @@ const LARGEST_ATTRIBUTE: usize = 1 << 16;
 pub struct Handle(Arc<File>);
 
 impl Handle {
-    /// Opens a directory.
-    pub fn directory(path: &Path) -> io::Result<Self> {
-        let mut way = Way::along(path)?;
-        way.obstacle.take().map_or_else(|| Ok(way.directory().clone()), Err)
-    }
-
-    /// Opens the last directory of this path that exists.
-    pub fn nearest_directory(path: &Path) -> io::Result<Self> {
-        let mut way = Way::along(path)?;
-        match way.obstacle.take() {
-            Some(error)
-                if !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) =>
-            {
-                Err(error)
-            }
-            _ => Ok(way.directory().clone()),
-        }
-    }
-
-    /// Opens a directory, after creating it and its missing parents with this mode.
-    pub fn create_directories(path: &Path, mode: u32) -> io::Result<Self> {
-        let way = Way::along(path)?;
-
-        let mut directory = way.directory().clone();
-        for name in way.remaining.iter().rev() {
-            match fs::mkdirat(&directory, name, Mode::from_raw_mode(mode)) {
-                Ok(()) | Err(Errno::EXIST) => directory = directory.open_directory(name)?,
-                Err(error) => return Err(error.into()),
-            }
-        }
-        Ok(directory)
-    }
-
-    /// One name in this directory, which need not exist.
-    pub fn entry(&self, name: impl AsRef<OsStr>) -> Entry {
-        Entry::new(self.clone(), name.as_ref())
-    }
-
     /// Opens what lies at a relative path below this directory, through no link at all.
     pub fn below(&self, path: &Path) -> io::Result<Self> {
-        path.iter().try_fold(self.clone(), |above, name| above.entry(name).open())
+        path.iter().try_fold(self.clone(), |above, name| above.open_entry(name, OFlags::empty()))
     }
 
     /// The names in this directory, sorted.

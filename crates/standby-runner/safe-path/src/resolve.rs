@@ -5,6 +5,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use rustix::fs::{Mode, OFlags, mkdirat};
 use rustix::io::Errno;
 use rustix::process::geteuid;
 
@@ -14,6 +15,41 @@ use crate::handle::Handle;
 const MOST_LINKS: usize = 40;
 const WRITABLE_BY_OTHERS: u32 = 0o022;
 const STICKY: u32 = 0o1000;
+
+impl Handle {
+    /// Opens a directory.
+    pub fn directory(path: &Path) -> io::Result<Self> {
+        let mut way = Way::along(path)?;
+        way.obstacle.take().map_or_else(|| Ok(way.directory().clone()), Err)
+    }
+
+    /// Opens the last directory of this path that exists.
+    pub fn nearest_directory(path: &Path) -> io::Result<Self> {
+        let mut way = Way::along(path)?;
+        match way.obstacle.take() {
+            Some(error)
+                if !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) =>
+            {
+                Err(error)
+            }
+            _ => Ok(way.directory().clone()),
+        }
+    }
+
+    /// Opens a directory, after creating it and its missing parents with this mode.
+    pub fn create_directories(path: &Path, mode: u32) -> io::Result<Self> {
+        let way = Way::along(path)?;
+
+        let mut directory = way.directory().clone();
+        for name in way.remaining.iter().rev() {
+            match mkdirat(&directory, name, Mode::from_raw_mode(mode)) {
+                Ok(()) | Err(Errno::EXIST) => directory = directory.open_directory(name)?,
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(directory)
+    }
+}
 
 /// Makes a path absolute, and resolves the links in the part that can be opened.
 ///
@@ -49,13 +85,13 @@ fn is_replaceable(directory_owner: u32, directory_mode: u32, entry_owner: u32) -
 }
 
 /// The directories that a path has led through, as far as it could be followed.
-pub(crate) struct Way {
+struct Way {
     /// Never empty.
     passed: Vec<Passed>,
     /// The names that were not reached, the next one last.
-    pub(crate) remaining: Vec<OsString>,
+    remaining: Vec<OsString>,
     /// Why the next name could not be entered.
-    pub(crate) obstacle: Option<io::Error>,
+    obstacle: Option<io::Error>,
 }
 
 struct Passed {
@@ -64,7 +100,7 @@ struct Passed {
 }
 
 impl Way {
-    pub(crate) fn along(path: &Path) -> io::Result<Self> {
+    fn along(path: &Path) -> io::Result<Self> {
         let start = Passed::start(if path.is_absolute() { "/" } else { "." })?;
         let mut way = Self { passed: vec![start], remaining: Vec::new(), obstacle: None };
         way.take_next(path);
@@ -89,7 +125,7 @@ impl Way {
     }
 
     /// The last directory that was reached.
-    pub(crate) fn directory(&self) -> &Handle {
+    fn directory(&self) -> &Handle {
         &self.last().directory
     }
 
@@ -125,7 +161,7 @@ impl Way {
             return None;
         }
 
-        let file = self.directory().entry(name).open().ok()?;
+        let file = self.directory().open_entry(name, OFlags::empty()).ok()?;
         file.metadata().ok()?.is_symlink().then_some(file)
     }
 
