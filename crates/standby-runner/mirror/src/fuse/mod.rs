@@ -85,6 +85,15 @@ impl Mount {
         watch.add(at, || Ok(rustix::mount::mount_bind(self.path.join(directory), place.alias())?))
     }
 
+    /// Undoes [`Self::show`]. It fails while a process uses the directory there, so no write can follow.
+    pub fn hide(&self, at: &Path) -> io::Result<()> {
+        let watch = &self.session.passthrough.watch;
+        if !watch.has(at) {
+            return Ok(());
+        }
+        watch.remove(at, || unmount(at, UnmountFlags::empty()))
+    }
+
     /// Tells whether it is still there.
     pub fn watch(&self) -> Arc<MountWatch> {
         self.session.passthrough.watch.clone()

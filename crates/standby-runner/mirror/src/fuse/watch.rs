@@ -1,15 +1,17 @@
 //! Notices when the service's writes can miss the mount, or should.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io;
+use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use parking_lot::Mutex;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
+use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 use rustix::io::Errno;
 
 use super::logs::Logs;
@@ -28,6 +30,8 @@ pub struct MountWatch {
     table: File,
     /// Becomes readable at the first write.
     bare: io::Result<OwnedFd>,
+    /// The watches of `bare` for each path at which a directory is shown.
+    watches: Mutex<BTreeMap<PathBuf, Vec<i32>>>,
     alive: Mutex<bool>,
     pub(super) logs: Mutex<Logs>,
 }
@@ -40,6 +44,7 @@ impl MountWatch {
             paths: Mutex::new(vec![path.into()]),
             table: File::open("/proc/self/mounts")?,
             bare: watch_new(path),
+            watches: Mutex::default(),
             alive: Mutex::new(true),
             logs: Mutex::default(),
         })
@@ -48,10 +53,26 @@ impl MountWatch {
     /// Watches one more path, at which `mount` mounts something.
     pub(super) fn add(&self, path: &Path, mount: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         if let Ok(events) = &self.bare {
-            watch_writes(events, path)?;
+            self.watches.lock().insert(path.into(), watch_writes(events, path)?);
         }
         mount()?;
         self.paths.lock().push(path.into());
+        Ok(())
+    }
+
+    /// Stops watching a path at which `unmount` removes the mount, so that the bare directory may be written again.
+    pub(super) fn remove(&self, path: &Path, unmount: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        // Nobody may look in between, or these changes would pass for a fault.
+        let mut alive = self.alive.lock();
+        unmount()?;
+        self.paths.lock().retain(|known| known != path);
+
+        let Ok(events) = &self.bare else { return Ok(()) };
+        for watch in self.watches.lock().remove(path).unwrap_or_default() {
+            // The kernel has removed it already if its directory is gone.
+            let _ = inotify::remove_watch(events, watch);
+        }
+        *alive &= has_only_removed_watches(events);
         Ok(())
     }
 
@@ -110,27 +131,41 @@ fn has_event(descriptor: BorrowedFd<'_>, event: PollFlags) -> bool {
     poll(&mut [PollFd::new(&descriptor, event)], Some(&Timespec::default())) == Ok(1)
 }
 
+/// Reads all events, and tells whether none of them is a write.
+fn has_only_removed_watches(events: &OwnedFd) -> bool {
+    let mut buffer = [MaybeUninit::uninit(); 4096];
+    let mut reader = inotify::Reader::new(events, &mut buffer);
+
+    while !reader.is_buffer_empty() || has_event(events.as_fd(), PollFlags::IN) {
+        if !reader.next().is_ok_and(|event| event.events() == ReadFlags::IGNORED) {
+            return false;
+        }
+    }
+    true
+}
+
 fn watch_new(top: &Path) -> io::Result<OwnedFd> {
     let events = inotify::init(CreateFlags::CLOEXEC)?;
     watch_writes(&events, top)?;
     Ok(events)
 }
 
-fn watch_writes(events: &OwnedFd, top: &Path) -> io::Result<()> {
+fn watch_writes(events: &OwnedFd, top: &Path) -> io::Result<Vec<i32>> {
     let writes = WatchFlags::CREATE | WatchFlags::MODIFY | WatchFlags::MOVE | WatchFlags::DELETE;
 
+    let mut watches = Vec::new();
     let mut pending = vec![top.to_owned()];
     for _ in 0..MOST_WATCHED_DIRECTORIES {
         let Some(directory) = pending.pop() else { break };
         match inotify::add_watch(events, &directory, writes | WatchFlags::DONT_FOLLOW) {
             // Such as `lost+found`, for a runner that is not root.
             Err(Errno::ACCESS) => continue,
-            added => added?,
-        };
+            added => watches.push(added?),
+        }
 
         let entries = directory.read_dir()?.flatten();
         let below = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
         pending.extend(below.map(|entry| entry.path()));
     }
-    Ok(())
+    Ok(watches)
 }
