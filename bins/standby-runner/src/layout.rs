@@ -3,12 +3,12 @@
 //! With `mount`, the top of the copy is the service's one directory. With `directories`, the copy has each of them
 //! under its whole path, as a tar archive would, and each is bound to its place while this machine is the primary.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
 use safe_path::{Entry, Handle, real_path};
+use standby::Amendments;
 use terminal_text::word;
 
 /// Only root can enter it, since the directories above the service's own may be what kept other users out.
@@ -26,6 +26,8 @@ pub(crate) struct Layout {
     pub(crate) mount: PathBuf,
     /// Empty if the service uses the mount itself.
     pub(crate) directories: Vec<Directory>,
+    /// The settings have `directories`. All of those may count only once an empty copy has been filled.
+    has_directories: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -56,6 +58,12 @@ impl Directory {
             return Err(format!("{text} belongs to the machine: name only the service's own directories"));
         }
         Ok(Self { in_copy, place })
+    }
+
+    /// One that the record names. It blocks.
+    fn added(name: &Path) -> Option<Self> {
+        let directory = Self::parse(name.to_str()?).ok()?;
+        Some(Self { place: real_path(name).unwrap_or(directory.place), ..directory })
     }
 
     /// The path as the operator has written it.
@@ -100,12 +108,21 @@ pub(crate) fn check_apart(directories: &[Directory]) -> Result<(), String> {
 
 impl Layout {
     pub(crate) fn of_mount(mount: PathBuf) -> Self {
-        Self { mount, directories: Vec::new() }
+        Self { mount, directories: Vec::new(), has_directories: false }
     }
 
     pub(crate) fn of_directories(id: &str, directories: Vec<Directory>) -> Self {
         let name = id.replace('%', "%25").replace('/', "%2f").replace('.', "%2e");
-        Self { mount: Path::new(PRIVATE_MOUNTS).join(name), directories }
+        Self {
+            mount: Path::new(PRIVATE_MOUNTS).join(name),
+            has_directories: !directories.is_empty(),
+            directories,
+        }
+    }
+
+    /// The same layout, with the links in its paths resolved.
+    pub(crate) fn at(&self, mount: PathBuf, directories: Vec<Directory>) -> Self {
+        Self { mount, directories, has_directories: self.has_directories }
     }
 
     /// The path under which the operator knows a file of the copy.
@@ -114,20 +131,27 @@ impl Layout {
     }
 
     pub(crate) fn has_directories(&self) -> bool {
-        !self.directories.is_empty()
+        self.has_directories
     }
 
-    /// Also with those of these directories that the copy in `data` has. It blocks.
-    pub(crate) fn amended(&self, added: &BTreeSet<PathBuf>, data: &Path) -> Self {
-        let mut amended = self.clone();
-        let added = added.iter().filter_map(|name| Directory::parse(name.to_str()?).ok());
+    /// With the directories that `protect` has added to the copy in `data`, and without those that it has taken out. It
+    /// blocks.
+    pub(crate) fn amended(&self, amendments: &Amendments, data: &Path) -> Self {
+        if !self.has_directories {
+            return self.clone();
+        }
+        let own: Vec<PathBuf> = self.directories.iter().map(Directory::name).collect();
+        let is_in_copy =
+            |name: &Path| name.strip_prefix("/").is_ok_and(|in_copy| data.join(in_copy).is_dir());
 
-        for directory in
-            added.filter(|directory| self.has_directories() && data.join(&directory.in_copy).is_dir())
-        {
-            let place = real_path(&directory.place).unwrap_or(directory.place);
-            if !amended.contains(&place) {
-                amended.directories.push(Directory { place, ..directory });
+        let mut amended = Self { directories: Vec::new(), ..self.clone() };
+        for name in amendments.mirrored(&own, is_in_copy) {
+            let configured = self.directories.iter().find(|directory| directory.name() == name).cloned();
+            let directory = configured.or_else(|| Directory::added(&name));
+
+            // Through a link, another one may cover it on this machine.
+            if let Some(directory) = directory.filter(|directory| !amended.contains(&directory.place)) {
+                amended.directories.push(directory);
             }
         }
         amended
@@ -243,7 +267,10 @@ mod tests {
     fn an_added_directory_counts_once_the_copy_has_it() {
         let data = testkit::TempDir::new();
         let own = layout(&["/srv/wiki"]).unwrap();
-        let added = ["/srv/later".into(), "/srv/wiki".into()].into();
+        let added = Amendments {
+            directories: ["/srv/later".into(), "/srv/wiki".into()].into(),
+            ..Amendments::default()
+        };
         fs::create_dir_all(data.join("srv/wiki")).unwrap();
         fs::create_dir_all(data.join(STAGE).join("srv/later")).unwrap();
 

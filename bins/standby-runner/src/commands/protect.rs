@@ -102,7 +102,7 @@ fn wish(values: &Values) -> anyhow::Result<Amendments> {
         files: paths(key!("protected-files"))?,
         ports: values.texts(key!("protected-ports")).into_iter().collect(),
         units: values.texts(key!("protected-units")).into_iter().map(with_kind).collect(),
-        ignored: BTreeSet::new(),
+        ..Amendments::default()
     };
     ensure!(!wanted.is_empty(), Failure::usage("name what to protect, with --dir, --file, --port or --unit"));
     Ok(wanted)

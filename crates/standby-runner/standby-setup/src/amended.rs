@@ -1,6 +1,6 @@
 //! Adds to a machine's settings what `protect` and `ignore` have recorded for the group.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use standby::{Amendments, public_number};
 use toml_edit::{Array, DocumentMut, value};
@@ -14,28 +14,38 @@ pub(crate) fn as_applied(host: &Host, settings: Settings) -> anyhow::Result<Sett
     // A damaged file must not bar the ways out. Without it, `leave` keeps the added directories aside, and a machine
     // that joins learns of them from the store.
     let record = host.runner.last_record(settings.state_dir()).ok().flatten();
-    let Some(mut amendments) = record.map(|record| record.amendments).filter(|added| !added.is_empty())
-    else {
+    let Some(amendments) = record.map(|record| record.amendments).filter(|added| !added.is_empty()) else {
         return Ok(settings);
     };
 
     let data = StateDir::of(host, &settings).data();
-    for directory in std::mem::take(&mut amendments.directories) {
+    let mut in_copy = Vec::new();
+    for directory in &amendments.directories {
         if host.disk.exists(&data.join(directory.strip_prefix("/")?))? {
-            amendments.directories.insert(directory);
+            in_copy.push(directory.as_path());
         }
     }
-    with_amendments(&settings, &amendments)
+    with_amendments(&settings, &amendments, &in_copy)
 }
 
-fn with_amendments(settings: &Settings, amendments: &Amendments) -> anyhow::Result<Settings> {
+fn with_amendments(
+    settings: &Settings,
+    amendments: &Amendments,
+    in_copy: &[&Path],
+) -> anyhow::Result<Settings> {
     let text = |path: &PathBuf| path.display().to_string();
     let is_new_port =
         |port: &String| settings.ports().iter().all(|own| public_number(own) != public_number(port));
     let address = settings.addresses().runner.to_string();
 
     let mut file: DocumentMut = settings.text().parse()?;
-    extend(&mut file, "directories", amendments.directories.iter().map(text));
+    let mirrored = amendments.mirrored(settings.directories(), |directory| in_copy.contains(&directory));
+    // An empty copy is about to be filled, and the settings need a directory until then.
+    if let Some(listed) = file["directories"].as_array_mut().filter(|_| !mirrored.is_empty()) {
+        listed.retain(|entry| entry.as_str().is_some_and(|entry| mirrored.contains(&entry.into())));
+    }
+
+    extend(&mut file, "directories", mirrored.iter().map(text));
     extend(&mut file, "equal-files", amendments.files.iter().map(text));
     extend(&mut file, "ports", amendments.ports_at(&address).filter(is_new_port));
     extend(&mut file, "unit", amendments.units.iter().cloned());
@@ -67,10 +77,11 @@ mod tests {
             ..Amendments::default()
         };
 
-        let amended = with_amendments(&Settings::parse(own).unwrap(), &amendments).unwrap();
+        let in_copy = ["/f", "/g"].map(Path::new);
+        let amended = with_amendments(&Settings::parse(own).unwrap(), &amendments, &in_copy).unwrap();
         assert_eq!(amended.directories(), ["/f", "/g"].map(PathBuf::from));
         assert_eq!(amended.equal_files(), [PathBuf::from("/etc/h")]);
         assert_eq!(amended.ports(), ["80", "10.0.0.1:81"]);
-        assert_eq!(with_amendments(&amended, &amendments).unwrap().text(), amended.text());
+        assert_eq!(with_amendments(&amended, &amendments, &in_copy).unwrap().text(), amended.text());
     }
 }

@@ -1,7 +1,7 @@
 //! What `protect` and `ignore` have added to the settings of all machines.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
@@ -12,8 +12,12 @@ pub const OWN_HOST: &str = "{host}";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Amendments {
-    /// One counts only while the copy has it. So the change that puts it there decides for all machines at once.
+    /// One counts only while the copy has it. So the change that puts it there, or takes it away, decides for all
+    /// machines at once.
     pub directories: BTreeSet<PathBuf>,
+    /// Directories that were taken out of the mirror, and that a machine's own settings may still list.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub dropped: BTreeSet<PathBuf>,
     /// Adds to `equal-files`.
     pub files: BTreeSet<PathBuf>,
     /// See [`Self::ports_at`].
@@ -36,9 +40,54 @@ impl Amendments {
         self.ports.iter().map(move |port| port.replace(OWN_HOST, host))
     }
 
+    /// The directories that are mirrored on a machine whose own settings list these.
+    pub fn mirrored(&self, own: &[PathBuf], is_in_copy: impl Fn(&Path) -> bool) -> Vec<PathBuf> {
+        let is_untouched = |directory: &&PathBuf| {
+            !self.directories.contains(*directory) && !self.dropped.contains(*directory)
+        };
+        let mut mirrored: Vec<PathBuf> = own.iter().filter(is_untouched).cloned().collect();
+
+        // In this order, a directory comes before those inside it.
+        for directory in self.directories.iter().filter(|directory| is_in_copy(directory)) {
+            if !mirrored.iter().any(|outer| directory.starts_with(outer)) {
+                mirrored.push(directory.clone());
+            }
+        }
+        mirrored
+    }
+
+    /// Names the directories and files of `wanted`, so that the runners may copy them.
+    ///
+    /// An earlier command may have named a directory that is not `mirrored`. The copy gets that path together with any
+    /// directory inside it, and it would then hide all else that the machines have there. So it is dropped.
+    pub fn permit(&mut self, wanted: &Self, mirrored: &[PathBuf]) {
+        let is_around =
+            |named: &&PathBuf| wanted.directories.iter().any(|new| new.starts_with(named) && new != *named);
+        let outdated = self.directories.iter().filter(|named| !mirrored.contains(named)).filter(is_around);
+        self.remove(&Self { directories: outdated.cloned().collect(), ..Self::default() });
+
+        self.directories.extend(wanted.directories.iter().cloned());
+        self.files.extend(wanted.files.iter().cloned());
+    }
+
+    /// Takes back what [`Self::permit`] and [`Self::add`] have changed since `before`.
+    pub fn revert(&mut self, added: &Self, before: &Self) {
+        fn revert<T: Ord>(now: &mut BTreeSet<T>, added: &BTreeSet<T>, before: &BTreeSet<T>) {
+            now.retain(|entry| !added.contains(entry) || before.contains(entry));
+        }
+        revert(&mut self.directories, &added.directories, &before.directories);
+        revert(&mut self.files, &added.files, &before.files);
+        revert(&mut self.ports, &added.ports, &before.ports);
+        revert(&mut self.units, &added.units, &before.units);
+
+        self.dropped.extend(before.dropped.intersection(&added.directories).cloned());
+        self.ignored.extend(before.ignored.iter().filter(|ignored| added.protects(ignored)).cloned());
+    }
+
     /// Adds these. What is protected now is no longer ignored.
     pub fn add(&mut self, more: &Self) {
         self.ignored.retain(|ignored| !more.protects(ignored));
+        self.dropped.retain(|dropped| !more.directories.contains(dropped));
 
         self.directories.extend(more.directories.iter().cloned());
         self.files.extend(more.files.iter().cloned());
@@ -50,6 +99,7 @@ impl Amendments {
     /// Takes these out again. A port goes by its public number.
     pub fn remove(&mut self, less: &Self) {
         self.directories.retain(|directory| !less.directories.contains(directory));
+        self.dropped.extend(less.directories.iter().cloned());
         self.files.retain(|file| !less.files.contains(file));
         self.ports.retain(|port| !less.protects(public_number(port)));
         self.units.retain(|unit| !less.units.contains(unit));
@@ -77,6 +127,29 @@ mod tests {
 
     fn texts<const N: usize>(texts: [&str; N]) -> BTreeSet<String> {
         texts.map(str::to_owned).into()
+    }
+
+    #[test]
+    fn a_failed_attempt_is_reverted_and_what_another_command_has_added_stays() {
+        let before = Amendments {
+            dropped: ["/srv/a".into()].into(),
+            ports: texts(["80"]),
+            ignored: texts(["/srv/a", "81"]),
+            ..Amendments::default()
+        };
+        let added = Amendments {
+            directories: ["/srv/a".into()].into(),
+            ports: texts(["80", "81"]),
+            ..Amendments::default()
+        };
+
+        let mut now = before.clone();
+        now.permit(&added, &[]);
+        now.add(&added);
+        now.units.insert("other.service".into());
+        now.revert(&added, &before);
+
+        assert_eq!(now, Amendments { units: texts(["other.service"]), ..before });
     }
 
     #[test]

@@ -22,7 +22,7 @@ pub(crate) struct Installation {
     pub(crate) condition: watch::Receiver<Condition>,
     /// That of the settings, with its links resolved.
     own_layout: Layout,
-    /// Also with the directories that `protect` has added.
+    /// As `protect` has changed it.
     layout: watch::Sender<Arc<Layout>>,
     data: PathBuf,
 }
@@ -34,7 +34,7 @@ impl Installation {
 
     /// Looks which of the added directories the copy has now. It blocks.
     pub(crate) fn update_layout(&self, amendments: &Amendments) -> Arc<Layout> {
-        let layout = Arc::new(self.own_layout.amended(&amendments.directories, &self.data));
+        let layout = Arc::new(self.own_layout.amended(amendments, &self.data));
         self.layout.send_replace(layout.clone());
         layout
     }
@@ -50,7 +50,7 @@ pub(crate) async fn take_over(
     let own_config = config.clone();
     let own_run = run.clone();
     let own_data = data.clone();
-    let added = amendments.directories.clone();
+    let added = amendments.clone();
 
     let installed = threads::blocking(move || {
         let whole = own_run.layout.amended(&added, &own_data);

@@ -42,7 +42,7 @@ pub(crate) fn prepare(layout: &Layout, state_dir: &Path) -> anyhow::Result<Layou
             .create(PRIVATE_MOUNTS)
             .with_context(|| format!("cannot create {PRIVATE_MOUNTS}"))?;
     }
-    Ok(Layout { mount: prepare_mount(&layout.mount, state_dir)?, directories })
+    Ok(layout.at(prepare_mount(&layout.mount, state_dir)?, directories))
 }
 
 /// Unlike a mount point it may have files of its own, such as those of its package. They stay, and are covered.
