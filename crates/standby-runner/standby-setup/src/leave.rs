@@ -13,7 +13,7 @@ use crate::departure::{
 use crate::home::{Home, ROLE, unless_damaged};
 use crate::host::Host;
 use crate::phase::{DEPARTURE, Phase, Switch};
-use crate::restore::Restore;
+use crate::restore::{Method, Restore};
 use crate::settings::Settings;
 use crate::state_dir::StateDir;
 use crate::store::Member;
@@ -70,6 +70,7 @@ impl Leaving<'_> {
             directories: self.settings.directories(),
             data: self.state_dir().data(),
             aside,
+            method: Method::Link,
         }
     }
 

@@ -14,6 +14,7 @@
 //! | `invite`, `inviter`, `token`, `protocol` | lets the holder of a token in |
 //! | `leave`, `departure`, `restore` | takes a machine out; decides whether it may go; moves the data back |
 //! | `recover`, `dismiss` | goes on with one machine; stops the ones that were left behind |
+//! | `protect` | adds a directory, a file, a port or a unit to a running group, or takes it out |
 //! | `state_dir`, `aside` | the only places that delete data, or move it out of the way |
 //! | `survey`, `requirements`, `accounts`, `place`, `comparison` | what the service uses; whether a machine has that |
 //! | `container_files` | what a container has written outside its volumes |
@@ -57,6 +58,7 @@ mod plan;
 #[cfg(test)]
 mod planted_links;
 mod probation;
+mod protect;
 mod protocol;
 mod put_back;
 mod reachability;
@@ -88,6 +90,7 @@ pub use invite::{invite, print_token, revoke_token};
 pub use join::{JoinOptions, join};
 pub use leave::leave;
 pub use linux::{MOUNT_PREFIX, backups_on_this_machine, groups_on_this_machine, this_machine};
+pub use protect::{DirectoryToRelease, Examination, Machines, OwnFiles, RunningGroup, protect, unprotect};
 pub use reachability::Reachability;
 pub use recover::recover;
 pub use requirements::size_of;

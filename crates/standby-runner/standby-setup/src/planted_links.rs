@@ -15,7 +15,7 @@ use testkit::{Snapshot, snapshot};
 use crate::aside::{GATHERED, UNFINISHED};
 use crate::disk::{Disk, Kind, Measure, Volume};
 use crate::linux::LocalDisk;
-use crate::restore::{Restore, below};
+use crate::restore::{Method, Restore, below};
 use crate::single_file::SingleFile;
 
 const SERVICE_USER: u32 = 54_101;
@@ -76,6 +76,7 @@ impl Scene {
             directories: &[self.directory()],
             data: self.state.path().join("data"),
             aside: &self.state.path().join("before"),
+            method: Method::Link,
         };
         restore.set_originals_aside()?;
         restore.put_data_back().map(drop)

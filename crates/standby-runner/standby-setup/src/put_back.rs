@@ -12,7 +12,7 @@ use standby::Integrity;
 
 use crate::home::Home;
 use crate::phase::{PROBATION, PUT_BACK, Role, SWITCHING};
-use crate::restore::Restore;
+use crate::restore::{Method, Restore};
 use crate::settings::Settings;
 use crate::state_dir::StateDir;
 
@@ -60,6 +60,7 @@ impl PutBack {
             directories: settings.directories(),
             data: state_dir.data(),
             aside: &aside,
+            method: Method::Link,
         };
         let mut redundant = Vec::new();
 

@@ -26,6 +26,14 @@ pub(crate) struct Restore<'a> {
     pub(crate) data: PathBuf,
     /// Where this machine's own files go.
     pub(crate) aside: &'a Path,
+    pub(crate) method: Method,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Method {
+    /// Within one mount, files get a second name, which takes no room. The group's copy must not be used again.
+    Link,
+    Copy,
 }
 
 impl Restore<'_> {
@@ -45,7 +53,8 @@ impl Restore<'_> {
             }
 
             let moved_out = if own.volume.is_same_mount(aside.volume) { 0 } else { own.used_bytes };
-            let moved_in = if copy.volume.is_same_mount(own.volume) { 0 } else { copy.used_bytes };
+            let is_linked = self.method == Method::Link && copy.volume.is_same_mount(own.volume);
+            let moved_in = if is_linked { 0 } else { copy.used_bytes };
             let growth = moved_in.saturating_sub(moved_out);
 
             for (place, volume, bytes) in
@@ -122,7 +131,10 @@ impl Restore<'_> {
         self.clear_the_way(directory, source)?;
 
         let unfinished = directory.join(UNFINISHED);
-        disk.link_or_copy(source, &unfinished)?;
+        match self.method {
+            Method::Link => disk.link_or_copy(source, &unfinished)?,
+            Method::Copy => disk.copy(source, &unfinished)?,
+        }
         disk.sync(directory)?;
 
         let names = content(disk, source)?;
@@ -194,6 +206,7 @@ mod tests {
                 directories: std::slice::from_ref(&directory),
                 data: state.join("data"),
                 aside: &state.join("before"),
+                method: Method::Link,
             };
             run_in(&below(&restore.data, &directory), DATA);
 

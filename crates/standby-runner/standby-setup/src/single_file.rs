@@ -208,6 +208,18 @@ impl SingleFile {
         Ok(kept)
     }
 
+    /// Undoes [`Self::install`], which has returned `kept`. It blocks.
+    ///
+    /// # Errors
+    /// If a file cannot be read or written.
+    pub fn uninstall(&self, kept: Option<&Path>) -> anyhow::Result<()> {
+        let Some(kept) = kept else { return Ok(Entry::at(&self.path)?.remove()?) };
+
+        let own = Self::read_with_ids(kept)?.with_context(|| format!("{} is gone", kept.display()))?;
+        own.write_to(&self.path)?;
+        Ok(Entry::at(kept)?.remove()?)
+    }
+
     fn keep_below(&self, replaced: &Path) -> anyhow::Result<PathBuf> {
         let first = replaced.join(self.path.strip_prefix("/").unwrap_or(&self.path));
         let mut places =

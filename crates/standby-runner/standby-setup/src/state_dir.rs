@@ -56,13 +56,8 @@ impl<'a> StateDir<'a> {
         Ok(())
     }
 
-    /// A name beside the state directory, such as `wiki.before-1`, that nothing has yet.
     pub(crate) fn unused_sibling(&self, word: &str) -> anyhow::Result<PathBuf> {
-        let mut number = 1;
-        while self.disk.exists(&self.sibling(word, number))? {
-            number += 1;
-        }
-        Ok(self.sibling(word, number))
+        unused_sibling(self.disk, self.path, word)
     }
 
     /// Removes the state directory. Of the service's data, it deletes only the `redundant` paths, of which the caller
@@ -103,11 +98,7 @@ impl<'a> StateDir<'a> {
     }
 
     fn kept(&self, number: usize) -> PathBuf {
-        self.sibling("kept", number)
-    }
-
-    fn sibling(&self, word: &str, number: usize) -> PathBuf {
-        self.path.with_added_extension(format!("{word}-{number}"))
+        sibling(self.path, "kept", number)
     }
 
     pub(crate) fn is_mount_point(&self) -> anyhow::Result<bool> {
@@ -128,4 +119,17 @@ impl<'a> StateDir<'a> {
         }
         Ok(false)
     }
+}
+
+/// A name beside a state directory, such as `wiki.before-1`, that nothing has yet.
+pub(crate) fn unused_sibling(disk: &dyn Disk, state_dir: &Path, word: &str) -> anyhow::Result<PathBuf> {
+    let mut number = 1;
+    while disk.exists(&sibling(state_dir, word, number))? {
+        number += 1;
+    }
+    Ok(sibling(state_dir, word, number))
+}
+
+fn sibling(state_dir: &Path, word: &str, number: usize) -> PathBuf {
+    state_dir.with_added_extension(format!("{word}-{number}"))
 }

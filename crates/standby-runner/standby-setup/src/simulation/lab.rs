@@ -66,6 +66,14 @@ impl Lab {
         MutexGuard::map(self.0.world.lock(), |world| &mut world.machines[number])
     }
 
+    pub(super) fn world(&self) -> MutexGuard<'_, World> {
+        self.0.world.lock()
+    }
+
+    pub(super) fn process(&self, machine: usize) -> Process {
+        Process::new(&self.0, machine)
+    }
+
     pub(super) fn host(&self, machine: usize) -> Host {
         self.0.world.lock().settle();
         Process::new(&self.0, machine).host()

@@ -8,18 +8,20 @@
 //! | `files` | the file systems of a machine, with what they have synced |
 //! | `world` | the machines, and what systemd, etcd, the runners and the client do on their own |
 //! | `trial` | one run: its mishap, and the calls that the installer makes |
-//! | `on_disk`, `on_fitting`, `on_machine`, `on_runner`, `on_store` | the installer's interfaces |
+//! | `on_disk`, `on_fitting`, `on_group`, `on_machine`, `on_runner`, `on_store` | the installer's interfaces |
 //! | `lab` | the operator |
-//! | `stories`, `one_server`, `upgrade` | the tests |
+//! | `stories`, `one_server`, `protecting`, `upgrade` | the tests |
 
 mod files;
 mod lab;
 mod on_disk;
 mod on_fitting;
+mod on_group;
 mod on_machine;
 mod on_runner;
 mod on_store;
 mod one_server;
+mod protecting;
 mod stories;
 mod trial;
 mod upgrade;

@@ -9,6 +9,7 @@ use anyhow::ensure;
 
 use super::files::{MOUNTS, Node, mount_of};
 use super::trial::Process;
+use super::world::DIRECTORIES;
 use crate::disk::{Disk, Kind, Measure, Volume};
 
 pub(super) const BYTES_OF_A_FILE: u64 = 1 << 20;
@@ -153,8 +154,10 @@ impl Disk for Process {
         directories.iter().map(measure).collect()
     }
 
-    fn uncover(&self, _directory: &Path) -> anyhow::Result<()> {
-        ensure!(self.look(|machine| machine.runner.is_none()), "the runner still runs");
+    fn uncover(&self, directory: &Path) -> anyhow::Result<()> {
+        // A runner uncovers any other itself, when it releases that.
+        let is_of_setup = DIRECTORIES.iter().any(|own| directory == *own);
+        ensure!(!is_of_setup || self.look(|machine| machine.runner.is_none()), "the runner still runs");
         Ok(())
     }
 

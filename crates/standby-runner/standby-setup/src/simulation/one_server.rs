@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::files::Node;
 use super::lab::{Lab, MISHAPS, setup_options};
-use super::world::{BACKUP, DIRECTORIES, GROUP, SETTINGS_FILE, World};
+use super::world::{BACKUP, DIRECTORIES, GROUP, SETTINGS_FILE, STATE_DIR, World};
 use crate::home::JOIN_KEY;
 use crate::host::Host;
 use crate::settings::Choices;
@@ -13,7 +13,6 @@ use crate::{
     setup, setup_from,
 };
 
-const STATE_DIR: &str = "/var/lib/standby-runner/wiki";
 const BACKUP_DIR: &str = "/var/backups/wiki";
 
 fn alone() -> SetupOptions {

@@ -6,14 +6,12 @@ use super::files::MOUNTS;
 use super::lab::{Lab, MISHAPS, setup_options};
 use super::on_disk::BYTES_OF_A_FILE;
 use super::trial::Mishap;
-use super::world::{DATA, DISMISS, GROUP, HOME, RUNNER, STORE_DATA, World, ip};
+use super::world::{DATA, DISMISS, GROUP, HOME, RUNNER, STATE_DIR, STORE_DATA, World, ip};
 use crate::join::{JoinOptions, join};
 use crate::leave::leave;
 use crate::recover::recover;
 use crate::settings::Choices;
 use crate::setup::setup;
-
-const STATE_DIR: &str = "/var/lib/standby-runner/wiki";
 
 /// What this machine's copy has now.
 fn copy_of(lab: &Lab, machine: usize) -> [String; 3] {

@@ -16,6 +16,8 @@ pub(super) enum Mishap {
     Kill,
     /// The machine boots after the step, without what was not synced below these mount points.
     PowerCut(&'static [&'static str]),
+    /// The primary loses power after the step, and another machine takes over. Processes on the others go on.
+    Failover,
     /// A call to the disk fails. Here reads count as steps too.
     DiskError,
 }
@@ -109,6 +111,10 @@ impl Process {
         trial.transcript.lock().push(format!("{mishap:?}"));
 
         let mut world = trial.world.lock();
+        if mishap == Mishap::Failover {
+            world.fail_over();
+            return result;
+        }
         if let Mishap::PowerCut(losing) = mishap {
             world.machines[self.machine].switch_off(losing);
             world.settle();

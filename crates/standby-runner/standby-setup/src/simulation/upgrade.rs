@@ -4,13 +4,13 @@
 use std::path::Path;
 
 use super::lab::{Lab, MISHAPS};
-use super::world::{DATA, DIRECTORIES, ENABLED, GROUP, HOME, RUNNER, SETTINGS_FILE, STORE, World, content};
+use super::world::{
+    DATA, DIRECTORIES, ENABLED, GROUP, HOME, RUNNER, SETTINGS_FILE, STATE_DIR, STORE, World, content,
+};
 use crate::home::Home;
 use crate::phase::INVITATION;
 use crate::requirements::walk;
 use crate::token::Invitation;
-
-const STATE_DIR: &str = "/var/lib/standby-runner/wiki";
 
 /// Machine 0 has the samples, with the directories and the data of the simulated service. Its runner is off.
 fn machine_of_0_4_0() -> Lab {

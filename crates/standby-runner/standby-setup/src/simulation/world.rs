@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use etcd_gateway::Seat;
-use standby::Id;
+use standby::{Amendments, Id};
 
-use super::files::{Files, Node};
+use super::files::{Files, MOUNTS, Node};
 use crate::settings::Settings;
 use crate::store::ip_in;
 
@@ -27,6 +28,7 @@ pub(super) const ENABLED: &str = "/etc/systemd/system/multi-user.target.wants";
 /// While it exists, only a runner can start the service.
 pub(super) const FENCE: &str = "/etc/systemd/system/wiki.service.d/fence.conf";
 pub(super) const SETTINGS_FILE: &str = "/etc/standby-runner/wiki.toml";
+pub(super) const STATE_DIR: &str = "/var/lib/standby-runner/wiki";
 pub(super) const HOME: &str = "/etc/standby-runner/wiki";
 /// Has the id of the member's seat.
 pub(super) const STORE_DATA: &str = "/var/lib/private/standby-runner-store-wiki/member/wal";
@@ -45,6 +47,8 @@ pub(super) struct World {
     pub(super) crashes_under_runner: bool,
     /// Until then, the runner does not say that the service works.
     pub(super) end_of_start: Duration,
+    /// The service fails while this is mirrored.
+    pub(super) fatal_directory: Option<PathBuf>,
     last_id: u64,
 }
 
@@ -97,6 +101,9 @@ pub(super) struct Record {
     pub(super) linked: Vec<usize>,
     pub(super) lease_ends: Duration,
     pub(super) is_dismissed: bool,
+    pub(super) amendments: Amendments,
+    /// Those that the state directories have.
+    remembered: Amendments,
 }
 
 pub(super) fn ip(last: usize) -> IpAddr {
@@ -211,6 +218,7 @@ impl World {
             acknowledged: 0,
             crashes_under_runner: false,
             end_of_start: Duration::ZERO,
+            fatal_directory: None,
             last_id: 0,
         }
     }
@@ -218,6 +226,35 @@ impl World {
     pub(super) fn new_id(&mut self) -> u64 {
         self.last_id += 1;
         self.last_id
+    }
+
+    /// For a story with only one group.
+    pub(super) fn record(&self) -> &Record {
+        self.clusters.iter().find_map(|cluster| cluster.record.as_ref()).unwrap()
+    }
+
+    pub(super) fn record_mut(&mut self) -> &mut Record {
+        self.clusters.iter_mut().find_map(|cluster| cluster.record.as_mut()).unwrap()
+    }
+
+    /// The directories that this machine would cover as the primary.
+    pub(super) fn mirrored_on(&self, machine: usize) -> Vec<PathBuf> {
+        let machine = &self.machines[machine];
+        let is_in_copy =
+            |path: &Path| machine.files.get(&format!("{STATE_DIR}/data{}", path.display())).is_some();
+        self.record().amendments.mirrored(machine.settings().unwrap().directories(), is_in_copy)
+    }
+
+    /// The primary loses power, and is back when another machine has taken over.
+    pub(super) fn fail_over(&mut self) {
+        let Some(primary) = self.record().primary else { return };
+        self.machines[primary].switch_off(&MOUNTS);
+        self.settle();
+
+        self.now += EXPIRY;
+        self.settle();
+        self.machines[primary].boot();
+        self.settle();
     }
 
     pub(super) fn machine_at(&self, ip: IpAddr) -> Option<usize> {
@@ -354,7 +391,8 @@ impl World {
             record.in_sync.clear();
         }
         record.in_sync.extend(present);
-        if record.linked != were_linked {
+        if record.linked != were_linked || record.amendments != record.remembered {
+            record.remembered = record.amendments.clone();
             self.remember_record(record, runners[&primary].unwrap());
         }
     }
@@ -401,6 +439,7 @@ impl World {
         let seen = standby::Record {
             copies: record.copies.iter().map(|(copy, ip)| (Id(*copy), format!("{ip}:7160"))).collect(),
             in_sync: record.in_sync.iter().copied().map(Id).collect(),
+            amendments: record.amendments.clone(),
             ..standby::Record::new(Id(record.group), Id(primary_copy), record.min_copies)
         };
         let text = serde_json::to_string(&seen).unwrap();

@@ -1,0 +1,143 @@
+//! Decides from what all machines say whether `protect` may go on, and shows what it is going to do.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, bail};
+use indicatif::HumanBytes;
+use standby::{Amendments, OWN_HOST};
+use terminal_text::word;
+
+use super::group::{Examination, Machines, OwnFiles, RunningGroup};
+use crate::host::Host;
+
+pub(super) struct Plan {
+    pub(super) machines: Machines,
+    pub(super) additions: Amendments,
+    bytes: u64,
+    /// A sentence for each version on a standby that the service will no longer see.
+    left_behind: Vec<String>,
+}
+
+impl Plan {
+    pub(super) fn make(group: &mut dyn RunningGroup, wanted: &Amendments) -> anyhow::Result<Self> {
+        let machines = group.machines()?;
+        let mut examine = |machine: &str, wanted: &Amendments, bytes| {
+            let examined = group.examine(machine, wanted, bytes);
+            examined.with_context(|| format!("nothing was changed, because of {machine}"))
+        };
+
+        let of_primary = examine(&machines.primary, wanted, 0)?;
+        check_all_respond(&machines, &of_primary.resolved)?;
+
+        let mut left_behind = Vec::new();
+        for standby in &machines.standbys {
+            let of_standby = examine(standby, &of_primary.resolved, of_primary.bytes)?;
+            check_nothing_is_hidden(&machines.primary, &of_primary, standby, &of_standby)?;
+            left_behind.extend(versions_left_behind(standby, &of_standby));
+        }
+        Ok(Self { machines, additions: of_primary.resolved, bytes: of_primary.bytes, left_behind })
+    }
+
+    pub(super) fn show(&self, host: &Host) {
+        let Amendments { directories, files, ports, units, .. } = &self.additions;
+        let primary = &self.machines.primary;
+        let size = HumanBytes(self.bytes);
+
+        host.say_list(
+            &format!("These directories of {primary} will be mirrored ({size}). The service is restarted once for each:"),
+            directories.iter().map(|directory| directory.display()),
+        );
+        host.say_list(
+            &format!("These files of {primary} will be copied to the other machines, whose own versions are moved aside:"),
+            files.iter().map(|file| file.display()),
+        );
+
+        let ports = ports.iter().map(|port| format!("port {}", port.replace(OWN_HOST, "ADDRESS-OF-EACH")));
+        host.say_list(
+            "The runners will restart one at a time, and the service will move once, to take these along:",
+            ports.chain(units.iter().cloned()),
+        );
+        self.left_behind.iter().for_each(|sentence| host.say(sentence));
+    }
+}
+
+fn check_all_respond(machines: &Machines, additions: &Amendments) -> anyhow::Result<()> {
+    let reason = if !additions.directories.is_empty() {
+        "any machine may have the only copy of some files in that directory"
+    } else if !additions.ports.is_empty() || !additions.units.is_empty() {
+        "a port or a unit needs every runner to restart"
+    } else {
+        return Ok(());
+    };
+
+    match machines.absent.first() {
+        Some(absent) => {
+            bail!("{reason}, and {absent} does not respond: start it, or `standby-runner remove` it")
+        }
+        None => Ok(()),
+    }
+}
+
+/// The primary's version covers that of each standby, so it must not lack anything that the service may need.
+fn check_nothing_is_hidden(
+    primary: &str,
+    of_primary: &Examination,
+    standby: &str,
+    of_standby: &Examination,
+) -> anyhow::Result<()> {
+    if let Some(OwnFiles { directory, only_here, .. }) =
+        of_standby.own_files.iter().find(|own| !own.only_here.is_empty())
+    {
+        bail!(
+            "nothing was changed, because {standby} has files that the primary lacks, such as {}, and the mirror would \
+             hide them: copy them to {primary}, or run `standby-runner switchover --to {}` if that has all files; if \
+             they are outdated, run `mv {} {}` there",
+            listed(only_here),
+            word(standby),
+            word(directory),
+            word(directory.with_added_extension("old"))
+        );
+    }
+
+    match of_standby
+        .written
+        .iter()
+        .find(|path| !of_primary.written.contains(path) && is_outdated_by(path, of_standby))
+    {
+        Some(path) => bail!(
+            "the service has written to {} on {standby}, and not on the primary, so the primary's version would hide \
+             that data: run `standby-runner switchover --to {}` first, or delete it on that machine if it is outdated",
+            word(path),
+            word(standby)
+        ),
+        None => Ok(()),
+    }
+}
+
+/// False for a directory whose files have been copied to the primary meanwhile.
+fn is_outdated_by(path: &Path, of_standby: &Examination) -> bool {
+    !of_standby.own_files.iter().any(|own| own.directory == path && own.differing.is_empty())
+}
+
+fn versions_left_behind(standby: &str, of_standby: &Examination) -> Vec<String> {
+    let differing = of_standby.own_files.iter().filter(|own| !own.differing.is_empty());
+    let of_directories = differing.map(|own| {
+        format!(
+            "{standby} has other versions of some files, such as {}. They stay there, and are not merged: copy what you need.",
+            listed(&own.differing)
+        )
+    });
+
+    let written_files = of_standby.written.iter().filter(|path| of_standby.resolved.files.contains(*path));
+    let of_files = written_files.map(|file| {
+        format!(
+            "The service has also written to {} on {standby}. That is not merged: copy what you need.",
+            word(file)
+        )
+    });
+    of_directories.chain(of_files).collect()
+}
+
+fn listed(paths: &[PathBuf]) -> String {
+    paths.iter().map(word).collect::<Vec<_>>().join(", ")
+}
