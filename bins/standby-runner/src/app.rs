@@ -31,6 +31,7 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
     let config = &config;
 
     let argument = |name| start.arguments.get(name).unwrap_or_default();
+    let host = |is_confirmed| this_machine(runtime.handle(), is_confirmed);
     let ended = runtime.block_on(async {
         match start.subcommand.unwrap_or_default() {
             "run" => run::run(&start).await,
@@ -41,8 +42,8 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
             "switchover" => primary::switchover(config, values).await,
             "pause" => pause::pause(config).await,
             "resume" => pause::resume(config).await,
-            "protect" => protect::protect(config, values).await,
-            "ignore" => protect::ignore(config, values, argument("name")).await,
+            "protect" => protect::protect(config, host(values.switch(key!("yes"))), values).await,
+            "ignore" => protect::ignore(config, host(true), values, argument("name")).await,
             "verify" => primary::verify(config).await,
             "reload" => primary::reload(config, values).await,
             "remove" => record::remove(config, installed, argument("address")).await,

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 pub use standby::status::{Backup, Comparison, Progress};
 use standby::{Accepted, Amendments, Hello, Id, Position, Report, Room};
 use standby_backup::Mark;
+pub use standby_setup::Examination;
 
 pub use crate::service_details::{Concern, Finding, ServiceDetails, ServiceState};
 pub use crate::setup::Setup;
@@ -71,8 +72,12 @@ pub enum Call {
     Examine { wanted: Amendments, bytes: u64 },
     /// Has the primary copy a directory of the record's amendments into the mirror. Answered when the standbys have it.
     Adopt(PathBuf),
+    /// Has the primary move such a directory out of the mirror. Answered with the place of the files that it had there.
+    Release(PathBuf),
+    /// Answered by the primary with the group's directories, once none is being added or released.
+    Mirrored,
     /// Has a standby copy a file of the record's amendments from the primary. Answered with the place at which it has
-    /// kept its own.
+    /// kept its own. It puts that back, unless one more frame says `true`. That frame is answered too.
     FetchFile(PathBuf),
     /// Such a file follows as JSON, without frames.
     ReadFile(PathBuf),
@@ -125,17 +130,6 @@ pub enum Fingerprint {
     /// A checksum of a file's content, or of where a link leads.
     Present(u64),
     Unreadable(String),
-}
-
-/// What a machine says to a wish of `protect`.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct Examination {
-    /// From the primary: the wish as it is to be recorded, with real paths and the addresses of the ports.
-    pub resolved: Amendments,
-    /// From the primary: the size of the directories.
-    pub bytes: u64,
-    /// Those of the directories and files to which the service has written on this machine.
-    pub written: Vec<PathBuf>,
 }
 
 /// A value, or why the call was refused.

@@ -30,6 +30,8 @@ pub struct ServiceDetails {
     pub definition: BTreeMap<String, String>,
     /// What it applies of `protect` and `ignore`. Versions up to 0.5 apply whatever the store has, and do not send it.
     pub accepted: Option<Accepted>,
+    /// Why the runner has started without the ports and units that `protect` has added.
+    pub amendments_failure: Option<String>,
     /// The runner is going to restart by itself, for the ports and units that `protect` has changed.
     pub awaits_restart: bool,
     /// The user id that a command runs as.

@@ -1,4 +1,5 @@
-//! A process that builds a copy of a directory in the mirror's [stage](STAGE), and then gives it its place.
+//! A process that builds a copy of a directory in the mirror's [stage](STAGE), and then gives it its place. It also
+//! takes one out of the mirror again.
 //!
 //! It writes through the mount, so that the standbys get each change. The runner cannot do that itself: if it were
 //! killed, the thread would wait for ever for a response from its own process.
@@ -13,10 +14,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::{Context, ensure};
 use mirror::{LiveCopy, Tree};
 use serde::{Deserialize, Serialize};
+use standby_setup::DirectoryToRelease;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
 use crate::layout::{Directory, STAGE};
+use crate::own_program::this_machine;
 use crate::protocol::Answer;
 
 /// Its first argument. The second is the mount.
@@ -38,6 +41,11 @@ pub(crate) enum Step {
     Begin(String),
     /// Copies what has changed, and puts the directory in its place.
     Finish,
+    /// Looks whether this machine could take this directory of the mirror, while the service runs.
+    CheckRelease { name: String, state_dir: PathBuf },
+    /// Copies it to this machine's own, which must be uncovered, and moves it into the stage. The answer has the place of
+    /// the files that were there before.
+    Release { name: String, state_dir: PathBuf },
 }
 
 /// Dropping it kills the process.
@@ -59,11 +67,11 @@ impl Stage {
         Ok(Self { _process: process, steps, answers })
     }
 
-    pub(crate) async fn take(&mut self, step: &Step) -> anyhow::Result<()> {
+    pub(crate) async fn take(&mut self, step: &Step) -> anyhow::Result<Option<PathBuf>> {
         self.steps.write_all(format!("{}\n", serde_json::to_string(step)?).as_bytes()).await?;
 
         let line = self.answers.next_line().await?.context("the process that copies has ended")?;
-        serde_json::from_str::<Answer<()>>(&line)?.map_err(anyhow::Error::msg)
+        serde_json::from_str::<Answer<Option<PathBuf>>>(&line)?.map_err(anyhow::Error::msg)
     }
 }
 
@@ -83,7 +91,8 @@ pub fn enter() {
 
     let mut begun = None;
     for line in io::stdin().lines().map_while(Result::ok) {
-        let answer: Answer<()> = take_step(&line, &mut begun).map_err(|error| format!("{error:#}"));
+        let answer: Answer<Option<PathBuf>> =
+            take_step(&line, &mut begun).map_err(|error| format!("{error:#}"));
         // A runner that does not read has ended, and so has the input.
         let _ = writeln!(io::stdout(), "{}", serde_json::json!(answer));
     }
@@ -102,14 +111,46 @@ struct Begun {
     synced_until: SystemTime,
 }
 
-fn take_step(line: &str, begun: &mut Option<Begun>) -> anyhow::Result<()> {
+fn take_step(line: &str, begun: &mut Option<Begun>) -> anyhow::Result<Option<PathBuf>> {
     ensure!(is_in_mount(), "the files are not mounted");
     match serde_json::from_str(line)? {
         Step::Clear => clear()?,
         Step::Begin(name) => *begun = Some(begin(Directory::parse(&name).map_err(anyhow::Error::msg)?)?),
         Step::Finish => finish(begun.take().context("no copy has begun")?)?,
+        Step::CheckRelease { name, state_dir } => with_own_directory(&name, &state_dir, |own| own.check())?,
+        Step::Release { name, state_dir } => {
+            let aside = with_own_directory(&name, &state_dir, |own| own.put_back())?;
+            withdraw(&Directory::parse(&name).map_err(anyhow::Error::msg)?)?;
+            return Ok(aside);
+        }
     }
-    Ok(())
+    Ok(None)
+}
+
+fn with_own_directory<T>(
+    name: &str,
+    state_dir: &Path,
+    work: impl FnOnce(&DirectoryToRelease<'_>) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    let runtime = threads::runtime(1)?;
+    let host = this_machine(runtime.handle(), true);
+    work(&DirectoryToRelease { host: &host, state_dir, name: name.into() })
+}
+
+/// It takes along those of its parents that have nothing else, since a copy may only have those with a directory.
+fn withdraw(directory: &Directory) -> io::Result<()> {
+    let mut highest = directory.in_copy.as_path();
+    while let Some(parent) = highest.parent().filter(|parent| *parent != Path::new("")) {
+        if parent.read_dir()?.count() > 1 {
+            break;
+        }
+        highest = parent;
+    }
+
+    clear()?;
+    let above = File::open(Path::new(".").join(highest).join(".."))?;
+    fs::rename(highest, STAGE)?;
+    above.sync_all()
 }
 
 fn clear() -> io::Result<()> {

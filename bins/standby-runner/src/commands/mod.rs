@@ -12,6 +12,7 @@ pub(crate) mod primary;
 mod progress;
 pub(crate) mod protect;
 pub(crate) mod record;
+mod running_group;
 #[cfg(test)]
 pub(crate) mod samples;
 pub(crate) mod status;

@@ -85,16 +85,20 @@ async fn answer_call(node: Arc<Node>, call: Call, mut stream: Stream) -> io::Res
             sender.answer(Ok(threads::blocking(move || timers::last_runs(&node)).await)).await
         }
         (Call::Examine { wanted, bytes }, _) => {
-            let examined = threads::blocking(move || examination::examine(&node, &wanted, bytes)).await;
-            sender.answer(in_words(examined)).await
+            sender.answer(in_words(examination::examine(node, wanted, bytes).await)).await
         }
-        (Call::FetchFile(path), _) => sender.answer(in_words(single_files::fetch(&node, path).await)).await,
+        (Call::FetchFile(path), _) => single_files::borrow(&node, path, stream).await,
         (Call::ReportBackup(report), _) => sender.answer(backups::hear(&node, report).await).await,
         (Call::ForgetBackup(name), _) => sender.answer(in_words(backups::forget(&node, &name).await)).await,
         (_, None) => sender.refuse("it is not the primary now: see `standby-runner status`").await,
         (Call::Adopt(path), Some(term)) => {
-            sender.answer(in_words(adoption::adopt(&node, &term, &path).await)).await
+            let adopted = adoption::adopt(&node, &term, &path, sender.abandoned()).await;
+            sender.answer(in_words(adopted)).await
         }
+        (Call::Release(path), Some(term)) => {
+            sender.answer(in_words(adoption::release(&node, &term, &path).await)).await
+        }
+        (Call::Mirrored, Some(term)) => sender.answer(in_words(adoption::mirrored(&node, &term).await)).await,
         (Call::ReadFile(path), _) => single_files::send(&node, path, sender).await,
         (Call::Backup, Some(term)) => backup_feed::serve_old_version(&node, &term, stream).await,
         (Call::FeedBackup { feed, .. }, Some(term)) => backup_feed::serve(&node, &term, feed, stream).await,

@@ -1,9 +1,10 @@
-//! Says whether this machine could protect a directory, a file, a port or a unit, before `protect` records it. All of it
-//! blocks, and changes nothing.
+//! Says whether this machine could protect a directory, a file, a port or a unit, before `protect` records it. It
+//! changes nothing.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anyhow::{Context, bail, ensure};
 use managed_service::{OpenFiles, Options, Plan, Service, places, sockets};
@@ -11,21 +12,40 @@ use standby::{Amendments, OWN_HOST};
 use standby_setup::{HumanBytes, SingleFile};
 use terminal_text::{operand, word};
 
-use super::host::mount_point;
 use super::host::processes::MOST_DESCRIPTORS;
+use super::host::users::check_has_no_user;
+use super::host::{bare, mount_point};
+use super::own_files;
 use super::state::node::Node;
 use crate::layout::{self, Directory};
 use crate::port::Port;
 use crate::protocol::Examination;
 
 /// The primary is asked first, and the others about what it has resolved. `bytes` is the size that it has found.
-pub(super) fn examine(node: &Node, wanted: &Amendments, bytes: u64) -> anyhow::Result<Examination> {
+pub(super) async fn examine(node: Arc<Node>, wanted: Amendments, bytes: u64) -> anyhow::Result<Examination> {
     let is_primary = node.plan().lead.is_some();
-    let resolved = if is_primary { resolve(node, wanted)? } else { wanted.clone() };
+    let examiner = node.clone();
+    let mut examination =
+        threads::blocking(move || examine_here(&examiner, &wanted, bytes, is_primary)).await?;
 
-    let layout = node.layout();
-    let new: Vec<PathBuf> =
-        resolved.directories.iter().filter(|directory| !layout.contains(directory)).cloned().collect();
+    for directory in examination.resolved.directories.iter().filter(|_| !is_primary) {
+        examination.own_files.push(own_files::compare(&node, directory).await?);
+    }
+    Ok(examination)
+}
+
+/// It blocks.
+fn examine_here(
+    node: &Node,
+    wanted: &Amendments,
+    bytes: u64,
+    is_primary: bool,
+) -> anyhow::Result<Examination> {
+    let layout = node.installation.update_layout(&node.amendments());
+    let mut resolved = if is_primary { resolve(node, wanted)? } else { wanted.clone() };
+    resolved.directories.retain(|directory| !layout.contains(directory));
+
+    let new = Vec::from_iter(resolved.directories.iter().cloned());
     let bytes = if is_primary { standby_setup::size_of(&new) } else { bytes };
     check_directories(node, &new, bytes)?;
     check_ports(node, &resolved, is_primary)?;
@@ -37,7 +57,7 @@ pub(super) fn examine(node: &Node, wanted: &Amendments, bytes: u64) -> anyhow::R
     let touched = node.touched.lock();
     let written =
         new.iter().chain(&resolved.files).filter(|path| touched.has_written_in(path)).cloned().collect();
-    Ok(Examination { resolved, bytes, written })
+    Ok(Examination { resolved, bytes, written, own_files: Vec::new() })
 }
 
 fn resolve(node: &Node, wanted: &Amendments) -> anyhow::Result<Amendments> {
@@ -68,8 +88,10 @@ fn real_directory(given: &Path) -> anyhow::Result<PathBuf> {
     let name = word(&real);
 
     ensure!(real.is_dir(), "{name} is a file: name its directory, or copy it with --file");
+    let is_for_all = places::is_shared(&real)
+        || places::is_volatile(&real) && !real.parent().is_some_and(places::is_volatile);
     ensure!(
-        !places::is_shared(&real) && !places::belongs_to_machine(&real),
+        !is_for_all && !places::belongs_to_machine(&real) && !places::holds_files_of_machine(&real),
         "{name} is not the service's alone: name a directory in it, or copy a file in it with --file"
     );
     ensure!(real.to_str().is_some(), "the name {name} is not UTF-8: rename it");
@@ -134,7 +156,9 @@ fn check_directories(node: &Node, new: &[PathBuf], bytes: u64) -> anyhow::Result
             );
         }
         let directory = Directory::parse(&name.to_string_lossy()).map_err(anyhow::Error::msg)?;
-        all.push(mount_point::resolve_directory(&directory, node.copy.path())?);
+        let directory = mount_point::resolve_directory(&directory, node.copy.path())?;
+        check_is_free(node, &directory.place)?;
+        all.push(directory);
     }
     layout::check_apart(&all).map_err(anyhow::Error::msg)?;
 
@@ -147,6 +171,17 @@ fn check_directories(node: &Node, new: &[PathBuf], bytes: u64) -> anyhow::Result
         HumanBytes(free)
     );
     Ok(())
+}
+
+fn check_is_free(node: &Node, place: &Path) -> anyhow::Result<()> {
+    let service = node.service();
+    check_has_no_user(place, service.as_ref().map(|service| &service.processes))?;
+
+    // While the service runs, such a container may be one of its own. The primary looks again when it has stopped.
+    match bare::obstacle_at(place) {
+        Some(obstacle) if service.is_none() => bail!(obstacle),
+        _ => Ok(()),
+    }
 }
 
 fn check_ports(node: &Node, resolved: &Amendments, is_primary: bool) -> anyhow::Result<()> {

@@ -9,6 +9,7 @@ mod host;
 mod lease;
 mod metrics;
 mod observe;
+mod own_files;
 mod preparation;
 mod primary;
 mod single_files;

@@ -5,16 +5,19 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use managed_service::Tool;
 use standby_setup::{LARGEST_SINGLE_FILE, REPLACED_FILES, SingleFile};
 
 use super::state::node::Node;
-use crate::peer::{Peer, Purpose, Sender, within};
-use crate::protocol::Call;
+use crate::peer::{Peer, Purpose, Sender, Stream, within};
+use crate::protocol::{Answer, Call};
 
-const LONGEST_TRANSFER: std::time::Duration = std::time::Duration::from_secs(300);
+const LONGEST_TRANSFER: Duration = Duration::from_secs(300);
+/// The other standbys get their files meanwhile.
+const LONGEST_LOAN: Duration = Duration::from_secs(3600);
 /// Base64 and JSON make it longer.
 const MOST_BYTES: u64 = 2 * LARGEST_SINGLE_FILE;
 const UNIT_FILES: &str = "/etc/systemd/system";
@@ -46,8 +49,50 @@ pub(super) async fn send(node: &Node, path: PathBuf, sender: &mut Sender) -> io:
     }
 }
 
-/// On a standby. Returns where it has kept its own version.
-pub(super) async fn fetch(node: &Node, path: PathBuf) -> anyhow::Result<Option<PathBuf>> {
+/// On a standby. It keeps the primary's file only if the command says so, which it does when all standbys have it.
+pub(super) async fn borrow(
+    node: &Node,
+    path: PathBuf,
+    Stream { mut sender, mut receiver }: Stream,
+) -> io::Result<()> {
+    let loan = match fetch(node, path).await {
+        Ok(loan) => loan,
+        Err(error) => return sender.refuse(format!("{error:#}")).await,
+    };
+
+    let decision = async {
+        sender.json(&Answer::Ok(loan.as_ref().and_then(|loan| loan.kept.as_ref()))).await?;
+        receiver.json::<bool>().await
+    };
+    let is_kept = within(LONGEST_LOAN, decision).await.unwrap_or(false);
+
+    let returned = match loan.filter(|_| !is_kept) {
+        Some(loan) => threads::blocking(move || loan.give_back()).await,
+        None => Ok(()),
+    };
+    let returned = returned.inspect_err(|error| tracing::warn!("{error:#}"));
+    sender.answer(returned.map_err(|error| format!("{error:#}"))).await
+}
+
+/// The primary's file, in the place of this machine's.
+struct Loan {
+    file: SingleFile,
+    /// `None` if this machine had none.
+    kept: Option<PathBuf>,
+}
+
+impl Loan {
+    fn give_back(&self) -> anyhow::Result<()> {
+        let path = &self.file.path;
+        let returned = self.file.uninstall(self.kept.as_deref()).and_then(|()| reload_if_unit(path));
+        returned.with_context(|| {
+            format!("cannot put this machine's own {} back from {REPLACED_FILES}", path.display())
+        })
+    }
+}
+
+/// `None` if this machine has the same file already.
+async fn fetch(node: &Node, path: PathBuf) -> anyhow::Result<Option<Loan>> {
     check_is_recorded(node, &path)?;
     let record = node.record().context("the record is unknown")?;
     let primary = record.primary_address().context("the group has no primary")?;
@@ -58,14 +103,22 @@ pub(super) async fn fetch(node: &Node, path: PathBuf) -> anyhow::Result<Option<P
     threads::blocking(move || {
         let file: SingleFile = serde_json::from_slice(&json)?;
         ensure!(file.path == path, "the primary has sent another file");
-
-        let kept = file.install(Path::new(REPLACED_FILES))?;
-        if path.starts_with(UNIT_FILES) {
-            Tool::new("systemctl").with(["daemon-reload"]).output()?;
+        if file.is_here()? {
+            return Ok(None);
         }
-        Ok(kept)
+
+        let loan = Loan { kept: file.install(Path::new(REPLACED_FILES))?, file };
+        reload_if_unit(&path).inspect_err(|_| drop(loan.give_back()))?;
+        Ok(Some(loan))
     })
     .await
+}
+
+fn reload_if_unit(path: &Path) -> anyhow::Result<()> {
+    if path.starts_with(UNIT_FILES) {
+        Tool::new("systemctl").with(["daemon-reload"]).output()?;
+    }
+    Ok(())
 }
 
 async fn receive(node: &Node, primary: &str, path: &Path) -> io::Result<Vec<u8>> {

@@ -59,8 +59,7 @@ const fn protected(
     Setting::new(key, Kind::Texts, help).flag(flag).env(variable).group(OPTIONS).flag_only()
 }
 
-const UNDO: Setting =
-    option("undo", Kind::Switch, "Undo an earlier call with the same arguments, except one with --dir");
+const UNDO: Setting = option("undo", Kind::Switch, "Undo an earlier call with the same arguments");
 
 pub(super) const PROTECT: Subcommand = Subcommand {
     settings: &[

@@ -2,10 +2,10 @@
 
 use std::fs;
 use std::net::TcpListener;
-use std::os::unix::fs::{MetadataExt, symlink};
+use std::os::unix::fs::{MetadataExt, chown, symlink};
 use std::time::Duration;
 
-use testkit::{eventually, free_port};
+use testkit::{Program, eventually, free_port};
 
 use crate::harness::{Group, SOON};
 
@@ -73,6 +73,123 @@ async fn a_primary_that_is_lost_in_the_middle_leaves_no_half_directory() {
     assert_eq!(group.data(2).join("srv/later").read_dir().unwrap().count(), 100);
 }
 
+/// Gives a machine these files, each with its own path as its text.
+fn put(group: &Group, machine: usize, paths: &[&str]) {
+    for path in paths {
+        let file = group.own_file(machine, path);
+        fs::create_dir_all(file.parent().unwrap()).unwrap();
+        fs::write(file, path).unwrap();
+    }
+}
+
+fn has_amendment(group: &Group, text: &str) -> bool {
+    fs::read_to_string(group.dir.join("lock/notes.register.json")).unwrap().contains(text)
+}
+
+#[tokio::test]
+async fn a_directory_is_refused_while_it_has_another_user_or_would_hide_files() {
+    testkit::needs::root();
+    let mut group = Group::with_own_files().up().await;
+    (0..3).for_each(|machine| put(&group, machine, &["/srv/app/index"]));
+    let protect = "protect --yes --dir /srv/app";
+
+    for (machine, usage) in [(0, "exec 3</srv/app/index"), (1, "cd /srv/app")] {
+        let line = format!("{usage}; echo ready; exec sleep 600");
+        let in_machine = format!("--mount=/proc/{}/ns/mnt", group.runner(machine).pid());
+        let user = Program::new("nsenter").args([&in_machine, "sh", "-ec", &line]).start();
+        eventually("the user to be ready", SOON, async || user.stdout().first().cloned()).await;
+
+        group.says(protect, 1, &format!("process {} (sleep) uses /srv/app", user.pid())).await;
+    }
+
+    put(&group, 2, &["/srv/app/pictures/1"]);
+    let refusal = format!(
+        "{} has files that the primary lacks, such as /srv/app/pictures/1",
+        group.machines[2].address
+    );
+    group.says(protect, 1, &refusal).await;
+
+    // The service may have made this link, and so may not choose what root mirrors.
+    symlink("/srv/app", group.own_file(0, "/srv/app/link")).unwrap();
+    chown(group.own_file(0, "/srv/app"), Some(54_101), None).unwrap();
+    group.says("protect --yes --dir /srv/app/link", 1, "root does not follow").await;
+    assert!(!has_amendment(&group, "/srv/app"));
+
+    fs::create_dir(group.own_file(0, "/srv/app/pictures")).unwrap();
+    fs::write(group.own_file(0, "/srv/app/pictures/1"), "another version").unwrap();
+    group.says(protect, 0, "has other versions of some files, such as /srv/app/pictures/1").await;
+}
+
+#[tokio::test]
+async fn a_directory_is_taken_out_with_its_data_and_one_inside_it_hides_nothing() {
+    testkit::needs::root();
+    let group = Group::with_own_files().up().await;
+    put(&group, 0, &["/srv/site/app/index", "/srv/site/app/uploads/1"]);
+    group.done("protect --yes --dir /srv/site/app").await;
+    assert_eq!(group.ask(1, "put /srv/site/app/later text").await, "ok");
+
+    group.says("protect --undo --dir /srv/site/app", 1, "add --yes").await;
+    group.says("protect --undo --yes --dir /srv/site/app", 0, "state0.before-1").await;
+    assert_eq!(fs::read_to_string(group.own_file(0, "/srv/site/app/later")).unwrap(), "text");
+    assert!(!group.data(1).join("srv/site").exists());
+
+    // That would pass for a write below the mount, if the primary still watched the directory.
+    assert_eq!(group.ask(1, "put /srv/site/app/uploads/2 text").await, "ok");
+    group.done("protect --yes --dir /srv/site/app/uploads").await;
+    assert_eq!(group.ask(1, "get /srv/site/app/index").await, "/srv/site/app/index");
+    assert_eq!(fs::read_to_string(group.data(2).join("srv/site/app/uploads/2")).unwrap(), "text");
+
+    // So is a directory that the settings name.
+    group.done("pause").await;
+    group.done("protect --undo --yes --dir /srv/notes").await;
+    group.done("resume").await;
+    assert_eq!(group.ask(1, "put a 1").await, "ok");
+    assert!(group.own_file(0, "/srv/notes/a").exists() && !group.data(0).join("srv/notes").exists());
+}
+
+#[tokio::test]
+async fn an_attempt_that_fails_leaves_the_group_as_it_was() {
+    testkit::needs::root();
+    let mut group = Group::with_own_files();
+    group.service = format!("! mountpoint -q /srv/fatal && {}", group.service);
+    let group = group.up().await;
+    put(&group, 0, &["/srv/fatal/page", "/srv/settings/notes.conf"]);
+
+    group.says("protect --yes --dir /srv/fatal", 1, "the group is as it was").await;
+    assert!(!has_amendment(&group, "/srv/fatal"));
+    let primary = group.whole().await;
+    assert!(!group.data(primary).join("srv/fatal").exists() && group.own_file(0, "/srv/fatal/page").exists());
+
+    // The first standby gets the file, and the second cannot.
+    let mut standbys: Vec<usize> = (0..3).filter(|machine| *machine != primary).collect();
+    standbys.sort_by_key(|machine| &group.machines[*machine].address);
+    (0..3).for_each(|machine| put(&group, machine, &["/srv/settings/notes.conf"]));
+    let [first, second] = [0, 1].map(|place| group.own_file(standbys[place], "/srv/settings/notes.conf"));
+    fs::write(&first, "own").unwrap();
+    fs::remove_file(&second).and_then(|()| fs::create_dir(&second)).unwrap();
+
+    group.says("protect --yes --file /srv/settings/notes.conf", 1, "the group is as it was").await;
+    assert_eq!(fs::read_to_string(first).unwrap(), "own");
+    assert!(!has_amendment(&group, "notes.conf"));
+}
+
+#[tokio::test]
+async fn a_command_that_is_killed_during_the_copy_has_no_effect_later() {
+    testkit::needs::root();
+    let group = Group::with_own_files().up().await;
+    let later = group.own_file(0, "/srv/later");
+    fs::create_dir(&later).unwrap();
+    (0..3000).for_each(|number| fs::write(later.join(number.to_string()), "text").unwrap());
+
+    let mut command = group.spawn("protect --dir /srv/later --yes");
+    let stage = group.data(0).join(".standby-runner-stage");
+    eventually("the copy to begin", SOON, async || stage.exists().then_some(())).await;
+    command.kill9();
+
+    eventually("the stage to go", SOON, async || (!stage.exists()).then_some(())).await;
+    assert!(!group.data(0).join("srv/later").exists());
+}
+
 #[tokio::test]
 async fn a_file_that_differs_is_copied_and_each_machine_keeps_its_own() {
     testkit::needs::root();
@@ -110,6 +227,9 @@ async fn what_cannot_be_protected_is_refused_before_anything_changes() {
         ("protect --yes", 2, "name what to protect"),
         ("protect --yes --dir /srv/missing", 1, "cannot use /srv/missing"),
         ("protect --yes --dir /srv", 1, "not the service's alone"),
+        ("protect --yes --dir /tmp", 1, "not the service's alone"),
+        ("protect --yes --undo --dir /srv/missing", 1, "those are /srv/notes"),
+        ("protect --yes --undo --dir /srv/notes", 1, "a group needs one directory"),
         ("protect --yes --file /etc/hosts", 1, "describes the machine"),
         ("protect --yes --unit backup", 1, "consists of units"),
         (&format!("protect --yes --port {}", free_port()), 1, "nothing listens"),

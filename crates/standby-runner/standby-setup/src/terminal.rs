@@ -57,11 +57,8 @@ fn read_answer(prompt: &str) -> io::Result<String> {
     Ok(answer.trim().to_lowercase())
 }
 
-/// Asks whether to go on.
-///
-/// # Errors
-/// Unless the operator agrees.
-pub fn confirm() -> anyhow::Result<()> {
+/// Fails unless the operator agrees to go on.
+pub(crate) fn confirm() -> anyhow::Result<()> {
     ensure!(io::stdin().is_terminal(), "nothing was changed: add --yes to go on without a terminal");
 
     let answer = read_answer("Go on? [y/N] ")?;

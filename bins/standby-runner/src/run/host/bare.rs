@@ -37,7 +37,7 @@ pub(crate) fn obstacle(layout: &Layout) -> Option<String> {
     layout.places().iter().find_map(|bare| obstacle_at(bare))
 }
 
-fn obstacle_at(bare: &Path) -> Option<String> {
+pub(crate) fn obstacle_at(bare: &Path) -> Option<String> {
     let (device, inner_path) = place_on_disk(bare, &mounts_of("self").ok()?)?;
     let shows_bare = |mount: &MountInfo| mount.device == device && mount.root.starts_with(&inner_path);
     let can_write_to_bare = |mounts: Vec<MountInfo>| {

@@ -1,12 +1,13 @@
 //! Checksums of the files that are compared between machines. A file is read again only when it has changed.
 
 use std::collections::HashMap;
-use std::fs::{File, Metadata};
+use std::fs::Metadata;
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
+use safe_path::{Entry, Handle};
 use twox_hash::XxHash3_64;
 
 use crate::protocol::Fingerprint;
@@ -35,14 +36,15 @@ impl Fingerprints {
     }
 
     fn checksum(&mut self, path: &Path, earlier: &Self) -> io::Result<u64> {
-        let file = path.symlink_metadata()?;
+        let handle = Entry::at(path)?.open()?;
+        let file = handle.metadata()?;
         let changed =
             Duration::new(file.ctime().try_into().unwrap_or(0), file.ctime_nsec().try_into().unwrap_or(0));
         let version = (file.ino(), changed);
 
         let checksum = match earlier.0.get(path) {
             Some((known, checksum)) if *known == version => *checksum,
-            _ => read_checksum(path, &file)?,
+            _ => read_checksum(&handle, &file)?,
         };
         if UNIX_EPOCH.elapsed().is_ok_and(|now| now > changed + COARSEST_TICK) {
             self.0.insert(path.to_owned(), (version, checksum));
@@ -51,17 +53,16 @@ impl Fingerprints {
     }
 }
 
-fn read_checksum(path: &Path, file: &Metadata) -> io::Result<u64> {
+fn read_checksum(handle: &Handle, file: &Metadata) -> io::Result<u64> {
     if file.is_symlink() {
-        return Ok(XxHash3_64::oneshot(path.read_link()?.as_os_str().as_encoded_bytes()));
+        return Ok(XxHash3_64::oneshot(handle.link_target()?.as_os_str().as_encoded_bytes()));
     }
-    // Opening a pipe or a device could block.
     if !file.is_file() {
         return Err(io::Error::other("it is not a regular file"));
     }
 
     let mut bytes = file.len().to_le_bytes().to_vec();
-    File::open(path)?.take(MOST_BYTES).read_to_end(&mut bytes)?;
+    handle.reader()?.take(MOST_BYTES).read_to_end(&mut bytes)?;
     Ok(XxHash3_64::oneshot(&bytes))
 }
 

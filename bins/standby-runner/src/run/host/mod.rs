@@ -12,3 +12,4 @@ pub(super) mod mount_point;
 pub(super) mod processes;
 pub(super) mod readiness;
 pub(super) mod touched;
+pub(super) mod users;

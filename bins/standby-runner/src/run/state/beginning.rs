@@ -7,14 +7,18 @@ impl Node {
         is_started_by_systemd() && self.would_start_differently()
     }
 
+    /// Why this runner has started without the ports and units that the group has now.
+    pub(crate) fn amendments_failure(&self) -> Option<&String> {
+        let Beginning { own, accepted: tried, failure, .. } = &self.beginning;
+        let has_tried_these =
+            own.amended(&self.amendments()).has_same_ports_and_service(&own.amended(&tried.amendments));
+        failure.as_ref().filter(|_| has_tried_these)
+    }
+
     /// Whether a start would try other ports or units than the last one did.
     fn would_start_differently(&self) -> bool {
-        let Beginning { own, accepted: tried, failure, .. } = &self.beginning;
-        let wanted = own.amended(&self.amendments());
-        let has_failed =
-            failure.is_some() && wanted.has_same_ports_and_service(&own.amended(&tried.amendments));
-
-        !wanted.has_same_ports_and_service(&self.run) && !has_failed
+        let wanted = self.beginning.own.amended(&self.amendments());
+        !wanted.has_same_ports_and_service(&self.run) && self.amendments_failure().is_none()
     }
 
     /// Why this runner has other ports or units than the group wants, and what to do.
@@ -23,8 +27,8 @@ impl Node {
             return None;
         }
 
-        Some(match &self.beginning.failure {
-            Some(why) if !self.would_start_differently() => format!(
+        Some(match self.amendments_failure() {
+            Some(why) => format!(
                 "the runner lacks the ports and units of `protect` ({why}): correct that and restart the runner, or take \
                  them back with `standby-runner protect --undo`"
             ),

@@ -133,6 +133,7 @@ impl Node {
             compared_files,
             definition: self.definition(&coverage),
             accepted: Some(self.accepted()),
+            amendments_failure: self.amendments_failure().cloned(),
             awaits_restart: self.awaits_restart(),
             uid: (!self.installation.managed.launch.is_driver).then_some(uid),
             users: installed.users,
