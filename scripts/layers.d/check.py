@@ -19,6 +19,7 @@ LAYERS = {
     # It depends on nothing, and the messages of any other crate may need it.
     "terminal-text": -1,
     "common": 0,
+    "firewall": 0,
     "http1": 0,
     "http-fetch": 0,
     "safe-path": 0,
