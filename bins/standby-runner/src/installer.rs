@@ -147,6 +147,7 @@ fn setup_options(config: &Config, values: &Values) -> anyhow::Result<SetupOption
         choices,
         is_alone,
         reachability: reachability(config, values),
+        ignores_firewall: values.switch(key!("ignore-firewall")),
     })
 }
 
@@ -200,6 +201,7 @@ fn setup_from_backup(
         first_port: advertised.map(|address| address.port()),
         choices: choices_of_machine(values)?,
         reachability: reachability(config, values),
+        ignores_firewall: values.switch(key!("ignore-firewall")),
     };
     standby_setup::setup_from(&host, &backup)
 }
@@ -249,7 +251,13 @@ fn join_options(config: &Config, values: &Values) -> anyhow::Result<JoinOptions>
             "a witness has no copy and no API: leave out --state-dir, --api, --api-token-file, --tls-cert, --tls-key and --tls-client-ca"
         )
     );
-    Ok(JoinOptions { address: config.address, replaced: config.replaced, is_witness, choices })
+    Ok(JoinOptions {
+        address: config.address,
+        replaced: config.replaced,
+        is_witness,
+        choices,
+        ignores_firewall: values.switch(key!("ignore-firewall")),
+    })
 }
 
 /// The settings that each machine may choose for itself.

@@ -17,6 +17,12 @@ const ADDRESS: Setting =
         .value_name("IP")
         .default_note("the source address of this machine's route to the others");
 
+const IGNORE_FIREWALL: Setting = option(
+    "ignore-firewall",
+    Kind::Switch,
+    "Go on even if this machine's firewall would change which clients reach the service, or cannot be judged",
+);
+
 pub(super) const SETUP: Subcommand = Subcommand {
     uses: Uses::only(&[GROUP_FLAGS, &["state-dir", "advertise"], runner::api::FLAGS])
         .refusing_the_rest(EDIT_AFTERWARDS),
@@ -46,6 +52,7 @@ pub(super) const SETUP: Subcommand = Subcommand {
         FLOATING_ADDRESS,
         ON_TAKEOVER,
         ADDRESS,
+        IGNORE_FIREWALL,
         option(
             "yes",
             Kind::Switch,
@@ -90,6 +97,7 @@ pub(super) const JOIN: Subcommand = Subcommand {
         option("token-file", Kind::Path, "Read the token from this file, in place of the argument")
             .value_name("FILE"),
         ADDRESS,
+        IGNORE_FIREWALL,
         YES,
     ],
     arguments: &[Argument::optional(

@@ -18,7 +18,7 @@ use crate::reachability::{self, Reachability};
 use crate::settings::{Addresses, Choices, Settings};
 use crate::state_dir::StateDir;
 use crate::terminal::spinner;
-use crate::{place, switch};
+use crate::{access, place, switch};
 
 /// One state of a backup, and what the operator has said about the machine that is to run it.
 pub struct Backup<'a> {
@@ -36,6 +36,8 @@ pub struct Backup<'a> {
     pub choices: Choices,
     /// Likewise.
     pub reachability: Reachability,
+    /// Go on even if the firewall would let other clients reach the service.
+    pub ignores_firewall: bool,
 }
 
 /// The note of an attempt that is under way.
@@ -75,6 +77,9 @@ pub fn setup_from(host: &Host, backup: &Backup<'_>) -> anyhow::Result<()> {
     };
 
     let comparison = check(&home, &candidate, earlier.is_some())?;
+    if !backup.ignores_firewall {
+        access::check_stays_the_same(host, &settings, description.requirements.admission.as_ref())?;
+    }
     show_plan(&home, &old, &settings, backup, &comparison)?;
     host.operator.confirm()?;
     check_old_group_is_gone(&home, &description)?;

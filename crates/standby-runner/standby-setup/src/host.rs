@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use etcd_gateway::Seat;
+use firewall::{Admission, Judgement};
 use floating_address::FloatingAddress;
 use managed_service::Service;
 use serde_json::Value;
@@ -158,6 +159,10 @@ pub(crate) trait Network: Send + Sync {
 
     /// The hardware address of another machine that has it.
     fn holder_of(&self, address: FloatingAddress) -> anyhow::Result<Option<String>>;
+
+    /// Whether the firewall would let the same clients reach a runner with these settings. `model` is what the machine
+    /// admits on which the service has run so far, if that is another one.
+    fn judge_firewall(&self, settings: &Settings, model: Option<&Admission>) -> anyhow::Result<Judgement>;
 
     /// Asks the machine that has made this token. Fails with [`crate::protocol::NoResponse`] if it is away.
     fn ask(&self, token: &Token, request: &Request) -> anyhow::Result<Value>;

@@ -17,7 +17,7 @@ use crate::state_dir::StateDir;
 use crate::store::Member;
 use crate::terminal::spinner;
 use crate::token::Token;
-use crate::{place, reachability};
+use crate::{access, place, reachability};
 
 /// What the operator has said to `join`.
 #[derive(Debug, Default)]
@@ -30,6 +30,8 @@ pub struct JoinOptions {
     pub is_witness: bool,
     /// What is to differ from the inviting machine.
     pub choices: Choices,
+    /// Go on even if the firewall would let other clients reach the service.
+    pub ignores_firewall: bool,
 }
 
 /// Checks that this machine could run the service, asks, gives it what it lacks, and joins.
@@ -179,6 +181,9 @@ impl Joining<'_> {
             && let Some(port) = fitting.taken_port(settings)?
         {
             bail!("another program listens on port {port}, which is the service's: stop it");
+        }
+        if !self.options.ignores_firewall {
+            access::check_stays_the_same(&home.host, settings, self.offer.requirements.admission.as_ref())?;
         }
         Ok(comparison)
     }

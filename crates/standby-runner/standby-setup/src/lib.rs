@@ -10,7 +10,7 @@
 //! | `probation`, `put_back` | checks that the service works there; otherwise gives the plain one back |
 //! | `join`, `earlier`, `arrival` | adds a machine; ends its earlier membership; waits until it has the data |
 //! | `backup_machine`, `description`, `from_backup` | adds and removes a backup; what that keeps of the service; runs the service from it |
-//! | `reachability` | floating addresses, and the command for a takeover |
+//! | `reachability`, `access` | floating addresses, and the command for a takeover; whom the firewall admits |
 //! | `invite`, `inviter`, `token`, `protocol` | lets the holder of a token in |
 //! | `leave`, `departure`, `restore` | takes a machine out; decides whether it may go; moves the data back |
 //! | `recover`, `dismiss` | goes on with one machine; stops the ones that were left behind |
@@ -28,6 +28,7 @@
 
 #![forbid(unsafe_code)]
 
+mod access;
 mod accounts;
 mod amended;
 mod arrival;

@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::bail;
+use firewall::Admission;
 use managed_service::{Description, EngineNeeds, Service, Tool};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -52,6 +53,9 @@ pub(crate) struct Requirements {
     pub(crate) files: Vec<OfferedFile>,
     #[serde(default)]
     pub(crate) engine: Option<EngineNeeds>,
+    /// Which clients the firewall lets reach the ports. `None` from version 0.5, or if the rules cannot be read.
+    #[serde(default)]
+    pub(crate) admission: Option<Admission>,
 }
 
 /// The size and the owners of some directories.
@@ -100,7 +104,11 @@ pub(crate) fn walk(tops: &[PathBuf]) -> impl Iterator<Item = (PathBuf, fs::Metad
 
 impl Requirements {
     /// This machine has the service's directories below `top`. It blocks.
-    pub(crate) fn of_this_machine(settings: &Settings, top: &Path) -> anyhow::Result<Self> {
+    pub(crate) fn of_this_machine(
+        settings: &Settings,
+        top: &Path,
+        admission: Option<Admission>,
+    ) -> anyhow::Result<Self> {
         let plan = settings.plan()?;
         let description = plan.describe()?;
         let below_top = |directory: &PathBuf| top.join(directory.strip_prefix("/").unwrap_or(directory));
@@ -119,6 +127,7 @@ impl Requirements {
             images: description.images,
             files: offered_files::list(settings)?,
             engine: plan.engine_needs()?,
+            admission,
         })
     }
 

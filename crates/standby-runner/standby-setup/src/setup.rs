@@ -18,7 +18,7 @@ use crate::state_dir::StateDir;
 use crate::store::{self, Member};
 use crate::survey::{Subject, Survey};
 use crate::terminal::spinner;
-use crate::{place, plan};
+use crate::{access, place, plan};
 
 /// What the operator has said to `setup`.
 #[derive(Debug)]
@@ -41,6 +41,8 @@ pub struct SetupOptions {
     pub is_alone: bool,
     /// How clients find the primary.
     pub reachability: Reachability,
+    /// Go on even if the firewall would let other clients reach the service.
+    pub ignores_firewall: bool,
 }
 
 /// Shows the plan, asks, and prints the line with which the other machines join.
@@ -84,6 +86,9 @@ pub fn setup(host: &Host, options: &SetupOptions) -> anyhow::Result<()> {
     let settings = options.reachability.add_to(draft.into_settings()?.with_choices(&options.choices)?)?;
 
     check(&home, &settings, earlier.as_ref(), &survey)?;
+    if !options.ignores_firewall {
+        access::check_stays_the_same(host, &settings, None)?;
+    }
     show_plan(&home, &settings, &survey)?;
     host.operator.confirm()?;
 

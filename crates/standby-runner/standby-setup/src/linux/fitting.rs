@@ -6,6 +6,7 @@ use anyhow::ensure;
 use managed_service::{Service, Tool, sockets};
 
 use super::accounts::Corrections;
+use super::firewall;
 use crate::fitting::{Candidate, Comparison, Fitting};
 use crate::offered_files::{self, OfferedFile};
 use crate::requirements::Requirements;
@@ -16,7 +17,11 @@ pub(super) struct ThisMachine;
 
 impl Fitting for ThisMachine {
     fn requirements(&self, settings: &Settings, top: &Path) -> anyhow::Result<Requirements> {
-        Requirements::of_this_machine(settings, top)
+        // `setup` has refused such a firewall unless its owner has accepted that, and it must not keep machines out.
+        let admission = firewall::admission(settings).inspect_err(|error| {
+            tracing::warn!("cannot tell other machines whom the firewall admits: {error:#}")
+        });
+        Requirements::of_this_machine(settings, top, admission.ok())
     }
 
     fn file(&self, settings: &Settings, index: usize) -> anyhow::Result<SingleFile> {

@@ -4,6 +4,7 @@ mod accounts;
 mod compare;
 mod disk;
 mod etcd;
+mod firewall;
 mod fitting;
 mod foreign_ids;
 mod lock_file;

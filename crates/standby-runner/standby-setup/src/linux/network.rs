@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, anyhow};
+use firewall::{Admission, Judgement};
 use floating_address::FloatingAddress;
 use parking_lot::Mutex;
 use secret_tls::{ConnectError, SharedKeys};
@@ -19,6 +20,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::host::{Desk, MOMENT, Network};
 use crate::protocol::{NoResponse, OTHER_VERSION, Request};
+use crate::settings::Settings;
 use crate::single_file::LARGEST_SINGLE_FILE;
 use crate::token::Token;
 
@@ -83,6 +85,10 @@ impl Network for Tcp {
 
     fn holder_of(&self, address: FloatingAddress) -> anyhow::Result<Option<String>> {
         address.other_holder().with_context(|| format!("cannot find out whether {address} is free"))
+    }
+
+    fn judge_firewall(&self, settings: &Settings, model: Option<&Admission>) -> anyhow::Result<Judgement> {
+        super::firewall::judge(settings, model)
     }
 
     fn ask(&self, token: &Token, request: &Request) -> anyhow::Result<Value> {

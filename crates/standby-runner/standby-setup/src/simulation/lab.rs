@@ -237,6 +237,7 @@ pub(super) fn setup_options(choices: &Choices) -> SetupOptions {
         choices: choices.clone(),
         is_alone: false,
         reachability: Default::default(),
+        ignores_firewall: false,
     }
 }
 

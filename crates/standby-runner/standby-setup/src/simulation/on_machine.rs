@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{bail, ensure};
+use firewall::{Admission, Judgement};
 use floating_address::FloatingAddress;
 use managed_service::Service;
 use serde_json::Value;
@@ -199,6 +200,10 @@ impl Network for Process {
     fn holder_of(&self, address: FloatingAddress) -> anyhow::Result<Option<String>> {
         let holder = self.in_world(|world| world.machine_at(address.ip()));
         Ok(holder.map(|number| format!("02:00:00:00:00:0{number}")))
+    }
+
+    fn judge_firewall(&self, _settings: &Settings, _model: Option<&Admission>) -> anyhow::Result<Judgement> {
+        Ok(Judgement::default())
     }
 
     fn ask(&self, token: &Token, request: &Request) -> anyhow::Result<Value> {

@@ -55,6 +55,7 @@ fn set_up_from(host: &Host, description: &str) -> anyhow::Result<()> {
         first_port: None,
         choices: Choices::new(),
         reachability: Default::default(),
+        ignores_firewall: false,
     };
     setup_from(host, &backup)
 }

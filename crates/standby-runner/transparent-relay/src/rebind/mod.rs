@@ -10,6 +10,7 @@ mod sys;
 use std::fs::File;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, TcpListener};
+use std::ops::RangeInclusive;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -31,6 +32,9 @@ pub struct PrivatePort {
 }
 
 impl PrivatePort {
+    /// The numbers that it can have.
+    pub const RANGE: RangeInclusive<u16> = FIRST_PRIVATE_PORT..=u16::MAX;
+
     /// Prefers a number that an operator can recognise, such as 61080 for 80.
     ///
     /// # Errors

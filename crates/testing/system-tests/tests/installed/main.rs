@@ -5,6 +5,7 @@
 
 mod backup;
 mod faults;
+mod firewall;
 mod floating;
 mod gone;
 mod machines;
