@@ -215,6 +215,9 @@ components:
         disk_stalls:
           type: boolean
           description: The disk has completed no write for 5 s.
+        uplink_is_lost:
+          type: boolean
+          description: It has no working link to the subnet of a floating address.
         standbys_are_full:
           type: boolean
           description: The service's writes fail, because too few standbys have room for them.

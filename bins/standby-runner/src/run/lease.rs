@@ -224,6 +224,7 @@ fn reason(why: Resignation) -> &'static str {
         Resignation::Leaving => "the runner is shutting down",
         Resignation::Switchover => "a switchover was requested",
         Resignation::DiskFull => "its disk is full",
+        Resignation::UplinkLost => "its link to the subnet of a floating address is down",
         Resignation::ServiceFailed => "the service failed here",
         Resignation::Isolated => "the standbys reach each other, but not this machine",
         Resignation::LeaseLost => {

@@ -11,6 +11,8 @@ pub(crate) struct Interface {
     pub(crate) name: String,
     /// `None` if it does not ask for hardware addresses, like that of a VPN.
     pub(crate) link: Option<LinkAddr>,
+    /// It is switched on, and has a carrier. It keeps its addresses without either.
+    pub(crate) is_running: bool,
 }
 
 /// One of this machine's addresses.
@@ -54,7 +56,10 @@ impl Interface {
             entry.interface_name == name && !entry.flags.contains(InterfaceFlags::IFF_NOARP)
         };
         let link = entries.iter().filter(is_asking).find_map(|entry| entry.address?.as_link_addr().copied());
-        Ok(Self { name, link })
+        let is_running = entries
+            .iter()
+            .any(|entry| entry.interface_name == name && entry.flags.contains(InterfaceFlags::IFF_RUNNING));
+        Ok(Self { name, link, is_running })
     }
 }
 

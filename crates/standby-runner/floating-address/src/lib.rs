@@ -38,6 +38,20 @@ impl FloatingAddress {
         Interface::for_address(self.0).map(drop)
     }
 
+    /// Checks that clients could reach this machine there, as far as the machine can see.
+    ///
+    /// # Errors
+    /// As [`Self::check_subnet`], or if the link to that subnet is down.
+    pub fn check_link(self) -> io::Result<()> {
+        let Interface { name, is_running, .. } = Interface::for_address(self.0)?;
+        match is_running {
+            true => Ok(()),
+            false => {
+                Err(io::Error::other(format!("the link of {name} is down: check its cable and its switch")))
+            }
+        }
+    }
+
     /// Adds it to the interface of its subnet, or renews it there, for so many seconds.
     ///
     /// # Errors

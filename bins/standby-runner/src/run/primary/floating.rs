@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use floating_address::FloatingAddress;
 use gone::clock;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::run::state::node::Node;
@@ -19,25 +20,38 @@ const ANNOUNCE_AT_FIRST: Duration = Duration::from_millis(500);
 const ANNOUNCE_LATER: Duration = Duration::from_secs(10);
 /// A reset has to leave while its source is still an address of this machine.
 const RESET_BEFORE_END: Duration = Duration::from_millis(500);
-const INSPECT_EVERY: Duration = Duration::from_secs(5);
+const INSPECT_EVERY: Duration = Duration::from_secs(1);
 
 pub(crate) async fn keep(node: Arc<Node>) {
     if node.run.floating_addresses.is_empty() {
         return;
     }
+    tokio::join!(hold_in_each_term(&node), watch_uplink(&node));
+}
 
+/// The primary and the standbys make the same check, or the service would move from each machine to the next.
+async fn watch_uplink(node: &Node) {
+    loop {
+        let is_up = for_each_address(node, &node.uplink_troubles, FloatingAddress::check_link).await;
+        node.update(|machine| machine.set_uplink(is_up));
+        sleep(INSPECT_EVERY).await;
+    }
+}
+
+async fn hold_in_each_term(node: &Node) {
     let mut terms = node.term.subscribe();
     let mut held_until = None;
     loop {
         tokio::select! {
             _ = terms.wait_for(Option::is_some) => {}
-            () = stand_by(&node, held_until) => {}
+            () = stand_by(node, held_until) => {}
         }
         tokio::select! {
             _ = terms.wait_for(Option::is_none) => {}
-            () = hold(&node, &mut held_until) => {}
+            () = hold(node, &mut held_until) => {}
         }
         node.has_tried_addresses.send_replace(false);
+        node.address_troubles.lock().clear();
     }
 }
 
@@ -65,7 +79,7 @@ async fn hold(node: &Node, held_until: &mut Option<Instant>) {
             let renew = move |address: FloatingAddress| {
                 address.hold(seconds).and_then(|()| if announces { address.announce() } else { Ok(()) })
             };
-            let is_well = for_each_address(node, renew).await;
+            let is_well = for_each_address(node, &node.address_troubles, renew).await;
             if announces || !is_well {
                 announced = is_well.then(Instant::now);
             }
@@ -82,16 +96,13 @@ async fn stand_by(node: &Node, held_until: Option<Instant>) {
         sleep_until(end - RESET_BEFORE_END).await;
         node.addresses_end.notify_waiters();
     }
-
-    loop {
-        for_each_address(node, FloatingAddress::check_subnet).await;
-        sleep(INSPECT_EVERY).await;
-    }
+    std::future::pending().await
 }
 
-/// Shows the failures in `status`, and returns whether there were none.
+/// Keeps the failures in `shown`, for `status`, and returns whether there were none.
 async fn for_each_address(
     node: &Node,
+    shown: &Mutex<Vec<String>>,
     work: impl Fn(FloatingAddress) -> io::Result<()> + Send + 'static,
 ) -> bool {
     let addresses = node.run.floating_addresses.clone();
@@ -103,7 +114,7 @@ async fn for_each_address(
     let troubles: Vec<String> =
         threads::blocking(move || addresses.into_iter().filter_map(trouble).collect()).await;
 
-    let known = std::mem::replace(&mut *node.address_troubles.lock(), troubles.clone());
+    let known = std::mem::replace(&mut *shown.lock(), troubles.clone());
     for new in troubles.iter().filter(|trouble| !known.contains(trouble)) {
         tracing::warn!("on this machine, {new}");
     }

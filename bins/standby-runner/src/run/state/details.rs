@@ -172,7 +172,11 @@ impl Node {
     }
 
     fn all_address_troubles(&self) -> Vec<String> {
-        let mut troubles = self.address_troubles.lock().clone();
+        let mut troubles = self.uplink_troubles.lock().clone();
+        // Without the uplink, the others only follow from that.
+        if troubles.is_empty() {
+            troubles.clone_from(&self.address_troubles.lock());
+        }
         troubles.extend(self.term().and_then(|term| term.takeover_trouble.lock().clone()));
         troubles
     }

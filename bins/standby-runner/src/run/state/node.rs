@@ -125,7 +125,9 @@ pub(crate) struct Node {
     /// On the primary: the checks of `status`, as they were a moment ago.
     pub(crate) checks: Mutex<Vec<Check>>,
     pub(crate) backups: Mutex<BackupReports>,
-    /// Why this machine does not have a floating address, or could not get it.
+    /// Why this machine cannot be reached on the subnet of a floating address.
+    pub(crate) uplink_troubles: Mutex<Vec<String>>,
+    /// On the primary: why it has failed to add a floating address, or to announce it.
     pub(crate) address_troubles: Mutex<Vec<String>>,
     /// In this term, it has added the floating addresses, or has failed to.
     pub(crate) has_tried_addresses: watch::Sender<bool>,
@@ -191,6 +193,7 @@ impl Node {
             predecessor: Mutex::default(),
             checks: Mutex::default(),
             backups: Mutex::default(),
+            uplink_troubles: Mutex::default(),
             address_troubles: Mutex::default(),
             has_tried_addresses: watch::Sender::new(false),
             addresses_end: Notify::new(),

@@ -62,6 +62,7 @@ impl Machine {
         !self.is_leaving
             && !self.is_bound()
             && !self.disk_hangs()
+            && !self.uplink.gives_way
             && self.now >= self.service.at.max(self.disk.at).max(self.yields_until.unwrap_or_default())
             && (delay.is_zero() || self.is_alone_for(delay))
             && self.record.as_ref().is_some_and(|record| self.may_lead(record))

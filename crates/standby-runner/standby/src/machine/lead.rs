@@ -36,6 +36,8 @@ pub enum Resignation {
     Switchover,
     /// Its disk is full, and those of enough standbys are not.
     DiskFull,
+    /// It cannot be reached on the subnet of a floating address, and a standby can.
+    UplinkLost,
     /// The service exited, or failed its check.
     ServiceFailed,
     /// The standbys reach each other, and not this machine.
@@ -258,6 +260,8 @@ impl Machine {
             None
         } else if record.successor.is_some() && !self.has_quorum() {
             Some(Resignation::Isolated)
+        } else if self.lacks_uplink_alone() {
+            Some(Resignation::UplinkLost)
         } else {
             self.is_full_alone(record.min_copies).then_some(Resignation::DiskFull)
         }

@@ -10,6 +10,7 @@ mod lead;
 mod promise;
 mod repair;
 mod service;
+mod uplink;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -80,6 +81,9 @@ pub struct Report {
     /// Its disk has completed no write for some seconds.
     #[serde(default)]
     pub disk_stalls: bool,
+    /// It cannot be reached on the subnet of a floating address. Version 0.5 does not say.
+    #[serde(default)]
+    pub uplink_is_lost: bool,
 }
 
 /// A lease that this machine holds.
@@ -137,6 +141,7 @@ pub struct Machine {
     service: Retry,
     restarts: service::Restarts,
     disk: Retry,
+    uplink: uplink::Uplink,
 }
 
 /// Growing pauses after something has failed.
@@ -179,6 +184,7 @@ impl Machine {
             service: retry(),
             restarts: service::Restarts::default(),
             disk: retry(),
+            uplink: uplink::Uplink::default(),
         }
     }
 
@@ -189,6 +195,7 @@ impl Machine {
         self.watch_for_intact_members();
         self.watch_room();
         self.leave_hung_disk();
+        self.compare_uplinks(reaches);
         self.forget_failures_while_paused();
         self.direct(reaches);
         if let Some(why) = self.reason_to_resign() {
@@ -280,6 +287,7 @@ impl Machine {
             contends: self.contends() && self.reaches_store,
             stranded: self.is_stranded(),
             disk_stalls: self.disk_stalls(),
+            uplink_is_lost: self.uplink.is_lost,
         }
     }
 

@@ -24,6 +24,8 @@ pub(crate) enum Fault {
     Slow,
     /// Half of its writes to the store have an unknown result.
     StoreFlaky,
+    /// Only groups with a floating address can have it, so it is not among [`Fault::ALL`].
+    UplinkLost,
 }
 
 use Fault::*;

@@ -17,6 +17,7 @@ mod service;
 mod sick_disks;
 mod snapshots;
 mod synced_only;
+mod uplinks;
 mod world;
 
 use faults::Fault;

@@ -97,8 +97,10 @@ impl World {
     pub(crate) fn step(&mut self, at: usize) {
         let (has_room, integrity) = (!self.suffers(at, &[Fault::DiskFull]), self.hosts[at].marks.integrity);
         let reached = self.hosts[at].reached;
+        let has_uplink = !self.suffers(at, &[Fault::UplinkLost]);
         let (now, Runner { machine, ring, plan, .. }) = (self.now, self.runner(at));
         let local = Local { integrity, position: ring.as_ref().map(Ring::head), reached, has_room };
+        machine.set_uplink(has_uplink);
         let new =
             machine.step(now, local, &|position| ring.as_ref().is_some_and(|ring| ring.reaches(position)));
         if *plan != new {

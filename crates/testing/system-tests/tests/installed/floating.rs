@@ -113,6 +113,40 @@ async fn the_address_follows_a_project() {
 }
 
 #[tokio::test]
+async fn the_address_leaves_a_dead_link_for_the_only_live_one() {
+    const FLOATING: &str = "10.0.50.53";
+    let lab = Lab::new(3).await;
+    let [first, second, third] = &lab.machines[..] else { unreachable!() };
+    lab.on_each(&format!("{INSTALL_UNITS}\nsystemctl disable beat && systemctl start redis-server"));
+
+    // Each machine's link to the subnet has a carrier for as long as its other end, `cable`, is up.
+    lab.on_each(
+        "ip link add clients up type veth peer name cable && ip link set cable up
+        ip address add 10.0.50.${HERE##*.}/24 dev clients",
+    );
+    let setup = format!(
+        "standby-runner setup --unit redis-server --address $HERE --floating-address {FLOATING} --yes"
+    );
+    let join = without_kills(first, &setup);
+    for machine in [second, third] {
+        machine.sh(&format!("{join} --yes"));
+    }
+    until_whole(first).await;
+
+    let has_address = format!("ip address | grep -F ' {FLOATING}/'");
+    let primary = lab.machines.iter().find(|machine| machine.run(&has_address).status.success()).unwrap();
+    let [cut, connected] = lab.others(primary)[..] else { unreachable!() };
+    cut.sh("ip link set cable down");
+    primary.sh("ip link set cable down");
+
+    connected.until(&has_address).await;
+    connected.until("standby-runner status | grep 'the link of clients is down'").await;
+    connected.refuses("standby-runner switchover", 1, "ready to take over");
+    lab.on_each("ip link set cable up");
+    until_whole(first).await;
+}
+
+#[tokio::test]
 async fn dnsmasq_keeps_its_leases() {
     let lab = Lab::new(3).await;
     lab.machines[0].sh(&format!("{INSTALL_DNSMASQ}\nsystemctl start dnsmasq"));
