@@ -24,24 +24,42 @@ const DISCARD_PORT: u16 = 9;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FloatingAddress(IpAddr);
 
+/// Whether this machine has an address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Presence {
+    /// It does not.
+    Absent,
+    /// As [`FloatingAddress::hold`] leaves it: the kernel removes it after this time, unless it is renewed.
+    Expiring(Duration),
+    /// Something else has given it to this interface.
+    Assigned(String),
+}
+
+impl Presence {
+    /// Reads a line of `ip -oneline address`, such as `2: eth0 inet 10.0.0.53/32 ... valid_lft 9sec ...`.
+    fn of_line(line: &str) -> Self {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let [_, device, family, address, ..] = words[..] else { return Self::Absent };
+
+        let is_single = address.ends_with(if family == "inet" { "/32" } else { "/128" });
+        let lifetime = words.iter().skip_while(|word| **word != "valid_lft").nth(1);
+        match lifetime.and_then(|text| text.strip_suffix("sec")?.parse().ok()) {
+            Some(seconds) if is_single => Self::Expiring(Duration::from_secs(seconds)),
+            _ => Self::Assigned(device.to_owned()),
+        }
+    }
+}
+
 impl FloatingAddress {
     /// The address itself.
     pub fn ip(self) -> IpAddr {
         self.0
     }
 
-    /// Checks that this machine could take it.
-    ///
-    /// # Errors
-    /// If it is on no subnet of this machine, or is one of the machine's own addresses.
-    pub fn check_subnet(self) -> io::Result<()> {
-        Interface::for_address(self.0).map(drop)
-    }
-
     /// Checks that clients could reach this machine there, as far as the machine can see.
     ///
     /// # Errors
-    /// As [`Self::check_subnet`], or if the link to that subnet is down.
+    /// If it is on no subnet of this machine, is one of the machine's own addresses, or the link is down.
     pub fn check_link(self) -> io::Result<()> {
         let Interface { name, is_running, .. } = Interface::for_address(self.0)?;
         match is_running {
@@ -77,7 +95,17 @@ impl FloatingAddress {
         })
     }
 
-    /// The hardware address of another machine that has it. It takes about a second.
+    /// Whether this machine has it.
+    ///
+    /// # Errors
+    /// If the machine's addresses cannot be listed.
+    pub fn presence(self) -> io::Result<Presence> {
+        let listed = ip(&format!("-oneline address show to {self}"))?;
+        Ok(Presence::of_line(listed.lines().next().unwrap_or_default()))
+    }
+
+    /// The hardware address of another machine that has it. It takes about a second, and finds none while this machine
+    /// has the address too.
     ///
     /// # Errors
     /// If the question cannot be asked.
@@ -142,6 +170,21 @@ fn ip(line: &str) -> io::Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_single_address_with_a_lifetime_can_be_a_runners() {
+        let presence = |address: &str, lifetime: &str| {
+            Presence::of_line(&format!(
+                "2: eth0    {address} scope global eth0\\       valid_lft {lifetime} preferred_lft 0sec"
+            ))
+        };
+
+        assert_eq!(presence("inet 10.0.0.53/32", "9sec"), Presence::Expiring(Duration::from_secs(9)));
+        assert_eq!(presence("inet6 fd00::53/128", "9sec"), Presence::Expiring(Duration::from_secs(9)));
+        assert_eq!(presence("inet 10.0.0.53/32", "forever"), Presence::Assigned("eth0".into()));
+        assert_eq!(presence("inet 10.0.0.53/24", "3600sec"), Presence::Assigned("eth0".into()));
+        assert_eq!(Presence::of_line(""), Presence::Absent);
+    }
 
     #[test]
     fn only_an_address_that_can_move_is_accepted() {

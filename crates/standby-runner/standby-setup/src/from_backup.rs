@@ -65,6 +65,7 @@ pub fn setup_from(host: &Host, backup: &Backup<'_>) -> anyhow::Result<()> {
             "An earlier attempt has restored the files, and those stay. To restore another time, run \
              `standby-runner leave` afterwards, and start again.",
         );
+        reachability::check_are_given_up(&home, settings)?;
         return start_service(&home, settings, &time);
     }
 
@@ -164,7 +165,7 @@ fn settings_for_this_machine(
         None => place::choose_ports(home, ip)?,
     };
     let mut reachable = old.floating_addresses()?;
-    reachable.retain(|address| host.network.check_subnet(*address).is_ok());
+    reachable.retain(|address| host.network.check_link(*address).is_ok());
 
     let mut settings = old
         .for_machine(ip)?
@@ -189,13 +190,13 @@ fn check(home: &Home, candidate: &Candidate<'_>, is_repeated: bool) -> anyhow::R
     place::check_directories(home, settings)?;
     place::check_tls_files(host, settings)?;
     host.service.check_kernel(settings)?;
+    reachability::check_are_free(home, settings)?;
     let comparison = host.fitting.compare(candidate)?;
 
     // What the earlier attempt has copied is about to be replaced.
     if !is_repeated {
         place::check_unused(host, settings)?;
         StateDir::of(host, settings).check_room(candidate.wanted.data_bytes)?;
-        reachability::check_are_free(host, settings)?;
         if let Some(port) = host.fitting.taken_port(settings)? {
             bail!("another program listens on port {port}, which is the service's: stop it");
         }

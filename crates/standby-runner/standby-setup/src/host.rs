@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use etcd_gateway::Seat;
 use firewall::{Admission, Judgement};
-use floating_address::FloatingAddress;
+use floating_address::{FloatingAddress, Presence};
 use managed_service::Service;
 use serde_json::Value;
 use standby::status::Status;
@@ -154,8 +154,10 @@ pub(crate) trait Network: Send + Sync {
 
     fn connects(&self, address: SocketAddr) -> bool;
 
-    /// Fails with the reason, as the end of a sentence, if this machine could not take that address.
-    fn check_subnet(&self, address: FloatingAddress) -> anyhow::Result<()>;
+    /// Fails with the reason, as the end of a sentence, if this machine could not be reached at that address.
+    fn check_link(&self, address: FloatingAddress) -> anyhow::Result<()>;
+
+    fn presence_of(&self, address: FloatingAddress) -> anyhow::Result<Presence>;
 
     /// The hardware address of another machine that has it.
     fn holder_of(&self, address: FloatingAddress) -> anyhow::Result<Option<String>>;

@@ -173,7 +173,7 @@ impl Joining<'_> {
         place::check_directories(home, settings)?;
         place::check_tls_files(&home.host, settings)?;
         service.check_kernel(settings)?;
-        reachability::check_subnets(&home.host, settings)?;
+        reachability::check_could_take(home, settings)?;
         let comparison = fitting.compare(&self.candidate()?)?;
 
         // The runner of an earlier membership may have the ports.

@@ -20,7 +20,7 @@ use crate::settings::Settings;
 use crate::state_dir::StateDir;
 use crate::store::{self, Member};
 use crate::terminal::spinner;
-use crate::{dismiss, place};
+use crate::{dismiss, place, reachability};
 
 /// If the operator has thought for longer, a machine may have booted meanwhile.
 const STILL_FRESH: Duration = Duration::from_secs(5);
@@ -40,6 +40,7 @@ pub fn recover(host: &Host, name: &str, address: Option<IpAddr>) -> anyhow::Resu
     host.etcd.program()?;
     let others = other_machines(&home, &old, ip)?;
     check_none_responds(&home, &old, &others)?;
+    reachability::check_are_given_up(&home, &old)?;
 
     show_copy(host, &old, copy)?;
     show_plan(&home, &old, ip, &others);
@@ -47,6 +48,7 @@ pub fn recover(host: &Host, name: &str, address: Option<IpAddr>) -> anyhow::Resu
     host.operator.confirm()?;
     if host.clock.elapsed() > asked + STILL_FRESH {
         check_none_responds(&home, &old, &others)?;
+        reachability::check_are_given_up(&home, &old)?;
     }
 
     let recovered = leave_old_group(&home, &old, ip, &others).and_then(|()| found_new_group(&home, &old, ip));

@@ -206,7 +206,7 @@ fn check(
     }
 
     host.service.check_kernel(settings)?;
-    reachability::check_are_free(host, settings)?;
+    reachability::check_are_free(home, settings)?;
     StateDir::of(host, settings).check_room(survey.bytes)?;
     if Member::of(home, settings).is_some() {
         host.etcd.program()?;

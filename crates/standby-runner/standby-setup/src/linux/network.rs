@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, anyhow};
 use firewall::{Admission, Judgement};
-use floating_address::FloatingAddress;
+use floating_address::{FloatingAddress, Presence};
 use parking_lot::Mutex;
 use secret_tls::{ConnectError, SharedKeys};
 use serde::Serialize;
@@ -79,8 +79,12 @@ impl Network for Tcp {
         std::net::TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).is_ok()
     }
 
-    fn check_subnet(&self, address: FloatingAddress) -> anyhow::Result<()> {
-        Ok(address.check_subnet()?)
+    fn check_link(&self, address: FloatingAddress) -> anyhow::Result<()> {
+        Ok(address.check_link()?)
+    }
+
+    fn presence_of(&self, address: FloatingAddress) -> anyhow::Result<Presence> {
+        address.presence().with_context(|| format!("cannot find out whether this machine has {address}"))
     }
 
     fn holder_of(&self, address: FloatingAddress) -> anyhow::Result<Option<String>> {

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{bail, ensure};
 use firewall::{Admission, Judgement};
-use floating_address::FloatingAddress;
+use floating_address::{FloatingAddress, Presence};
 use managed_service::Service;
 use serde_json::Value;
 
@@ -192,9 +192,21 @@ impl Network for Process {
         })
     }
 
-    fn check_subnet(&self, address: FloatingAddress) -> anyhow::Result<()> {
+    fn check_link(&self, address: FloatingAddress) -> anyhow::Result<()> {
         ensure!(address.to_string().starts_with("10.0.0."), "it has no address in the subnet of {address}");
         Ok(())
+    }
+
+    fn presence_of(&self, address: FloatingAddress) -> anyhow::Result<Presence> {
+        Ok(self.look(|machine| {
+            if machine.ip == address.ip() {
+                Presence::Assigned("eth0".to_owned())
+            } else if machine.has_floating_address {
+                Presence::Expiring(Duration::from_secs(5))
+            } else {
+                Presence::Absent
+            }
+        }))
     }
 
     fn holder_of(&self, address: FloatingAddress) -> anyhow::Result<Option<String>> {

@@ -166,8 +166,26 @@ fn a_floating_address_must_be_free_and_on_the_subnet() {
         setup(host, &with_address("10.0.0.2"))
     });
     lab.refuses(0, "no address in the subnet", |host| setup(host, &with_address("192.0.2.53")));
+    lab.refuses(0, "interface eth0 has 10.0.0.1", |host| setup(host, &with_address("10.0.0.1")));
+
+    lab.machine(0).has_floating_address = true;
+    lab.refuses(0, "a program on this machine has", |host| setup(host, &with_address("10.0.0.53")));
+    lab.machine(0).has_floating_address = false;
+
     lab.run(0, |host| setup(host, &with_address("10.0.0.53")));
     assert!(
         lab.machine(0).files.text(SETTINGS_FILE).unwrap().contains(r#"floating-address = ["10.0.0.53"]"#)
     );
+}
+
+#[test]
+fn a_floating_address_is_not_free_while_another_group_is_configured_with_it() {
+    let settings = one_server().machine(0).files.text(SETTINGS_FILE).unwrap().replace(GROUP, "shop");
+    let lab = Lab::of(World::new(1));
+    let other = format!("floating-address = '10.0.0.53'\n{}", settings.replace(":716", ":717"));
+    lab.machine(0).files.write_durably("/etc/standby-runner/shop.toml", &other);
+
+    let mut options = alone();
+    options.reachability.floating_addresses = vec!["10.0.0.53".parse().unwrap()];
+    lab.refuses(0, "the group shop on this machine has 10.0.0.53", |host| setup(host, &options));
 }

@@ -6,7 +6,7 @@ use super::files::MOUNTS;
 use super::lab::{Lab, MISHAPS, setup_options};
 use super::on_disk::BYTES_OF_A_FILE;
 use super::trial::Mishap;
-use super::world::{DATA, DISMISS, GROUP, HOME, RUNNER, STATE_DIR, STORE_DATA, World, ip};
+use super::world::{DATA, DISMISS, GROUP, HOME, RUNNER, SETTINGS_FILE, STATE_DIR, STORE_DATA, World, ip};
 use crate::join::{JoinOptions, join};
 use crate::leave::leave;
 use crate::recover::recover;
@@ -306,6 +306,26 @@ fn a_machine_comes_back_with_a_damaged_store() {
     let token = lab.token(1);
     lab.refuses(0, "`--replace 10.0.0.1`", |host| join(host, &token, &JoinOptions::default()));
     lab.at_every_step(&MISHAPS, |lab| lab.join(0, &token, Some(0)), |lab| lab.expect_group_of(&[0, 1, 2]));
+}
+
+#[test]
+fn the_survivor_takes_no_floating_address_from_another_machine_but_keeps_its_own() {
+    let lab = Lab::with_group();
+    let settings = lab.machine(1).files.text(SETTINGS_FILE).unwrap().to_owned();
+    let set_address = |address: &str| {
+        lab.machine(1)
+            .files
+            .write_durably(SETTINGS_FILE, &format!("floating-address = '{address}'\n{settings}"));
+    };
+    lab.switch_off(&[2]);
+    lab.run(0, |host| host.systemd.systemctl(&["stop", RUNNER]));
+
+    set_address("10.0.0.1");
+    lab.refuses(1, "has the floating address 10.0.0.1", |host| recover(host, GROUP, None));
+
+    set_address("10.0.0.53");
+    lab.machine(1).has_floating_address = true;
+    lab.recover(1);
 }
 
 #[test]

@@ -62,6 +62,8 @@ pub(super) struct Machine {
     /// Its disk returns other bytes than a copy has written.
     pub(super) spoils_copies: bool,
     pub(super) has_broken_runner: bool,
+    /// Something keeps renewing it there.
+    pub(super) has_floating_address: bool,
     /// Those that systemd keeps starting. They may fail each time.
     pub(super) units: BTreeSet<String>,
     /// That of its member of etcd, while that runs.
@@ -134,6 +136,7 @@ impl Machine {
             free_bytes: [1 << 40; 3],
             spoils_copies: false,
             has_broken_runner: false,
+            has_floating_address: false,
             units: [SERVICE.to_owned()].into(),
             seat: None,
             runner: None,

@@ -29,6 +29,11 @@ fn form_group(lab: &Lab, service: &str) {
     first.refuses(&format!("{setup} --floating-address 10.0.0.9"), 1, "give --floating-address a free one");
 
     let [ipv4, ipv6] = ADDRESSES;
+    first.sh(&format!("ip address add {ipv6}/128 dev eth0 nodad"));
+    first.refuses(&format!("{setup} --floating-address {ipv6}"), 1, "this machine's interface eth0 has");
+    // This is how a runner that has just left its group leaves it behind.
+    first.sh(&format!("ip address change {ipv6}/128 dev eth0 nodad valid_lft 10 preferred_lft 0"));
+
     let join = without_kills(first, &format!("{setup} --floating-address {ipv4} --floating-address {ipv6}"));
     others.iter().for_each(|machine| _ = machine.sh(&format!("{join} --yes")));
 }
