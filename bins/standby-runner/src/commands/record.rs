@@ -161,7 +161,11 @@ pub(crate) async fn promote(config: &Config, values: &Values) -> anyhow::Result<
     ensure!(values.switch(key!("accept-loss")), Failure::usage(warning));
     let old = match stored {
         Some(record) => record,
-        None => Record { amendments: remembered_amendments(config)?, ..Record::new(group, marks.copy, 2) },
+        None => Record {
+            amendments: remembered_amendments(config)?,
+            backups: last_record::read(config.state_dir()?)?.map(|last| last.backups).unwrap_or_default(),
+            ..Record::new(group, marks.copy, 2)
+        },
     };
     // Other copies may have seen later records than this one has. The clock is ahead of them all.
     let now = (unix_time() + 1) * 1000;

@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use indicatif::HumanDuration;
 use standby::{Integrity, Position, Record};
+use terminal_text::word;
 
 use crate::certificates::Authority;
 use crate::departure::{Departure, Step};
@@ -42,8 +43,11 @@ pub fn recover(host: &Host, name: &str, address: Option<IpAddr>) -> anyhow::Resu
     check_none_responds(&home, &old, &others)?;
     reachability::check_are_given_up(&home, &old)?;
 
+    let backups = host.runner.last_record(old.state_dir())?.map(|record| record.backups).unwrap_or_default();
+
     show_copy(host, &old, copy)?;
     show_plan(&home, &old, ip, &others);
+    host.say_list("These backups stop following, until you give them the new secret:", backups.keys());
     let asked = host.clock.elapsed();
     host.operator.confirm()?;
     if host.clock.elapsed() > asked + STILL_FRESH {
@@ -60,7 +64,17 @@ pub fn recover(host: &Host, name: &str, address: Option<IpAddr>) -> anyhow::Resu
          Add two machines soon. For each, run `standby-runner token` here, and the line that it prints there.\n\
          On a machine of the old group, add --replace with its old address."
     ));
+    host.say_list(
+        "The group still expects its backups. For each, run `standby-runner token` here, and this with the new token:",
+        backups.keys().map(|backup| how_to_rejoin(backup)),
+    );
     Ok(())
+}
+
+/// A backup's name is that of its machine, a colon, and its directory.
+fn how_to_rejoin(backup: &str) -> String {
+    let (machine, directory) = backup.split_once(':').unwrap_or((backup, "DIR"));
+    format!("on {machine}: standby-runner join TOKEN --backup {}", word(directory))
 }
 
 fn check_may_recover(home: &Home, phase: Phase) -> anyhow::Result<()> {

@@ -11,6 +11,8 @@ use crate::protocol::{Backup, BackupReport};
 const SILENT_AFTER: Duration = Duration::from_secs(15);
 /// The record tells the next primary how old each backup is. It need not be exact, and each write costs.
 const RECORD_EVERY_SECONDS: u64 = 300;
+const SILENT: &str = "it does not report: check that its machine is up, and reaches this one; after `recover`, run \
+                      `standby-runner token`, and there the line that it prints, with `--backup DIR`";
 
 #[derive(Default)]
 pub(crate) struct BackupReports(BTreeMap<String, (BackupReport, Instant)>);
@@ -28,9 +30,7 @@ impl BackupReports {
             let time = heard.map_or(*recorded, |(report, _)| seconds_of(report));
             let problem = match heard.filter(|(_, at)| at.elapsed() < SILENT_AFTER) {
                 Some((report, _)) => report.problem.clone(),
-                None => {
-                    Some("it does not report: check that its machine is up, and reaches this one".to_owned())
-                }
+                None => Some(SILENT.to_owned()),
             };
             Backup { name: name.clone(), age_seconds: time.map(|time| now.saturating_sub(time)), problem }
         };

@@ -329,6 +329,21 @@ fn the_survivor_takes_no_floating_address_from_another_machine_but_keeps_its_own
 }
 
 #[test]
+fn the_survivor_says_how_each_backup_follows_again() {
+    let lab = Lab::with_group();
+    lab.switch_off(&[0, 2]);
+
+    let file = format!("{STATE_DIR}/record.json");
+    let mut record: standby::Record =
+        serde_json::from_str(lab.machine(1).files.text(&file).unwrap()).unwrap();
+    record.backups.insert("far:/srv/my backup".to_owned(), None);
+    lab.machine(1).files.write_durably(&file, &serde_json::to_string(&record).unwrap());
+
+    lab.recover(1);
+    assert!(lab.has_said("on far: standby-runner join TOKEN --backup '/srv/my backup'"));
+}
+
+#[test]
 fn the_survivor_recovers_and_the_lost_machines_do_no_harm() {
     let lab = Lab::with_group();
     let secrets = |lab: &Lab| {

@@ -43,6 +43,8 @@ async fn the_last_machine_goes_on_alone_and_gets_new_ones() {
     let lab = installed(4).await;
     let [first, second, survivor, new] = &lab.machines[..] else { unreachable!() };
     form_group(&lab, "--address $HERE").await;
+    survivor.sh(&format!("{} --backup /var/backups/notes", join_line(first)));
+    survivor.until("grep /var/backups/notes /var/lib/standby-runner/notes/record.json").await;
     let mut expected = 0;
     count(&lab, survivor, &mut expected).await;
     survivor.refuses("standby-runner recover --yes", 1, "10.0.0.1 still responds");
@@ -51,8 +53,12 @@ async fn the_last_machine_goes_on_alone_and_gets_new_ones() {
     lab.cut_power(second);
     survivor.refuses("standby-runner status", 1, "`standby-runner recover`");
     survivor.refuses("standby-runner recover", 1, "Its newest file was written at");
-    survivor.sh("standby-runner recover --yes");
+    let said = survivor.sh("standby-runner recover --yes");
     count(&lab, survivor, &mut expected).await;
+
+    assert!(said.contains("on m3: standby-runner join TOKEN --backup /var/backups/notes"), "{said}");
+    survivor.until("standby-runner status | grep -F m3:/var/backups/notes").await;
+    survivor.sh(&format!("{} --backup /var/backups/notes", join_line(survivor)));
 
     // The two have a quorum of their own.
     lab.boot(first).await;
