@@ -207,8 +207,10 @@ fn setup_from_backup(
 }
 
 fn backup_directory(config: &Config, values: &Values) -> anyhow::Result<PathBuf> {
-    let is_for_member =
-        values.switch(key!("witness")) || config.replaced.is_some() || config.address.is_some();
+    let is_for_member = values.switch(key!("witness"))
+        || values.switch(key!("ignore-firewall"))
+        || config.replaced.is_some()
+        || config.address.is_some();
     ensure!(
         !is_for_member && choices_of_machine(values)?.is_empty(),
         Failure::usage(
