@@ -55,7 +55,8 @@ pub(crate) async fn run(config: &Config, values: &Values, dir: &Path) -> anyhow:
     // It gets its name last, so that half a backup is never taken for a whole one.
     let partial = dir.with_added_extension(format!("partial-{:08x}", rand::random::<u32>()));
     let written = async {
-        let tree = Tree::of(&Handle::create_directories(&partial, 0o777)?)?;
+        Handle::create_directories(dir.parent().unwrap_or(&dir), 0o777)?;
+        let tree = Tree::of(&safe_path::Entry::at(&partial)?.create_private_directory()?)?;
         let (received, entry) = fill(config, &group, tree.clone(), earlier).await?;
 
         tree.sync()?;

@@ -74,10 +74,14 @@ impl Entry {
     }
 
     /// Creates a file that only its creator can read, and fails if the name is taken.
-    pub fn create_file(&self, content: &[u8]) -> io::Result<Handle> {
+    pub fn create_writer(&self) -> io::Result<File> {
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-        let mut file = File::from(fs::openat(&self.directory, &self.name, flags, Mode::RUSR | Mode::WUSR)?);
+        Ok(fs::openat(&self.directory, &self.name, flags, Mode::RUSR | Mode::WUSR)?.into())
+    }
 
+    /// Like [`Self::create_writer`], and fills the file.
+    pub fn create_file(&self, content: &[u8]) -> io::Result<Handle> {
+        let mut file = self.create_writer()?;
         file.write_all(content)?;
         Ok(Handle::of_file(file))
     }

@@ -63,17 +63,14 @@ pub fn real_path(path: &Path) -> io::Result<PathBuf> {
     Ok(real)
 }
 
-/// The first directory on the way to `path` in which another user than root could replace the next name. `None` if only
-/// root decides where that path leads.
+/// The first directory on the way to `path`, or that itself, in which another user than root could replace an entry of
+/// root's. `None` if only root decides where that path leads, and what lies there.
 ///
 /// # Errors
 /// As for [`real_path`].
 pub fn open_to_others(path: &Path) -> io::Result<Option<PathBuf>> {
     let way = Way::along(&std::path::absolute(path)?)?;
-
-    // Root is going to create what is missing.
-    let owner_of_next = if way.remaining.is_empty() { None } else { Some(0) };
-    Ok(way.first_open_to_others(owner_of_next)?.map(Path::to_owned))
+    Ok(way.first_open_to_others(0)?.map(Path::to_owned))
 }
 
 /// Whether another user than root can put a file of their choice in the place of an entry.
@@ -170,7 +167,7 @@ impl Way {
         if !geteuid().is_root() {
             return Ok(());
         }
-        let Some(open) = self.first_open_to_others(Some(link.metadata()?.uid()))? else { return Ok(()) };
+        let Some(open) = self.first_open_to_others(link.metadata()?.uid())? else { return Ok(()) };
 
         Err(io::Error::other(format!(
             "{} is a link, which root does not follow, since another user can write to {}: name the real directory, or \
@@ -190,13 +187,13 @@ impl Way {
         Ok(())
     }
 
-    /// `owner_of_next` is that of the entry which comes after the last directory, if there is one.
+    /// `owner_of_next` is that of the entry which comes after the last directory.
     ///
     /// Only this looks at the directories. Merely passing one makes no call to its file system, which may hang.
-    fn first_open_to_others(&self, owner_of_next: Option<u32>) -> io::Result<Option<&Path>> {
+    fn first_open_to_others(&self, owner_of_next: u32) -> io::Result<Option<&Path>> {
         let found = self.passed.iter().map(|passed| passed.directory.metadata());
         let found = found.collect::<io::Result<Vec<_>>>()?;
-        let owners_of_entries = found.iter().skip(1).map(MetadataExt::uid).chain(owner_of_next);
+        let owners_of_entries = found.iter().skip(1).map(MetadataExt::uid).chain([owner_of_next]);
 
         let mut steps = found.iter().zip(owners_of_entries);
         let position =
@@ -269,8 +266,9 @@ mod tests {
                 assert!(Handle::create_directories(&link.join("new"), 0o700).is_err());
             }
             assert!(Handle::directory(&service.join("of-root")).is_ok());
-            assert_eq!(open_to_others(&service).unwrap(), None);
-            assert_eq!(open_to_others(&service.join("new")).unwrap(), Some(real_path(&service).unwrap()));
+            for path in [service.clone(), service.join("of-root/new")] {
+                assert_eq!(open_to_others(&path).unwrap(), Some(real_path(&service).unwrap()));
+            }
         }
     }
 }

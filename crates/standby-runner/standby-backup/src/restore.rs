@@ -110,7 +110,7 @@ impl Archive {
         let tree =
             partial.create_private_directory().and_then(|new| Tree::of(&new)).with_context(cannot_create)?;
 
-        let give_name = || partial.replace(&parent.entry(name)).and_then(|()| parent.reader()?.sync_all());
+        let give_name = || disk::rename_entry(&partial, &parent.entry(name));
         let restored = self
             .restore(state, &tree, clock)
             .and_then(|()| give_name().with_context(|| format!("cannot replace {shown}")));

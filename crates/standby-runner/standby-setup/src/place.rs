@@ -54,13 +54,13 @@ pub(crate) fn check_unused(host: &Host, settings: &Settings) -> anyhow::Result<(
     state_dir.check_unused()
 }
 
-/// Root keeps its own files in this directory, and uses them by their paths. A user who could put another directory in
-/// its place would have root write anywhere.
+/// Root keeps its own files in this directory, and uses them by their paths. A user who could write to it, or put
+/// another directory in its place, would have root write anywhere.
 pub(crate) fn check_is_roots(host: &Host, directory: &Path, flag: &str) -> anyhow::Result<()> {
     match host.disk.open_to_others(directory)? {
         None => Ok(()),
         Some(open) => bail!(
-            "another user can write to {}, and so could replace {}: give {flag} a path whose parents only root can write to",
+            "another user can write to {}, and so could tamper with {}: give {flag} a place that only root can write to",
             open.display(),
             directory.display()
         ),

@@ -81,8 +81,9 @@ impl Mount {
             return Ok(());
         }
 
+        let source = Handle::directory(&self.path)?.below(directory)?;
         let place = Handle::directory(at)?;
-        watch.add(at, || Ok(rustix::mount::mount_bind(self.path.join(directory), place.alias())?))
+        watch.add(at, || Ok(rustix::mount::mount_bind(source.alias(), place.alias())?))
     }
 
     /// Undoes [`Self::show`]. It fails while a process uses the directory there, so no write can follow.
