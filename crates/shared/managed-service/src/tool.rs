@@ -101,7 +101,7 @@ impl Tool {
             _ => anyhow!("cannot run {}: {error}", self.0[0]),
         })?;
 
-        let line = self.0.join(" ");
+        let line = self.0.iter().map(terminal_text::word).collect::<Vec<_>>().join(" ");
         let status = wait(child, timeout).with_context(|| format!("`{line}` has not finished"))?;
         if !status.success() {
             bail!("`{line}` failed: {}", last_lines(&read(stderr, LARGEST_OUTPUT)?));

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use anyhow::{bail, ensure};
 use serde::{Deserialize, Serialize};
 use standby::status::{Row, Status, StoreMember};
+use terminal_text::operand;
 
 use crate::phase::Role;
 
@@ -98,7 +99,8 @@ pub(crate) fn decide(role: Role, has_copy: bool, status: &Status, ip: IpAddr) ->
             other.address
         ),
         Some(Row { address, .. }) => bail!(
-            "no other machine could take the service over: repair {address}, or run `standby-runner remove {address}` if it is gone for good"
+            "no other machine could take the service over: repair {address}, or run `standby-runner remove {}` if it is gone for good",
+            operand(address)
         ),
     }
 }
@@ -128,7 +130,8 @@ pub(crate) fn check_quorum_without(members: &[StoreMember], ip: IpAddr) -> anyho
 
     match down.first() {
         Some(StoreMember { host, .. }) if down.len() * 2 >= others.len() => bail!(
-            "etcd would have no majority without this machine: start {host}, or run `standby-runner remove {host}` if it is gone for good"
+            "etcd would have no majority without this machine: start {host}, or run `standby-runner remove {}` if it is gone for good",
+            operand(host)
         ),
         _ => Ok(()),
     }
