@@ -15,7 +15,8 @@ pub struct Amendments {
     /// One counts only while the copy has it. So the change that puts it there, or takes it away, decides for all
     /// machines at once.
     pub directories: BTreeSet<PathBuf>,
-    /// Directories that were taken out of the mirror, and that a machine's own settings may still list.
+    /// Directories that were taken out of the mirror, and that a machine's own settings may still list. One that is in
+    /// `directories` too is on its way out.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub dropped: BTreeSet<PathBuf>,
     /// Adds to `equal-files`.
@@ -66,8 +67,16 @@ impl Amendments {
         let outdated = self.directories.iter().filter(|named| !mirrored.contains(named)).filter(is_around);
         self.remove(&Self { directories: outdated.cloned().collect(), ..Self::default() });
 
+        self.dropped.retain(|dropped| !wanted.directories.contains(dropped));
         self.directories.extend(wanted.directories.iter().cloned());
         self.files.extend(wanted.files.iter().cloned());
+    }
+
+    /// Lets the primary take a directory out of the mirror. It counts by the copy from now on, also if it is one of a
+    /// machine's own settings.
+    pub fn permit_release(&mut self, directory: &Path) {
+        self.directories.insert(directory.to_owned());
+        self.dropped.insert(directory.to_owned());
     }
 
     /// Takes back what [`Self::permit`] and [`Self::add`] have changed since `before`.
@@ -79,6 +88,7 @@ impl Amendments {
         revert(&mut self.files, &added.files, &before.files);
         revert(&mut self.ports, &added.ports, &before.ports);
         revert(&mut self.units, &added.units, &before.units);
+        revert(&mut self.dropped, &added.directories, &before.dropped);
 
         self.dropped.extend(before.dropped.intersection(&added.directories).cloned());
         self.ignored.extend(before.ignored.iter().filter(|ignored| added.protects(ignored)).cloned());

@@ -52,7 +52,7 @@ pub(crate) async fn adopt(
 /// Returns when the standbys have removed the directory, with the place of the files that this machine had there.
 pub(crate) async fn release(node: &Arc<Node>, term: &Term, name: &Path) -> anyhow::Result<Option<PathBuf>> {
     let _adopting = term.adopting.lock().await;
-    check_is_recorded(node, name)?;
+    check_may_release(node, name)?;
 
     let layout = node.layout();
     let directory = layout.directories.iter().find(|directory| directory.name() == name);
@@ -82,6 +82,11 @@ pub(crate) async fn clear_leftovers(node: &Arc<Node>, term: &Term) -> Infallible
 fn check_is_recorded(node: &Node, name: &Path) -> anyhow::Result<()> {
     ensure!(node.amendments().directories.contains(name), "the group's record does not have that directory");
     Ok(())
+}
+
+fn check_may_release(node: &Node, name: &Path) -> anyhow::Result<()> {
+    ensure!(node.amendments().dropped.contains(name), "the group's record does not let that directory go");
+    check_is_recorded(node, name)
 }
 
 /// The stage's process is killed when the term ends, so that it cannot work below the mounts of a later one.
@@ -154,7 +159,7 @@ async fn copy_out(
     let _service_is_stopped = stop_service(term).await;
     let released = async {
         uncover(term, directory.place.clone()).await?;
-        check_is_recorded(node, &directory.name())?;
+        check_may_release(node, &directory.name())?;
         stage.take(&Step::Release { name, state_dir }).await
     };
     let released = released.await;

@@ -29,8 +29,8 @@ pub trait RunningGroup {
     /// Has the primary copy a directory of its own into the mirror. The record must name it.
     fn adopt(&mut self, primary: &str, directory: &Path) -> anyhow::Result<()>;
 
-    /// Has the primary move a directory out of the mirror, into its own. The record must name it. Returns where the
-    /// files are now that the primary had there before, if it had any.
+    /// Has the primary move a directory out of the mirror, into its own. The record must permit that. Returns
+    /// where the files are now that the primary had there before, if it had any.
     fn release(&mut self, primary: &str, directory: &Path) -> anyhow::Result<Option<PathBuf>>;
 
     /// Has a standby take the primary's file, and returns where it keeps its own. It puts that back unless

@@ -33,9 +33,6 @@ pub fn unprotect(host: &Host, group: &mut dyn RunningGroup, unwanted: &Amendment
             with_data.iter().map(|directory| directory.display()),
         );
         host.operator.confirm()?;
-
-        // One from a machine's own settings must count by the copy too, from the moment at which that lacks it.
-        group.amend(&|amendments| amendments.directories.extend(with_data.iter().copied().cloned()))?;
     }
     for directory in with_data {
         release(host, group, directory).context("`protect --undo` is not complete, and can be run again")?;
@@ -77,6 +74,7 @@ fn check(unwanted: &Amendments, amendments: &Amendments, mirrored: &[PathBuf]) -
 pub(super) fn release(host: &Host, group: &mut dyn RunningGroup, directory: &Path) -> anyhow::Result<()> {
     let shown = directory.display();
     let primary = group.machines()?.primary;
+    group.amend(&|amendments| amendments.permit_release(directory))?;
     let progress = spinner(&format!("copying {shown} out of the mirror"));
 
     let aside = match group.release(&primary, directory) {

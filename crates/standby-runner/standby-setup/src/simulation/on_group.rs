@@ -146,6 +146,7 @@ impl RunningGroup for Process {
     fn release(&mut self, primary: &str, directory: &Path) -> anyhow::Result<Option<PathBuf>> {
         self.on_primary(primary, |runner| {
             runner.check_is_recorded(directory)?;
+            assert!(runner.in_world(|world| world.record().amendments.dropped.contains(directory)));
             let host = runner.host();
             let released =
                 DirectoryToRelease { host: &host, state_dir: STATE_DIR.as_ref(), name: directory.into() };
