@@ -7,7 +7,7 @@ use anyhow::Context;
 use safe_path::Handle;
 use standby_setup::OwnFiles;
 
-use super::host::fingerprints::Fingerprints;
+use super::host::fingerprints::{Fingerprints, MOST_BYTES};
 use super::state::node::Node;
 use crate::peer::{Peer, Purpose};
 use crate::protocol::{Call, Fingerprint};
@@ -42,7 +42,7 @@ pub(super) async fn compare(node: &Node, directory: &Path) -> anyhow::Result<Own
 
         for ((path, (_, own)), theirs) in paths.into_iter().zip(batch).zip(theirs) {
             let examples = match theirs {
-                Fingerprint::Present(_) if theirs == own => continue,
+                Fingerprint::Present(_) if Some(&theirs) == own.as_ref() => continue,
                 Fingerprint::Present(_) => &mut found.differing,
                 Fingerprint::Absent | Fingerprint::Unreadable(_) => &mut found.only_here,
             };
@@ -59,8 +59,9 @@ struct Files {
 }
 
 impl Files {
-    /// Empty at the end. It blocks.
-    fn next_batch(&mut self) -> io::Result<Vec<(PathBuf, Fingerprint)>> {
+    /// Empty at the end. A file that is too large for a fingerprint of all its content has none, and so counts as differing.
+    /// It blocks.
+    fn next_batch(&mut self) -> io::Result<Vec<(PathBuf, Option<Fingerprint>)>> {
         while self.pending.len() < FILES_AT_ONCE {
             let Some(directory) = self.directories.pop() else { break };
             match self.list(&directory) {
@@ -71,7 +72,13 @@ impl Files {
 
         let paths = self.pending.split_off(self.pending.len().saturating_sub(FILES_AT_ONCE));
         let fingerprints = Fingerprints::default().of(&paths);
-        Ok(paths.into_iter().zip(fingerprints).collect())
+        let is_whole = |path: &Path| path.symlink_metadata().is_ok_and(|file| file.len() <= MOST_BYTES);
+
+        let with_fingerprint = |(path, fingerprint): (PathBuf, Fingerprint)| {
+            let fingerprint = is_whole(&path).then_some(fingerprint);
+            (path, fingerprint)
+        };
+        Ok(paths.into_iter().zip(fingerprints).map(with_fingerprint).collect())
     }
 
     fn list(&mut self, path: &Path) -> io::Result<()> {

@@ -93,7 +93,9 @@ async fn a_directory_is_refused_while_it_has_another_user_or_would_hide_files() 
     (0..3).for_each(|machine| put(&group, machine, &["/srv/app/index"]));
     let protect = "protect --yes --dir /srv/app";
 
-    for (machine, usage) in [(0, "exec 3</srv/app/index"), (1, "cd /srv/app")] {
+    let as_in_container =
+        "exec unshare -m sh -c 'mount --bind /srv /mnt; exec 3</mnt/app/index; echo ready; exec sleep 600'";
+    for (machine, usage) in [(0, "exec 3</srv/app/index"), (1, "cd /srv/app"), (2, as_in_container)] {
         let line = format!("{usage}; echo ready; exec sleep 600");
         let in_machine = format!("--mount=/proc/{}/ns/mnt", group.runner(machine).pid());
         let user = Program::new("nsenter").args([&in_machine, "sh", "-ec", &line]).start();
@@ -117,7 +119,7 @@ async fn a_directory_is_refused_while_it_has_another_user_or_would_hide_files() 
 
     fs::create_dir(group.own_file(0, "/srv/app/pictures")).unwrap();
     fs::write(group.own_file(0, "/srv/app/pictures/1"), "another version").unwrap();
-    group.says(protect, 0, "has other versions of some files, such as /srv/app/pictures/1").await;
+    group.says(protect, 0, "may have other versions of some files, such as /srv/app/pictures/1").await;
 }
 
 #[tokio::test]

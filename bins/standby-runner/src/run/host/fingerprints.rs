@@ -13,7 +13,7 @@ use twox_hash::XxHash3_64;
 use crate::protocol::Fingerprint;
 
 /// Of a larger file, the size and this much of its beginning count.
-const MOST_BYTES: u64 = 16 << 20;
+pub(crate) const MOST_BYTES: u64 = 16 << 20;
 /// A file can change again within one tick of its file system's clock, and keep its time.
 const COARSEST_TICK: Duration = Duration::from_secs(2);
 

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::bail;
 use terminal_text::word;
 
-use super::processes::{MOST_DESCRIPTORS, Processes};
+use super::processes::{Location, MOST_DESCRIPTORS, Processes, View};
 
 /// Fails if a process has something in this directory open or mapped, or stands in it. The runner's own do not count,
 /// and neither do those of the `service`, which is going to be restarted.
@@ -23,7 +23,7 @@ pub(crate) fn check_has_no_user(directory: &Path, service: Option<&Processes>) -
         fs::read_dir("/proc")?.flatten().filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
     for pid in pids {
         let process = PathBuf::from(format!("/proc/{pid}"));
-        let Some(used) = used_by(&process, directory).filter(|_| !is_ours(pid)) else { continue };
+        let Some(used) = used_by(pid, &process, directory).filter(|_| !is_ours(pid)) else { continue };
 
         let name = fs::read_to_string(process.join("comm")).unwrap_or_default();
         bail!(
@@ -36,19 +36,28 @@ pub(crate) fn check_has_no_user(directory: &Path, service: Option<&Processes>) -
     Ok(())
 }
 
-fn used_by(process: &Path, directory: &Path) -> Option<PathBuf> {
+fn used_by(pid: i32, process: &Path, directory: &Path) -> Option<PathBuf> {
     let descriptors = process.join("fd").read_dir().into_iter().flatten().flatten().take(MOST_DESCRIPTORS);
     let mappings =
         process.join("map_files").read_dir().into_iter().flatten().flatten().take(MOST_DESCRIPTORS);
     let mut links = descriptors.chain(mappings).map(|entry| entry.path()).chain([process.join("cwd")]);
 
+    let view = View::of(pid)?;
     links.find_map(|link| {
-        let path = link.read_link().ok().filter(|path| path.starts_with(directory))?;
-        is_same_file(&link, &path).then_some(path)
+        let seen = link.read_link().ok().filter(|path| path.is_absolute())?;
+
+        // A container may have the same file at another path, and another file at the same path.
+        let on_host = match view.locate(&seen) {
+            Location::Host(path) => Some(path),
+            Location::Mirrored | Location::Container | Location::Private => None,
+        };
+        on_host
+            .into_iter()
+            .chain([seen])
+            .find(|path| path.starts_with(directory) && is_same_file(&link, path))
     })
 }
 
-/// In a container, the same path is another file.
 fn is_same_file(link: &Path, path: &Path) -> bool {
     let identity = |file: fs::Metadata| (file.dev(), file.ino());
     link.metadata().is_ok_and(|used| path.symlink_metadata().is_ok_and(|own| identity(own) == identity(used)))

@@ -83,6 +83,6 @@ pub struct OwnFiles {
     pub directory: PathBuf,
     /// The primary has no file at these paths.
     pub only_here: Vec<PathBuf>,
-    /// The primary has another content at these.
+    /// The primary has another content at these, or they are too large to tell.
     pub differing: Vec<PathBuf>,
 }
