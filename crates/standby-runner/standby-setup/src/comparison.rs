@@ -7,7 +7,8 @@ use crate::single_file::REPLACED_FILES;
 impl Comparison {
     /// `inviter` names the machine that this one is made equal to.
     pub(crate) fn show(&self, host: &Host, inviter: &str) {
-        let Self { files, renamed, accounts, restarted_units, additions, differences } = self;
+        let Self { files, renamed, accounts, kept_for_containers, restarted_units, additions, differences } =
+            self;
 
         host.say_list(
             &format!("These files are copied from {inviter}. What they replace is kept in {REPLACED_FILES}:"),
@@ -19,6 +20,11 @@ impl Comparison {
             renamed.iter().map(|directory| directory.display()),
         );
         host.say_list(&format!("The owners of the service's files must be as on {inviter}, so:"), accounts);
+        host.say_list(
+            "The files in these keep the old ids, since a container has them mounted. If they are this machine's own, \
+             change their owners yourself:",
+            kept_for_containers.iter().map(|directory| directory.display()),
+        );
         host.say_list(
             "These units run as one of those accounts, and are stopped meanwhile:",
             restarted_units,

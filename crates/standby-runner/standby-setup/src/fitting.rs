@@ -47,6 +47,8 @@ pub(crate) struct Comparison {
     pub(crate) renamed: Vec<PathBuf>,
     /// The changes of users and groups.
     pub(crate) accounts: Vec<String>,
+    /// The directories that those changes leave alone, since a container has them mounted.
+    pub(crate) kept_for_containers: Vec<PathBuf>,
     /// The units that pause for those.
     pub(crate) restarted_units: Vec<String>,
     /// What will be created for Docker.

@@ -69,6 +69,24 @@ impl Corrections {
         Ok(Self { changes, units, note, foreign, left_alone: BTreeSet::new() })
     }
 
+    /// The directories of containers in which an account has files, and is going to lose them. If they are the host's
+    /// after all, the operator has to know before.
+    pub(super) fn kept_for_containers(&self) -> BTreeSet<PathBuf> {
+        let mut kept = BTreeSet::new();
+        for Renumbering { kind, name, old, .. } in renumberings_from_present_ids(&self.changes) {
+            let home = home_of(name);
+            let of_containers = self
+                .foreign
+                .mounted
+                .iter()
+                .filter(|path| self.foreign.is_of_container(path, home.as_deref()));
+            let has_files =
+                |path: &&PathBuf| Usage::of(std::slice::from_ref(path)).owners.contains(&(*kind, *old));
+            kept.extend(of_containers.filter(has_files).cloned());
+        }
+        kept
+    }
+
     /// Returns what the operator should know.
     pub(super) fn apply(mut self) -> anyhow::Result<Vec<String>> {
         if self.changes.is_empty() && self.note == Note::default() {

@@ -46,6 +46,7 @@ impl Fitting for ThisMachine {
                 .map(|file| file.summary.path.clone())
                 .collect(),
             accounts: corrections.changes.iter().map(ToString::to_string).collect(),
+            kept_for_containers: corrections.kept_for_containers().into_iter().collect(),
             restarted_units: corrections.units.into_iter().collect(),
             additions: additions.unwrap_or_default(),
             differences,
