@@ -81,6 +81,8 @@ pub enum Call {
     FetchFile(PathBuf),
     /// Such a file follows as JSON, without frames.
     ReadFile(PathBuf),
+    /// Has a machine undo what its runner did to a unit that the service no longer has.
+    GiveUnitBack { unit: String, starts: bool },
 }
 
 /// What a backup wants of the primary.

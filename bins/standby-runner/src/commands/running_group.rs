@@ -124,6 +124,10 @@ impl RunningGroup for Runners {
         }
     }
 
+    fn give_unit_back(&mut self, machine: &str, unit: &str, starts: bool) -> anyhow::Result<()> {
+        self.call(machine, &Call::GiveUnitBack { unit: unit.to_owned(), starts })
+    }
+
     fn until_applied(&mut self, must_work: bool) -> anyhow::Result<()> {
         let _progress = spinner("waiting for the service");
         let new_failure = |survey: &Survey| {

@@ -88,6 +88,12 @@ async fn answer_call(node: Arc<Node>, call: Call, mut stream: Stream) -> io::Res
             sender.answer(in_words(examination::examine(node, wanted, bytes).await)).await
         }
         (Call::FetchFile(path), _) => single_files::borrow(&node, path, stream).await,
+        (Call::GiveUnitBack { unit, starts }, _) => {
+            let given_back = threads::blocking(move || {
+                examination::plan_of(&node, &node.run.service)?.give_back(&unit, starts)
+            });
+            sender.answer(in_words(given_back.await)).await
+        }
         (Call::ReportBackup(report), _) => sender.answer(backups::hear(&node, report).await).await,
         (Call::ForgetBackup(name), _) => sender.answer(in_words(backups::forget(&node, &name).await)).await,
         (_, None) => sender.refuse("it is not the primary now: see `standby-runner status`").await,

@@ -54,10 +54,16 @@ fn examine_here(
         resolved.units.iter().try_for_each(|unit| check_data_follows(node, unit))?;
     }
 
+    let mut running_units = Vec::new();
+    for unit in &resolved.units {
+        let parts = plan_of(node, &Service::Units(vec![unit.clone()]))?.running_parts()?;
+        running_units.extend((!parts.is_empty()).then(|| unit.clone()));
+    }
+
     let touched = node.touched.lock();
     let written =
         new.iter().chain(&resolved.files).filter(|path| touched.has_written_in(path)).cloned().collect();
-    Ok(Examination { resolved, bytes, written, own_files: Vec::new() })
+    Ok(Examination { resolved, bytes, written, running_units, own_files: Vec::new() })
 }
 
 fn resolve(node: &Node, wanted: &Amendments) -> anyhow::Result<Amendments> {
@@ -200,7 +206,7 @@ fn check_ports(node: &Node, resolved: &Amendments, is_primary: bool) -> anyhow::
     Ok(())
 }
 
-fn plan_of(node: &Node, service: &Service) -> anyhow::Result<Plan> {
+pub(super) fn plan_of(node: &Node, service: &Service) -> anyhow::Result<Plan> {
     let options =
         Options { owner: managed_service::STANDBY, id: node.config.id.as_str(), ..Options::default() };
     Plan::new(service, &options)
@@ -227,7 +233,7 @@ fn check_data_follows(node: &Node, unit: &str) -> anyhow::Result<()> {
         directories.iter().map(|directory| format!("--dir {}", word(directory))).collect();
     ensure!(
         flags.is_empty(),
-        "{unit} has data that would not follow it: run `systemctl stop {}` there, then `standby-runner protect {}`, \
+        "{unit} has data that would not follow it: run `systemctl stop {}` on every machine, then `standby-runner protect {}`, \
          and then this again",
         operand(unit),
         flags.join(" ")

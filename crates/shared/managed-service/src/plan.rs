@@ -286,6 +286,17 @@ impl Plan {
         }
     }
 
+    /// Undoes [`Self::install`] for a unit that the service had and no longer has, and perhaps starts it.
+    ///
+    /// # Errors
+    /// If systemd refuses.
+    pub fn give_back(&self, unit: &str, starts: bool) -> anyhow::Result<()> {
+        match &self.method {
+            Method::Units { slice, units, directory } => units.give_back(unit, starts, directory, slice),
+            Method::Project { .. } | Method::Direct(_) | Method::Container { .. } => Ok(()),
+        }
+    }
+
     /// Undoes [`Self::install`], and keeps the service stopped, also after a boot.
     ///
     /// # Errors

@@ -56,6 +56,19 @@ pub(super) fn remove(directory: &Path, slice: &Slice, all: &[String]) -> anyhow:
     sync_file_system(directory)
 }
 
+/// Removes one unit's drop-in, if it is this slice's. Returns whether it was.
+pub(super) fn remove_own_drop_in(directory: &Path, slice: &Slice, unit: &str) -> anyhow::Result<bool> {
+    let path = drop_in_path(directory, unit);
+    if !fs::read(&path).is_ok_and(|text| text == drop_in(slice, unit).as_bytes()) {
+        return Ok(false);
+    }
+
+    fs::remove_file(&path).with_context(|| format!("cannot remove {}", path.display()))?;
+    // It stays if it has other drop-ins.
+    let _ = fs::remove_dir(directory.join(format!("{unit}.d")));
+    sync_file_system(directory).map(|()| true)
+}
+
 /// It has a condition and not an assertion, so that a package's script which starts the unit does not fail.
 fn drop_in(slice: &Slice, unit: &str) -> String {
     let common = format!(

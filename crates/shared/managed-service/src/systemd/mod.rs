@@ -154,11 +154,7 @@ impl Units {
     pub(crate) fn resume_alone(&self, slice: &Slice) -> anyhow::Result<()> {
         self.set_enabled("enable");
         self.remove_drop_ins(slice)?;
-
-        // systemd starts them in this order, and refuses a socket whose service runs already.
-        let mut units = self.started.clone();
-        units.sort_by_key(|unit| !unit.ends_with(".socket"));
-        systemctl(&["start"], &units).output_without_timeout().map(drop)
+        self.start()
     }
 
     /// Undoes [`Self::take_over`], but keeps the units from starting at a boot.
@@ -166,6 +162,36 @@ impl Units {
         self.set_enabled("disable");
         systemctl(&["stop"], &self.all).output_without_timeout()?;
         self.remove_drop_ins(slice)
+    }
+
+    /// Undoes [`Self::take_over`] for a unit that is no longer one of these, and for its parts. Any other is left alone.
+    pub(crate) fn give_back(
+        &self,
+        unit: &str,
+        starts: bool,
+        directory: &str,
+        slice: &Slice,
+    ) -> anyhow::Result<()> {
+        let mut former = Self::find(&[unit.to_owned()])?;
+        former.all.retain(|part| !self.all.contains(part));
+
+        let mut was_taken_over = false;
+        for part in &former.all {
+            was_taken_over |= files::remove_own_drop_in(Path::new(directory), slice, part)?;
+        }
+        if !was_taken_over {
+            return Ok(());
+        }
+
+        Tool::new("systemctl").with(["daemon-reload"]).output()?;
+        if starts { former.start() } else { Ok(()) }
+    }
+
+    fn start(&self) -> anyhow::Result<()> {
+        // systemd starts them in this order, and refuses a socket whose service runs already.
+        let mut units = self.started.clone();
+        units.sort_by_key(|unit| !unit.ends_with(".socket"));
+        systemctl(&["start"], &units).output_without_timeout().map(drop)
     }
 
     fn set_enabled(&self, verb: &str) {

@@ -43,6 +43,9 @@ pub trait RunningGroup {
     /// Has them put their own back.
     fn return_lent_files(&mut self);
 
+    /// Has a machine whose runner no longer has this unit remove its drop-in, and perhaps start it.
+    fn give_unit_back(&mut self, machine: &str, unit: &str, starts: bool) -> anyhow::Result<()>;
+
     /// Waits while runners restart, and until the service is back. With `must_work`, it is an error if that fails, or a
     /// runner cannot start with the amendments.
     fn until_applied(&mut self, must_work: bool) -> anyhow::Result<()>;
@@ -71,6 +74,9 @@ pub struct Examination {
     pub bytes: u64,
     /// Those of the directories and files to which the service has written on this machine.
     pub written: Vec<PathBuf>,
+    /// Those of the units that run on this machine.
+    #[serde(default)]
+    pub running_units: Vec<String>,
     /// From a standby: how its own version of each directory differs from the primary's.
     #[serde(default)]
     pub own_files: Vec<OwnFiles>,

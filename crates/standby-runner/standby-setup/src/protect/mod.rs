@@ -36,10 +36,13 @@ pub fn protect(host: &Host, group: &mut dyn RunningGroup, wanted: &Amendments) -
     }
 
     let before = group.amendments()?;
-    let mut attempt = Attempt { host, group, plan, before };
+    let mut attempt = Attempt { host, group, plan, before, has_copied_files: false };
     let Err(failure) = attempt.carry_out() else { return Ok(()) };
 
     match attempt.take_back() {
+        Ok(()) if attempt.has_copied_files => {
+            Err(failure.context("`protect` has failed, and has only copied the files"))
+        }
         Ok(()) => Err(failure.context("`protect` has failed, and the group is as it was")),
         Err(obstacle) => Err(anyhow!(
             "`protect` has failed ({failure:#}), and cannot take its steps back ({obstacle:#}): see `standby-runner \
@@ -53,6 +56,8 @@ struct Attempt<'a> {
     group: &'a mut dyn RunningGroup,
     plan: Plan,
     before: Amendments,
+    /// The standbys keep the files from then on, since their runners may restart.
+    has_copied_files: bool,
 }
 
 impl Attempt<'_> {
@@ -106,6 +111,7 @@ impl Attempt<'_> {
             }
         }
 
+        self.has_copied_files = !self.plan.additions.files.is_empty();
         self.group.keep_lent_files()?;
         remarks.iter().for_each(|remark| self.host.say(remark));
         Ok(())
@@ -123,6 +129,19 @@ impl Attempt<'_> {
         }
 
         self.group.amend(&|amendments| amendments.revert(&self.plan.additions, &self.before))?;
-        self.group.until_applied(false)
+        self.group.until_applied(false)?;
+        self.give_units_back()
+    }
+
+    /// The runners that have restarted with a unit have stopped it, and keep it from starting.
+    fn give_units_back(&mut self) -> anyhow::Result<()> {
+        for unit in self.plan.additions.units.difference(&self.before.units) {
+            for (machine, running) in &self.plan.running_units {
+                let given_back =
+                    self.host.retry(|| self.group.give_unit_back(machine, unit, running.contains(unit)));
+                given_back.with_context(|| format!("{machine} cannot give {unit} back"))?;
+            }
+        }
+        Ok(())
     }
 }

@@ -13,6 +13,8 @@ use crate::host::Host;
 pub(super) struct Plan {
     pub(super) machines: Machines,
     pub(super) additions: Amendments,
+    /// For each machine, those of the new units that run there.
+    pub(super) running_units: Vec<(String, Vec<String>)>,
     bytes: u64,
     /// A sentence for each version on a standby that the service will no longer see.
     left_behind: Vec<String>,
@@ -29,13 +31,21 @@ impl Plan {
         let of_primary = examine(&machines.primary, wanted, 0)?;
         check_all_respond(&machines, &of_primary.resolved)?;
 
+        let mut running_units = vec![(machines.primary.clone(), of_primary.running_units.clone())];
         let mut left_behind = Vec::new();
         for standby in &machines.standbys {
             let of_standby = examine(standby, &of_primary.resolved, of_primary.bytes)?;
             check_nothing_is_hidden(&machines.primary, &of_primary, standby, &of_standby)?;
             left_behind.extend(versions_left_behind(standby, &of_standby));
+            running_units.push((standby.clone(), of_standby.running_units));
         }
-        Ok(Self { machines, additions: of_primary.resolved, bytes: of_primary.bytes, left_behind })
+        Ok(Self {
+            machines,
+            additions: of_primary.resolved,
+            running_units,
+            bytes: of_primary.bytes,
+            left_behind,
+        })
     }
 
     pub(super) fn show(&self, host: &Host) {

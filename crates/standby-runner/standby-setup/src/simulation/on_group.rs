@@ -169,6 +169,10 @@ impl RunningGroup for Process {
 
     fn return_lent_files(&mut self) {}
 
+    fn give_unit_back(&mut self, _machine: &str, unit: &str, _starts: bool) -> anyhow::Result<()> {
+        panic!("{unit}: further units are not simulated")
+    }
+
     fn until_applied(&mut self, must_work: bool) -> anyhow::Result<()> {
         while self.machines().is_err() {
             self.sleep(Duration::from_secs(1));

@@ -76,6 +76,11 @@ printf '[Service]\\nExecStart=sh -c \"while :; do redis-cli -a secret subscribe 
     >/etc/systemd/system/app.service
 systemctl start app";
 
+const START_UNIT_THAT_FAILS_UNDER_A_RUNNER: &str = "
+printf '[Service]\\nExecStartPre=test ! -e /etc/systemd/system/picky.service.d\\nExecStart=sleep infinity\\n' \\
+    >/etc/systemd/system/picky.service
+systemctl start picky";
+
 #[tokio::test]
 async fn a_local_database_fails_status_until_it_follows_with_its_data() {
     let lab = Lab::new(3).await;
@@ -93,13 +98,23 @@ async fn a_local_database_fails_status_until_it_follows_with_its_data() {
 
     let protect = "standby-runner protect --unit redis-server --yes";
     second.refuses(protect, 1, "protect --dir /etc/redis --dir /var/lib/redis`");
-    first.sh(
-        "systemctl stop redis-server; standby-runner protect --dir /etc/redis --dir /var/lib/redis --yes",
+    let directories = "standby-runner protect --dir /etc/redis --dir /var/lib/redis --yes";
+    first.refuses(
+        &format!("systemctl stop redis-server; {directories}"),
+        1,
+        "(redis-server) uses /var/lib/redis",
     );
+    lab.on_each("systemctl stop redis-server");
+    first.sh(directories);
     second.sh(protect);
 
     second.until("standby-runner ignore 6379 && standby-runner status").await;
     second
         .until("standby-runner switchover --to $HERE:7160; redis-cli -a secret get note | grep -x kept")
         .await;
+
+    lab.on_each(START_UNIT_THAT_FAILS_UNDER_A_RUNNER);
+    first.refuses("standby-runner protect --unit picky --yes", 1, "the group is as it was");
+    lab.on_each("systemctl is-active picky && test ! -e /etc/systemd/system/picky.service.d");
+    until_whole(first).await;
 }
