@@ -14,7 +14,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::{Context, ensure};
 use mirror::{LiveCopy, Tree};
 use serde::{Deserialize, Serialize};
-use standby_setup::DirectoryToRelease;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
@@ -41,10 +40,8 @@ pub(crate) enum Step {
     Begin(String),
     /// Copies what has changed, and puts the directory in its place.
     Finish,
-    /// Looks whether this machine could take this directory of the mirror, while the service runs.
-    CheckRelease { name: String, state_dir: PathBuf },
-    /// Copies it to this machine's own, which must be uncovered, and moves it into the stage. The answer has the place of
-    /// the files that were there before.
+    /// Copies this directory of the mirror to the machine's own, which must be uncovered, and moves it into the stage. The
+    /// answer has the place of the files that were there before.
     Release { name: String, state_dir: PathBuf },
 }
 
@@ -117,24 +114,19 @@ fn take_step(line: &str, begun: &mut Option<Begun>) -> anyhow::Result<Option<Pat
         Step::Clear => clear()?,
         Step::Begin(name) => *begun = Some(begin(Directory::parse(&name).map_err(anyhow::Error::msg)?)?),
         Step::Finish => finish(begun.take().context("no copy has begun")?)?,
-        Step::CheckRelease { name, state_dir } => with_own_directory(&name, &state_dir, |own| own.check())?,
-        Step::Release { name, state_dir } => {
-            let aside = with_own_directory(&name, &state_dir, |own| own.put_back())?;
-            withdraw(&Directory::parse(&name).map_err(anyhow::Error::msg)?)?;
-            return Ok(aside);
-        }
+        Step::Release { name, state_dir } => return release(&name, &state_dir),
     }
     Ok(None)
 }
 
-fn with_own_directory<T>(
-    name: &str,
-    state_dir: &Path,
-    work: impl FnOnce(&DirectoryToRelease<'_>) -> anyhow::Result<T>,
-) -> anyhow::Result<T> {
+fn release(name: &str, state_dir: &Path) -> anyhow::Result<Option<PathBuf>> {
+    let directory = Directory::parse(name).map_err(anyhow::Error::msg)?;
     let runtime = threads::runtime(1)?;
     let host = this_machine(runtime.handle(), true);
-    work(&DirectoryToRelease { host: &host, state_dir, name: name.into() })
+
+    let aside = standby_setup::copy_out_of_mirror(&host, state_dir, &directory.name())?;
+    withdraw(&directory)?;
+    Ok(aside)
 }
 
 /// It takes along those of its parents that have nothing else, since a copy may only have those with a directory.

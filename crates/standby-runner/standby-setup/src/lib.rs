@@ -91,7 +91,7 @@ pub use invite::{invite, print_token, revoke_token};
 pub use join::{JoinOptions, join};
 pub use leave::leave;
 pub use linux::{MOUNT_PREFIX, backups_on_this_machine, groups_on_this_machine, this_machine};
-pub use protect::{DirectoryToRelease, Examination, Machines, OwnFiles, RunningGroup, protect, unprotect};
+pub use protect::{Examination, Machines, OwnFiles, RunningGroup, copy_out_of_mirror, protect, unprotect};
 pub use reachability::Reachability;
 pub use recover::recover;
 pub use requirements::size_of;

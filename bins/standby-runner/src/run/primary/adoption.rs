@@ -154,7 +154,6 @@ async fn copy_out(
     let place = directory.place.clone();
     let service = node.service().map(|service| service.processes.clone());
     threads::blocking(move || check_has_no_user(&place, service.as_ref())).await?;
-    stage.take(&Step::CheckRelease { name: name.clone(), state_dir: state_dir.clone() }).await?;
 
     let _service_is_stopped = stop_service(term).await;
     let released = async {

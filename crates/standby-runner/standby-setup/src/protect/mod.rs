@@ -16,7 +16,7 @@ use crate::host::Host;
 use crate::terminal::spinner;
 pub use group::{Examination, Machines, OwnFiles, RunningGroup};
 use plan::Plan;
-pub use undo::{DirectoryToRelease, unprotect};
+pub use undo::{copy_out_of_mirror, unprotect};
 
 /// If the operator has thought for longer, the machines may have other files by now.
 const STILL_FRESH: std::time::Duration = std::time::Duration::from_secs(5);

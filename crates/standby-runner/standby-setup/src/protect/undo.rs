@@ -9,6 +9,7 @@ use terminal_text::{operand, word};
 use super::group::RunningGroup;
 use crate::host::Host;
 use crate::restore::{Method, Restore};
+use crate::settings::DATA;
 use crate::state_dir::unused_sibling;
 use crate::terminal::spinner;
 
@@ -99,51 +100,28 @@ pub(super) fn release(host: &Host, group: &mut dyn RunningGroup, directory: &Pat
     Ok(())
 }
 
-/// The primary's part: one directory of its copy, and the machine's own that it is to replace. Its methods block.
-pub struct DirectoryToRelease<'a> {
-    /// The machine.
-    pub host: &'a Host,
-    /// That of the runner.
-    pub state_dir: &'a Path,
-    /// As the group knows it.
-    pub name: PathBuf,
-}
+/// The primary's part: makes its own directory, which must be uncovered, equal to that in its copy. The copy is only
+/// read. Returns where the earlier files are, if there were any. It blocks.
+///
+/// # Errors
+/// If there is no room, or the files cannot be written or differ afterwards. This can be repeated.
+pub fn copy_out_of_mirror(
+    host: &Host,
+    state_dir: &Path,
+    directory: &Path,
+) -> anyhow::Result<Option<PathBuf>> {
+    let aside = unused_sibling(&*host.disk, state_dir, "before")?;
+    let restore = Restore {
+        disk: &*host.disk,
+        directories: &[directory.to_owned()],
+        data: state_dir.join(DATA),
+        aside: &aside,
+        // The service goes on with the copy if this is interrupted.
+        method: Method::Copy,
+    };
 
-impl DirectoryToRelease<'_> {
-    /// Finds what would stop [`Self::put_back`] halfway. The service may still be running.
-    ///
-    /// # Errors
-    /// That obstacle.
-    pub fn check(&self) -> anyhow::Result<()> {
-        self.restore(&self.unused_place()?).check()
-    }
-
-    /// Makes the machine's own directory, which must be uncovered, equal to the copy's. That is only read. Returns where
-    /// its earlier files are, if it had any.
-    ///
-    /// # Errors
-    /// If the files cannot be written, or differ afterwards. This can be repeated.
-    pub fn put_back(&self) -> anyhow::Result<Option<PathBuf>> {
-        let aside = self.unused_place()?;
-        let restore = self.restore(&aside);
-
-        restore.set_originals_aside()?;
-        restore.put_data_back()?;
-        Ok(self.host.disk.exists(&aside)?.then_some(aside))
-    }
-
-    fn unused_place(&self) -> anyhow::Result<PathBuf> {
-        unused_sibling(&*self.host.disk, self.state_dir, "before")
-    }
-
-    fn restore<'a>(&'a self, aside: &'a Path) -> Restore<'a> {
-        Restore {
-            disk: &*self.host.disk,
-            directories: std::slice::from_ref(&self.name),
-            data: self.state_dir.join(crate::settings::DATA),
-            aside,
-            // The service goes on with the copy if this is interrupted.
-            method: Method::Copy,
-        }
-    }
+    restore.check()?;
+    restore.set_originals_aside()?;
+    restore.put_data_back()?;
+    Ok(host.disk.exists(&aside)?.then_some(aside))
 }

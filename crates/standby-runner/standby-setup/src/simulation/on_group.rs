@@ -10,7 +10,7 @@ use super::files::Node;
 use super::trial::{Process, run_process};
 use super::world::{STATE_DIR, World};
 use crate::host::Clock;
-use crate::protect::{DirectoryToRelease, Examination, Machines, OwnFiles, RunningGroup};
+use crate::protect::{Examination, Machines, OwnFiles, RunningGroup, copy_out_of_mirror};
 
 const STAGE: &str = "/var/lib/standby-runner/wiki/data/.standby-runner-stage";
 
@@ -147,11 +147,7 @@ impl RunningGroup for Process {
         self.on_primary(primary, |runner| {
             runner.check_is_recorded(directory)?;
             assert!(runner.in_world(|world| world.record().amendments.dropped.contains(directory)));
-            let host = runner.host();
-            let released =
-                DirectoryToRelease { host: &host, state_dir: STATE_DIR.as_ref(), name: directory.into() };
-            released.check()?;
-            let aside = released.put_back()?;
+            let aside = copy_out_of_mirror(&runner.host(), STATE_DIR.as_ref(), directory)?;
 
             let in_copy = format!("{STATE_DIR}/data{}", directory.display());
             runner.replicate(&format!("withdraw {in_copy}"), |files| files.remove(&in_copy));

@@ -117,4 +117,8 @@ async fn a_local_database_fails_status_until_it_follows_with_its_data() {
     first.refuses("standby-runner protect --unit picky --yes", 1, "the group is as it was");
     lab.on_each("systemctl is-active picky && test ! -e /etc/systemd/system/picky.service.d");
     until_whole(first).await;
+
+    first.until("standby-runner switchover --to $HERE:7160").await;
+    first.sh("standby-runner protect --undo --dir /etc/redis --yes");
+    first.sh("! mountpoint -q /etc/redis && test -s /etc/redis/redis.conf");
 }
