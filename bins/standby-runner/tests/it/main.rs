@@ -17,6 +17,7 @@ mod gate;
 mod guide;
 mod harness;
 mod join_token;
+mod links;
 mod pause;
 mod protect;
 mod services;
