@@ -20,7 +20,6 @@ use crate::accounts::{Account, Change, Kind, Renumbering, Table};
 use crate::disk::Disk;
 use crate::requirements::Usage;
 use crate::settings::Settings;
-use crate::terminal::list;
 
 const NOTE: &str = "/var/lib/standby-runner/renumbering.json";
 const LARGEST_ACCOUNT_FILE: u64 = 16 << 20;
@@ -104,11 +103,13 @@ impl Corrections {
         LocalDisk.remove(Path::new(NOTE))?;
         LocalDisk.sync(Path::new(NOTE))?;
 
-        let left_alone = list(
-            "The files in these have kept their owners, since they are a backup, a copy or a container's:",
-            self.left_alone.iter().map(|directory| directory.display()),
-        );
-        Ok(left_alone.into_iter().chain(warning).collect())
+        let left_alone = self.left_alone.iter().map(|directory| {
+            format!(
+                "The files in {} have kept their owners, since they are a backup, a copy or a container's.",
+                directory.display()
+            )
+        });
+        Ok(left_alone.chain(warning).collect())
     }
 
     fn stop_units(&mut self) -> anyhow::Result<()> {

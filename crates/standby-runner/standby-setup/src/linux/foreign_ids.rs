@@ -84,13 +84,15 @@ fn is_our_work(file: &Handle) -> bool {
     file.metadata().is_ok_and(|found| found.uid() == rustix::process::geteuid().as_raw())
 }
 
-/// `backup` and `restore` write each of a group's directories under its whole path, and nothing else.
+/// `backup` and `restore` write each of a group's directories under its whole path, and no other directory.
+/// Somebody may have added a note or a list of checksums.
 fn is_plain_copy(directory: &Handle, names: &[OsString], layout: &[PathBuf]) -> bool {
     let inner_paths: Vec<&Path> = layout.iter().filter_map(|path| path.strip_prefix("/").ok()).collect();
     let leads_to_one = |name: &OsString| inner_paths.iter().any(|path| path.starts_with(name));
+    let is_file = |name: &OsString| directory.entry(name).metadata().is_ok_and(|found| found.is_file());
 
-    !names.is_empty()
-        && names.iter().all(leads_to_one)
+    names.iter().any(leads_to_one)
+        && names.iter().all(|name| leads_to_one(name) || is_file(name))
         && inner_paths.iter().all(|path| directory.below(path).is_ok())
         && is_our_work(directory)
 }

@@ -233,9 +233,13 @@ mod as_root {
             "restored/var/lib/wiki/page",
             "blog/page",
         ];
-        let own =
-            ["app/etc/wiki/settings", "app/var/lib/wiki/page", "app/log", "spool/standby-runner.format"];
-        let signs = "mkdir backup/changes; touch offsite/latest/point.json by-hand/standby-runner.format";
+        let own = [
+            "app/etc/wiki/settings",
+            "app/var/lib/wiki/page",
+            "app/log/today",
+            "spool/standby-runner.format",
+        ];
+        let signs = "mkdir backup/changes; touch offsite/latest/point.json by-hand/standby-runner.format restored/README";
         let (left_alone, _) = renumber(top, &[&of_others[..], &own].concat(), signs, &foreign);
 
         let owner = |file: &str| top.join(file).metadata().unwrap().uid();
