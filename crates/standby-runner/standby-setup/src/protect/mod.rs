@@ -37,7 +37,12 @@ pub fn protect(host: &Host, group: &mut dyn RunningGroup, wanted: &Amendments) -
 
     let before = group.amendments()?;
     let mut attempt = Attempt { host, group, plan, before, has_copied_files: false };
-    let Err(failure) = attempt.carry_out() else { return Ok(()) };
+    let Err(failure) = attempt.carry_out() else {
+        for directory in &attempt.plan.additions.directories {
+            host.say(format!("{} is mirrored now.", directory.display()));
+        }
+        return Ok(());
+    };
 
     match attempt.take_back() {
         Ok(()) if attempt.has_copied_files => {

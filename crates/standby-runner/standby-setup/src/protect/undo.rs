@@ -93,7 +93,7 @@ pub(super) fn release(host: &Host, group: &mut dyn RunningGroup, directory: &Pat
     host.say(format!("{shown} is no longer mirrored, and {primary} has its data."));
     if let Some(aside) = aside {
         host.say(format!(
-            "What that machine had there before is in {}, which you can delete.",
+            "What that machine had there before is in {}, and may be nowhere else. Delete it when you no longer need it.",
             aside.display()
         ));
     }
