@@ -291,6 +291,25 @@ components:
               description: For a compose project, a fingerprint of each of its images on this machine, by name.
               additionalProperties:
                 type: string
+            accepted:
+              type: object
+              nullable: true
+              description: What the runner applies of `protect` and `ignore`.
+              properties:
+                revision:
+                  type: integer
+                  description: Each change raises it.
+                amendments:
+                  type: object
+                  description: The lists `directories`, `dropped`, `files`, `ports`, `units` and `ignored`.
+                  additionalProperties:
+                    type: array
+                    items:
+                      type: string
+            amendments_failure:
+              type: string
+              nullable: true
+              description: Why the runner has started without the ports and units that were added to the group.
             awaits_restart:
               type: boolean
               description: The runner is going to restart, for a port or a unit that was added to the group.
