@@ -87,6 +87,25 @@ impl View {
         self.locate(Path::new("/")) == Location::Container
     }
 
+    /// The runner's path for a file of the process, if that is in this directory of the runner's. A file may have
+    /// several, and [`Self::locate`] gives only one.
+    pub(crate) fn find_in(&self, directory: &Path, path: &Path) -> Option<PathBuf> {
+        let Self::Other { theirs, ours } = self else {
+            return path.starts_with(directory).then(|| path.to_owned());
+        };
+        let on_disk = |path: &Path, mounts| {
+            let mount = mount_of(path, mounts)?;
+            Some(
+                Path::new(&mount.device)
+                    .join(mount.root.strip_prefix("/").ok()?)
+                    .join(path.strip_prefix(&mount.path).ok()?),
+            )
+        };
+
+        let file = on_disk(path, theirs)?;
+        Some(directory.join(file.strip_prefix(on_disk(directory, ours)?).ok()?))
+    }
+
     pub(crate) fn locate(&self, path: &Path) -> Location {
         let Self::Other { theirs, ours } = self else { return Location::Host(path.to_owned()) };
         let Some(mount) = mount_of(path, theirs) else { return Location::Private };

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::bail;
 use terminal_text::word;
 
-use super::processes::{Location, MOST_DESCRIPTORS, Processes, View};
+use super::processes::{MOST_DESCRIPTORS, Processes, View};
 
 /// Fails if a process has something in this directory open or mapped, or stands in it. The runner's own do not count,
 /// and neither do those of the `service`, which is going to be restarted.
@@ -44,20 +44,11 @@ fn used_by(pid: i32, process: &Path, directory: &Path) -> Option<PathBuf> {
 
     let view = View::of(pid)?;
     links.find_map(|link| {
-        let seen = link.read_link().ok().filter(|path| path.is_absolute())?;
-
-        // A container may have the same file at another path, and another file at the same path.
-        let on_host = match view.locate(&seen) {
-            Location::Host(path) => Some(path),
-            Location::Mirrored | Location::Container | Location::Private => None,
-        };
-        on_host
-            .into_iter()
-            .chain([seen])
-            .find(|path| path.starts_with(directory) && is_same_file(&link, path))
+        view.find_in(directory, &link.read_link().ok()?).filter(|path| is_same_file(&link, path))
     })
 }
 
+/// It is not if it has been deleted.
 fn is_same_file(link: &Path, path: &Path) -> bool {
     let identity = |file: fs::Metadata| (file.dev(), file.ino());
     link.metadata().is_ok_and(|used| path.symlink_metadata().is_ok_and(|own| identity(own) == identity(used)))
