@@ -107,6 +107,17 @@ impl Runner for OwnProgram {
             .with_context(|| format!("cannot write to {}", directory.display()))
     }
 
+    fn knows_backup(
+        &self,
+        id: &str,
+        secret_file: &Path,
+        directory: &Path,
+        machines: &[String],
+    ) -> anyhow::Result<bool> {
+        let keys = Keys::read(secret_file, &Id::new(id).map_err(anyhow::Error::msg)?)?;
+        Ok(self.runtime.block_on(backup::is_known(&keys, directory, machines)))
+    }
+
     fn forget_backup(
         &self,
         id: &str,

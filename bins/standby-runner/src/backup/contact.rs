@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::following::{Following, Primary, Topic, name_of};
 use super::known::{self, Known};
 use crate::peer::{Keys, Peer, Purpose, within};
-use crate::protocol::{BackupReport, Call, Heard, Introduction, OTHER_GROUP};
+use crate::protocol::{Backup, BackupReport, Call, Details, Heard, Introduction, OTHER_GROUP};
 
 /// The primary may write its record before it answers.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
@@ -179,4 +179,18 @@ pub(crate) async fn forget(keys: &Keys, directory: &Path, given: Vec<String>) ->
         }
     }
     false
+}
+
+/// Whether one of these machines would show the backup in this directory as sound.
+pub(crate) async fn is_known(keys: &Keys, directory: &Path, machines: &[String]) -> bool {
+    let name = name_of(directory);
+    let is_sound =
+        |backup: &Backup| backup.name == name && backup.age_seconds.is_some() && backup.problem.is_none();
+    let ask = async |address: &String| {
+        let peer = Peer::connect(keys, address, Purpose::Calls).await?;
+        io::Result::Ok(peer.call::<Details>(&Call::Status).await?.0)
+    };
+
+    let answers = join_all(machines.iter().map(|address| within(LONGEST_PAUSE, ask(address)))).await;
+    answers.into_iter().flatten().any(|machine| machine.backups.iter().any(is_sound))
 }

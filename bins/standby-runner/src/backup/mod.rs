@@ -10,4 +10,4 @@ mod receiving;
 pub mod restore;
 mod upkeep;
 
-pub(crate) use contact::forget;
+pub(crate) use contact::{forget, is_known};

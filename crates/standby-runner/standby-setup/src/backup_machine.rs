@@ -11,7 +11,7 @@ use terminal_text::word;
 use toml_edit::{Array, DocumentMut, value};
 
 use crate::home::{BACKUP_SETTINGS, Home, SECRET};
-use crate::host::Host;
+use crate::host::{Host, MOMENT};
 use crate::inviter::Inviter;
 use crate::place;
 use crate::protocol::{Offer, Step};
@@ -22,6 +22,9 @@ use crate::token::Token;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// The unit goes on without this command, so that only waits while the disk fills.
 const LONGEST_STANDSTILL: Duration = Duration::from_secs(120);
+
+/// A backup tells the primary of its state every second or two.
+const LONGEST_REPORT: Duration = Duration::from_secs(15);
 
 const FIRST_SETTINGS: &str = "# Written by `standby-runner join --backup`. After a change, restart the backup's unit.\n\
                               keep-changes = \"48h\"\n\
@@ -70,6 +73,7 @@ pub fn join_as_backup(host: &Host, token: &str, directory: &Path) -> anyhow::Res
     home.start_backup(directory)?;
 
     until_current(&home, directory, last_time)?;
+    until_reported(&home)?;
     host.say(format!(
         "The backup follows {}. `standby-runner restore --list` shows what it has, and `standby-runner status` on the \
          service's machine shows its age.",
@@ -183,6 +187,20 @@ fn until_current(home: &Home, directory: &Path, last_time: Option<i64>) -> anyho
             home.backup_unit()
         );
         host.clock.sleep(LOOK_EVERY);
+    }
+    Ok(())
+}
+
+/// So that `status` passes as soon as this command has ended. If that takes longer, `status` says why.
+fn until_reported(home: &Home) -> anyhow::Result<()> {
+    let host = &home.host;
+    let Some(BackupKeys { backup_dir, secret_file, machines }) = keys_of(home)? else { return Ok(()) };
+    let deadline = host.clock.elapsed() + LONGEST_REPORT;
+
+    while host.clock.elapsed() < deadline
+        && !host.runner.knows_backup(&home.name, &secret_file, &backup_dir, &machines)?
+    {
+        host.clock.sleep(MOMENT);
     }
     Ok(())
 }

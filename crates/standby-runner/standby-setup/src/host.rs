@@ -124,6 +124,15 @@ pub trait Runner: Send + Sync {
     /// Lets the backup in this directory go on with whichever group has its name.
     fn forget_followed_group(&self, directory: &Path) -> anyhow::Result<()>;
 
+    /// Whether the primary among these machines has heard that this machine's backup has a copy, and no trouble.
+    fn knows_backup(
+        &self,
+        id: &str,
+        secret_file: &Path,
+        directory: &Path,
+        machines: &[String],
+    ) -> anyhow::Result<bool>;
+
     /// Has a group forget this machine's backup. Returns whether one of its machines has responded.
     fn forget_backup(
         &self,

@@ -210,6 +210,16 @@ impl Runner for Process {
         Ok(())
     }
 
+    fn knows_backup(
+        &self,
+        _id: &str,
+        _secret_file: &Path,
+        _directory: &Path,
+        _machines: &[String],
+    ) -> anyhow::Result<bool> {
+        Ok(self.look(|machine| machine.units.contains(BACKUP)))
+    }
+
     fn forget_backup(
         &self,
         _id: &str,
