@@ -6,12 +6,14 @@
 //! | module | what it has |
 //! | --- | --- |
 //! | `files` | the file systems of a machine, with what they have synced |
-//! | `world` | the machines, and what systemd, etcd, the runners and the client do on their own |
+//! | `world` | the machines, and what systemd, etcd and the runners do on their own |
+//! | `client` | the writes after each step, and the checks of the data |
 //! | `trial` | one run: its mishap, and the calls that the installer makes |
 //! | `on_disk`, `on_fitting`, `on_group`, `on_machine`, `on_runner`, `on_store` | the installer's interfaces |
 //! | `lab` | the operator |
 //! | `stories`, `one_server`, `protecting`, `upgrade` | the tests |
 
+mod client;
 mod files;
 mod lab;
 mod on_disk;

@@ -1,4 +1,4 @@
-//! The simulated machines, and what systemd, etcd, the runners and a client do on them.
+//! The simulated machines, and what systemd, etcd and the runners do on them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -116,7 +116,7 @@ pub(super) fn content(path: &str, write: u64) -> String {
     format!("{path} after write {write}")
 }
 
-fn own_content(directory: &str, machine: usize) -> String {
+pub(super) fn own_content(directory: &str, machine: usize) -> String {
     format!("what machine {machine} had in {directory}")
 }
 
@@ -198,7 +198,7 @@ impl Machine {
             .then_some(Runner { state_dir, secret })
     }
 
-    fn state_dir(&self) -> String {
+    pub(super) fn state_dir(&self) -> String {
         self.runner.as_ref().unwrap().state_dir.clone()
     }
 }
@@ -450,54 +450,6 @@ impl World {
         for &number in &record.linked {
             let file = format!("{}/record.json", self.machines[number].state_dir());
             self.machines[number].files.write_durably(&file, &text);
-        }
-    }
-
-    /// The client reads and writes, if the service responds. Returns the machines that have got the write.
-    pub(super) fn serve_client(&mut self) -> Vec<usize> {
-        let records = self.clusters.iter().filter_map(|cluster| cluster.record.as_ref());
-        let groups = records.filter(|record| record.linked.len() >= record.min_copies && !record.is_paused);
-        let with_top = |number: &usize| (*number, format!("{}/data", self.machines[*number].state_dir()));
-
-        let mut services: Vec<Vec<_>> =
-            groups.map(|record| record.linked.iter().map(with_top).collect()).collect();
-        for (number, machine) in self.machines.iter().enumerate() {
-            if machine.has_clients && machine.units.contains(SERVICE) {
-                services.push(vec![(number, String::new())]);
-            }
-        }
-        assert!(services.len() <= 1, "the service runs twice: {services:?}");
-        let Some(copies) = services.pop() else { return Vec::new() };
-
-        for (number, top) in &copies {
-            let files = &mut self.machines[*number].files;
-            for path in DATA {
-                let file = format!("{top}{path}");
-                let expected = content(path, self.acknowledged);
-                assert_eq!(
-                    files.text(&file),
-                    Some(&*expected),
-                    "machine {number} serves wrong data in {file}"
-                );
-                files.write_durably(&file, &content(path, self.acknowledged + 1));
-            }
-        }
-        self.acknowledged += 1;
-        copies.into_iter().map(|(number, _)| number).collect()
-    }
-
-    pub(super) fn check_nothing_is_lost(&self) {
-        for path in DATA {
-            let latest = content(path, self.acknowledged);
-            let is_kept =
-                self.machines.iter().any(|machine| machine.is_on && machine.files.find(&latest).is_some());
-            assert!(is_kept, "no machine has {latest}");
-        }
-
-        for (number, machine) in self.machines.iter().enumerate() {
-            for own in DIRECTORIES.map(|directory| own_content(directory, number)) {
-                assert!(machine.files.find(&own).is_some(), "{own} is gone");
-            }
         }
     }
 }
