@@ -1,4 +1,4 @@
-//! Keeps names text, whoever has chosen them. No I/O.
+//! Makes untrusted names safe to print and to paste into a shell. No I/O.
 //!
 //! - A name in a command that we print goes through [`word`] or [`operand`], so that pasting the command runs no
 //!   part of the name.

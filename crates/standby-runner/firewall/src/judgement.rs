@@ -56,8 +56,8 @@ struct Passage<'a> {
 }
 
 impl Passage<'_> {
-    /// The rule for who should reach a port. Without a model, that is whoever does now. With one, that is whoever the
-    /// model admits, unless this machine's owner keeps them from the container that runs here.
+    /// Whether this client should reach the port. Without a model, it should if it does now. With a model, it should
+    /// if the model admits it, unless this machine's rules keep it from the container that runs here.
     fn should_admit(&self, model: Option<Access>) -> bool {
         match model {
             Some(Access::Refused) => false,

@@ -25,7 +25,7 @@ pub(crate) struct Packet<'a> {
 /// Who has the port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Receiver {
-    /// Whoever has it now. That is a container if Docker's rules translate the packet.
+    /// The program that has it now. That is a container if Docker's rules translate the packet.
     Present,
     /// The runner, so Docker has no rule that translates the packet.
     Runner,

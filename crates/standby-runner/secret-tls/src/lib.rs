@@ -73,8 +73,8 @@ impl SharedKeys {
         Ok(Self { connector: Arc::new(client).into(), acceptor: Arc::new(server).into(), known })
     }
 
-    /// A message's signature under each secret, the first secret's first. Ed25519 always gives the same one, so whoever
-    /// has the secret checks a signature by making it again.
+    /// Signs a message with each secret, in the order of the secrets. Ed25519 is deterministic, so a signature is
+    /// verified by making it again.
     pub fn signatures(&self, message: &[u8]) -> impl Iterator<Item = Vec<u8>> {
         // What TLS signs begins with spaces, so no signature can serve for both.
         let message = [b"secret-tls message\0", message].concat();

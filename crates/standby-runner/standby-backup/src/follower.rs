@@ -469,7 +469,7 @@ fn prepare(directory: &Path) -> io::Result<()> {
     disk::remove_tree(&directory.join(NEXT))
 }
 
-/// Whoever can read it can lock it. The directory's mode is not enough, since a copy of the backup may lose that.
+/// Any user who can read the file can lock it. A private directory is not enough, since a copy may lose that mode.
 fn create_lock_file(path: &Path) -> io::Result<File> {
     let file = private::file_options().append(true).create(true).open(path)?;
     file.set_permissions(fs::Permissions::from_mode(0o600))?;

@@ -1,4 +1,4 @@
-//! Lock files that only their owner can hold. Whoever can open a file can lock it, even without the right to write.
+//! Lock files that only their owner can hold. Any user who can read a file can lock it.
 
 use std::fs::{self, File, TryLockError};
 use std::io;
