@@ -248,6 +248,8 @@ async fn what_cannot_be_protected_is_refused_before_anything_changes() {
 async fn a_port_that_a_runner_cannot_take_does_not_keep_it_from_starting() {
     testkit::needs::root();
     let mut group = Group::new().up().await;
+    group.says("protect --undo --yes --dir /srv/notes", 1, "a group with `mount`").await;
+
     let public = free_port();
     group.done(&format!("protect --yes --port 127.0.0.1:{public}=127.0.0.1:1")).await;
     assert!(group.failing("machines_agree").await.contains("restart the runners"));

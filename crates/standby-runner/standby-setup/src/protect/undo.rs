@@ -50,6 +50,11 @@ pub fn unprotect(host: &Host, group: &mut dyn RunningGroup, unwanted: &Amendment
 }
 
 fn check(unwanted: &Amendments, amendments: &Amendments, mirrored: &[PathBuf]) -> anyhow::Result<()> {
+    ensure!(
+        unwanted.directories.is_empty() || !mirrored.is_empty(),
+        "a group with `mount` has only that directory, so none can be taken out"
+    );
+
     // The record may still name one that an interrupted command has not added, or has released.
     let is_known =
         |directory: &&PathBuf| mirrored.contains(directory) || amendments.directories.contains(*directory);
