@@ -42,6 +42,7 @@ mod replica;
 mod role;
 mod row;
 mod sample;
+mod stay;
 mod verdict;
 
 pub use event::{

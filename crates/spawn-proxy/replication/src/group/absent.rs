@@ -9,6 +9,7 @@ use super::outcome::{self, Outcome};
 use crate::event::Answer;
 use crate::finding::{Finding, Reason};
 use crate::fingerprint::Fingerprint;
+use crate::stay::Harm;
 
 impl Step<'_> {
     pub(super) fn absent_response(&self, sequence: u64) -> Option<(NodeId, Progress)> {
@@ -55,11 +56,9 @@ impl Step<'_> {
         let status = response.map(|response| response.status);
         let other = Some((other.to_string(), accepted.status));
         let finding = Finding { status, other, ..Finding::new(reason, Some(sequence)) };
-        if reason == Reason::Repeated {
-            self.take_out_unless_last_up(own.node, finding);
-        } else {
-            self.take_out_even_if_last(own.node, finding);
-        }
+        let harm =
+            if reason == Reason::Repeated { Harm::WriteTwice } else { Harm::WrongDataBesideAbsentNode };
+        self.take_out(own.node, finding, harm);
     }
 
     /// Whether an ordinary case can judge the node, by another one in the list.

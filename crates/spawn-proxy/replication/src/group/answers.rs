@@ -8,6 +8,7 @@ use super::outcome::{self, Outcome};
 use crate::event::{Answer, Decision, Effect};
 use crate::finding::{Finding, Reason};
 use crate::role::Access;
+use crate::stay::Harm;
 
 impl Step<'_> {
     pub(super) fn answered(&mut self, node: usize, sequence: u64, mut answer: Answer<'_>) -> Decision {
@@ -30,7 +31,7 @@ impl Step<'_> {
             }
             // The write was rejected while this attempt was in flight, so no other node will apply it.
             Some(_) if answer.is_accepted() => {
-                self.take_out(node, Finding::new(Reason::Rejected, Some(sequence)))
+                self.take_out(node, Finding::new(Reason::Rejected, Some(sequence)), Harm::RejectedWrite)
             }
             _ => {}
         }
@@ -170,7 +171,7 @@ impl Step<'_> {
 
         if let Some(rejected) = outcome.filter(Outcome::is_rejected) {
             if rejected.evidence().in_doubt {
-                self.take_out(node, Finding::new(Reason::Rejected, Some(sequence)));
+                self.take_out(node, Finding::new(Reason::Rejected, Some(sequence)), Harm::RejectedWrite);
             }
             self.set_evidence(sequence, rejected, Evidence { open: false, ..rejected.evidence() });
         }

@@ -12,6 +12,7 @@ use super::outcome::{self, Outcome};
 use crate::event::{Decision, Effect};
 use crate::finding::{Finding, Reason};
 use crate::replica::{Failure, OpenCase, may_have_changed_data};
+use crate::stay::Harm;
 
 /// Attempts without a response after which a node gives up a write that no node has accepted.
 const MAX_UNANSWERED: u32 = 2;
@@ -281,7 +282,11 @@ impl Step<'_> {
                 replica.writes.open.insert(sequence, OpenCase::new(self.now));
                 self.set_evidence(sequence, outcome, Evidence { open: true, ..outcome.evidence() });
             } else if outcome.is_accepted() {
-                self.take_out(outcome.node, Finding::new(Reason::Rejected, Some(sequence)));
+                self.take_out(
+                    outcome.node,
+                    Finding::new(Reason::Rejected, Some(sequence)),
+                    Harm::RejectedWrite,
+                );
             }
         }
     }

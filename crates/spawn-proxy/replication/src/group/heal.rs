@@ -13,6 +13,7 @@ use crate::finding::{Finding, OutOfSync, Reason};
 use crate::grounds::{self, Ground, Obstacle, Target};
 use crate::holdings::Holdings;
 use crate::replica::Replica;
+use crate::stay::Harm;
 
 /// The pause before each clone of one node. After these a person has to look, since copies do not help.
 const PAUSES: [Duration; 3] = [Duration::ZERO, Duration::from_secs(5), Duration::from_secs(60)];
@@ -112,7 +113,7 @@ impl Step<'_> {
                     && other.record.holdings.cover(&replica.record.holdings)
             };
             if replica.is_newcomer() && replica.is_admitted() && self.group.replicas.iter().any(can_fill_it) {
-                self.take_out(node, Finding::new(Reason::Missed, Some(1)));
+                self.take_out(node, Finding::new(Reason::Missed, Some(1)), Harm::WrongData);
             }
         }
     }

@@ -7,6 +7,7 @@ use super::outcome::Outcome;
 use crate::finding::{Finding, Reason, Record};
 use crate::fingerprint::Fingerprint;
 use crate::replica::OpenCase;
+use crate::stay::Harm;
 use crate::verdict::{self, Case, Ruling, Verdict, Vote};
 
 /// A response that has just come.
@@ -99,11 +100,12 @@ impl Step<'_> {
             other: Some((self.group.replicas[reference.node].id.to_string(), reference.progress.status)),
             is_counter_lower: is_counter_lower(outcome, reference),
         };
-        if has_write_at_least_once(&finding, sequence, &replica.record, reference) {
-            self.take_out_unless_last_up(outcome.node, finding);
-        } else {
-            self.take_out(outcome.node, finding);
-        }
+        let harm = match reason {
+            Reason::Rejected => Harm::RejectedWrite,
+            _ if has_write_at_least_once(&finding, sequence, &replica.record, reference) => Harm::WriteTwice,
+            _ => Harm::WrongData,
+        };
+        self.take_out(outcome.node, finding, harm);
     }
 
     /// A node that has lost data may have acknowledged a write that the others refuse, such as a name that they know

@@ -12,6 +12,7 @@ use crate::event::{LostNode, Observation, Stored};
 use crate::finding::{Finding, OutOfSync, Reason, Record};
 use crate::holdings::Holdings;
 use crate::replica::{OpenCase, Replica, Return};
+use crate::stay::Harm;
 
 impl Step<'_> {
     pub(super) fn observe(&mut self, nodes: &[(NodeId, Observation)]) {
@@ -190,9 +191,9 @@ impl Step<'_> {
             let Some(node) = self.group.find(&lost.id) else { continue };
             let first_lacking = lost.applied_before.max(first_lost);
             if lost.is_out_of_sync {
-                self.take_out(node, Finding::new(Reason::Lost, None));
+                self.take_out(node, Finding::new(Reason::Lost, None), Harm::WrongData);
             } else if first_lacking < furthest {
-                self.take_out(node, Finding::new(Reason::Lost, Some(first_lacking)));
+                self.take_out(node, Finding::new(Reason::Lost, Some(first_lacking)), Harm::WrongData);
             }
         }
 

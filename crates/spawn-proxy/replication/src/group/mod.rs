@@ -31,6 +31,7 @@ use crate::event::{Decision, Delivery, Effect, Event, Ledger, Policy};
 use crate::finding::{Finding, Reason};
 use crate::replica::Replica;
 use crate::sample::Sample;
+use crate::stay::Harm;
 pub use advice::api_path;
 pub use denials::is_denial;
 use outcome::{Outcome, Outcomes};
@@ -178,7 +179,7 @@ impl Step<'_> {
             }
             Event::Rejected(sequence) => self.rejected(sequence),
             Event::TableFull(Delivery { node, sequence }) => {
-                self.take_out(find(node)?, Finding::new(Reason::TableFull, Some(sequence)));
+                self.take_out(find(node)?, Finding::new(Reason::TableFull, Some(sequence)), Harm::WrongData);
             }
             Event::Read { probe, is_safe: true } => self.add_probe(probe),
             // Invariant 2: it may be a link that sends an invoice.

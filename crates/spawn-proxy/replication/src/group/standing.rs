@@ -5,6 +5,7 @@ use super::outcome::{self, Outcome};
 use crate::event::Effect;
 use crate::finding::{Finding, OutOfSync, Reason};
 use crate::replica::{Replica, Return};
+use crate::stay::{Alternatives, Harm, Stay, reason_to_stay};
 use crate::verdict::Vote;
 
 impl Step<'_> {
@@ -80,12 +81,33 @@ impl Step<'_> {
         }
     }
 
-    /// Takes a node out of sync, unless it is the last one: a service that may be wrong is better than none.
-    pub(super) fn take_out(&mut self, node: usize, finding: Finding) {
-        // A write too many is better than an acknowledged one too few (invariant 1).
-        let is_irreplaceable = finding.reason == Reason::Rejected && self.has_only_copy_of_a_write(node);
-        let remaining = if is_irreplaceable { 0 } else { self.others_in_sync(node).count() };
-        self.take_out_unless_none_remains(node, finding, remaining);
+    /// Takes a node out of sync, unless there is a [reason for it to stay](reason_to_stay).
+    pub(super) fn take_out(&mut self, node: usize, finding: Finding, harm: Harm) {
+        // The first finding stands, unless a repair by resending has begun since.
+        let out_of_sync = self.group.replicas[node].record.out_of_sync.as_mut();
+        if let Some(known) = out_of_sync.filter(|known| known.retried_before.is_none()) {
+            return known.add(&finding);
+        }
+
+        self.effects.push(Effect::Conflict);
+        self.group.replicas[node].checks.differences.clear();
+
+        let others = self.alternatives_to(node);
+        match reason_to_stay(self.group.policy.takes_out, harm, others) {
+            Some(stay) => self.keep_in_service(node, &finding, stay),
+            None => self.mark_out_of_sync(node, finding, others),
+        }
+    }
+
+    fn alternatives_to(&self, node: usize) -> Alternatives {
+        let others = self.group.nodes().filter(|other| *other != node);
+        let in_sync = others.map(|other| &self.group.replicas[other]).filter(|other| !other.is_out_of_sync());
+
+        Alternatives {
+            in_sync: in_sync.clone().count(),
+            up: in_sync.filter(|other| other.is_present()).count(),
+            lack_acknowledged_write: self.has_only_copy_of_a_write(node),
+        }
     }
 
     /// Other nodes can count as in sync without that write, because their verdict or their response is yet to come.
@@ -116,40 +138,17 @@ impl Step<'_> {
         outcomes.iter().any(has_refused) && !self.group.nodes().any(has_another_copy)
     }
 
-    /// For a node that lacks nothing. It is better than nodes that may never return, so it stays if it is the last that
-    /// is up.
-    pub(super) fn take_out_unless_last_up(&mut self, node: usize, finding: Finding) {
-        let remaining = self.others_in_sync(node).filter(|other| other.is_present()).count();
-        self.take_out_unless_none_remains(node, finding, remaining);
+    fn keep_in_service(&mut self, node: usize, finding: &Finding, stay: Stay) {
+        let Replica { id, record, .. } = &mut self.group.replicas[node];
+        tracing::warn!(
+            node = %id, reason = finding.message(), because = stay.explanation(),
+            "the node differs, and stays in service"
+        );
+        record.is_suspect = true;
     }
 
-    /// For a node that contradicts an absent one, which may return.
-    pub(super) fn take_out_even_if_last(&mut self, node: usize, finding: Finding) {
-        let remaining = self.others_in_sync(node).count() + 1;
-        self.take_out_unless_none_remains(node, finding, remaining);
-    }
-
-    fn others_in_sync(&self, node: usize) -> impl Iterator<Item = &Replica> {
-        let others = self.group.nodes().filter(move |other| *other != node);
-        others.map(|other| &self.group.replicas[other]).filter(|other| !other.is_out_of_sync())
-    }
-
-    fn take_out_unless_none_remains(&mut self, node: usize, finding: Finding, remaining: usize) {
-        let Replica { id, record, writes, checks, .. } = &mut self.group.replicas[node];
-
-        // The first finding stands, unless a repair by resending has begun since.
-        if let Some(known) = record.out_of_sync.as_mut().filter(|known| known.retried_before.is_none()) {
-            return known.add(&finding);
-        }
-
-        self.effects.push(Effect::Conflict);
-        checks.differences.clear();
-        if remaining == 0 || !self.group.policy.takes_out {
-            tracing::warn!(node = %id, reason = finding.message(), "the node differs, and stays in service");
-            record.is_suspect = true;
-            return;
-        }
-
+    fn mark_out_of_sync(&mut self, node: usize, finding: Finding, others: Alternatives) {
+        let Replica { record, writes, .. } = &mut self.group.replicas[node];
         let mut out_of_sync = OutOfSync::new(finding.clone(), self.now);
         if let Some(known) = &record.out_of_sync {
             out_of_sync.first_wrong = known.first_wrong;
@@ -162,7 +161,7 @@ impl Step<'_> {
         let id = &self.group.replicas[node].id;
         let next = self.group.next_step(id, self.ledger);
         tracing::error!(node = %id, reason = finding.message(), next, "the node is out of sync, and serves no more clients");
-        if remaining == 1 && self.count_contradictions(finding.sequence) > 1 {
+        if others.in_sync == 1 && self.count_contradictions(finding.sequence) > 1 {
             self.advise(
                 "all nodes but one differ on the same write, so a clone may not help: check that the \
                  remaining node has its data and that all nodes have the same secrets, and look for an \

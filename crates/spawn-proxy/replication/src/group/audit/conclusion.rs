@@ -8,6 +8,7 @@ use crate::finding::Finding;
 use crate::group::Step;
 use crate::replica::{NotedDifference, Replica};
 use crate::row::Row;
+use crate::stay::Harm;
 
 impl Step<'_> {
     pub(super) fn conclude_routine(&mut self, audit: &Audit) {
@@ -31,7 +32,7 @@ impl Step<'_> {
         self.group.audits.note_end(audit.began, self.now);
 
         for (node, finding) in self.note_differences(audit) {
-            self.take_out(node, finding);
+            self.take_out(node, finding, Harm::WrongData);
         }
         // Newcomers are last, since only a node that is checked by then can vouch for them.
         let mut oldest_first: Vec<usize> = audit.participants().collect();
