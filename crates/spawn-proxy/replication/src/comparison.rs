@@ -183,7 +183,7 @@ impl<'a> Comparison<'a> {
             row.is_current && row.probe.sequence <= sequence && row.is_held_by(node) && !may_be_own(row)
         };
 
-        !replica.record.is_suspect && self.rows.iter().any(is_old_and_held)
+        replica.record.sign().is_none() && self.rows.iter().any(is_old_and_held)
     }
 
     /// The other nodes that are not out of sync.

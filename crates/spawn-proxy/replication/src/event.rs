@@ -6,9 +6,9 @@ use common::delivery::{Arrival, Evidence, Progress};
 use common::node::NodeId;
 use smallvec::SmallVec;
 
-use crate::finding::Record;
 use crate::fingerprint::Fingerprint;
 use crate::probe::{Probe, Seen};
+use crate::record::Record;
 use crate::role::Assignment;
 
 /// The settings that decisions depend on.

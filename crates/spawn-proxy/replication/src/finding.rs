@@ -1,41 +1,8 @@
-//! What the proxy has concluded about a node. It is stored in the log, as a note of that node.
+//! Why a node is out of sync.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-
-use crate::holdings::Holdings;
-
-/// The part of a node's state that outlasts a restart.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Record {
-    pub(crate) out_of_sync: Option<OutOfSync>,
-    /// It was away, and serves nobody until it has been compared with another node.
-    pub(crate) probation: bool,
-    /// It serves, although nothing has shown that it kept its data.
-    pub(crate) unchecked: bool,
-    /// Its answers to earlier writes are from before it was last out of sync, and count for nothing.
-    pub(crate) since: u64,
-    /// When it last joined the running group or was declared in sync, in milliseconds since the Unix epoch. It may be a
-    /// copy of another node from then, so it is no second opinion on earlier findings.
-    pub(crate) joined_ms: u64,
-    /// It gets writes first.
-    pub(crate) primary: bool,
-    /// The last write that it had when it was last known to have its data. Later ones prove nothing, since an
-    /// empty node gets them too.
-    pub(crate) left_at: Option<u64>,
-    /// There was a sign that it has lost data, though too weak for a verdict. Probes no longer vouch for it, and
-    /// healing does not copy it.
-    pub(crate) is_suspect: bool,
-    /// The first write that has failed since counters last agreed. It may have used up an id on some nodes.
-    pub(crate) first_failed: Option<u64>,
-    /// The sequences of the probes that it may lack, because an operator has declared it in sync without them.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) excused: Vec<u64>,
-    #[serde(skip_serializing_if = "Holdings::is_everything")]
-    pub(crate) holdings: Holdings,
-}
 
 /// The state of a node that differs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -203,32 +170,5 @@ impl Finding {
             ),
             Reason::TableFull => format!("Its table of ids was full at write {write}"),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_record_without_the_newer_fields_opens_whole() {
-        let stored = r#"{"out_of_sync":{"finding":{"reason":"status","sequence":18,"status":404,"other":["h:1",201]},"found_ms":5,"first_wrong":18,"retried_before":null},"probation":true,"unchecked":true,"since":3,"primary":true}"#;
-        let again = serde_json::to_string(&serde_json::from_str::<Record>(stored).unwrap()).unwrap();
-        let newer = r#","left_at":null,"is_suspect":false,"first_failed":null"#;
-        assert_eq!(again.replace(newer, "").replace(r#""joined_ms":0,"#, ""), stored);
-    }
-
-    #[test]
-    fn a_record_of_release_0_3_opens() {
-        let stored = r#"{"out_of_sync":null,"probation":false,"unchecked":true,"since":3,"primary":false,"left_at":2,"has_blind_spot":true,"is_suspect":true,"first_failed":9}"#;
-        let expected = Record {
-            unchecked: true,
-            since: 3,
-            left_at: Some(2),
-            is_suspect: true,
-            first_failed: Some(9),
-            ..Record::default()
-        };
-        assert_eq!(serde_json::from_str::<Record>(stored).unwrap(), expected);
     }
 }

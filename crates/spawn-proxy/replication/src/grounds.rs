@@ -11,6 +11,7 @@
 use crate::comparison::Comparison;
 use crate::finding::{OutOfSync, Reason};
 use crate::holdings::Holdings;
+use crate::record::Sign;
 use crate::replica::Replica;
 use crate::row::Row;
 
@@ -25,6 +26,8 @@ pub(crate) enum Obstacle {
     SourceLacksWrites,
     /// No node is known to have kept its data.
     NoCheckedSource,
+    /// There is a sign against the source.
+    SuspectSource(Sign),
     /// The target may have a probed resource that the source lacks.
     SourceLacksData,
     /// The target has acknowledged this write, and the other nodes have refused it.
@@ -54,6 +57,9 @@ impl Obstacle {
             }
             Self::SourceLacksWrites => "the log does not show that a node in sync has all that this one has".into(),
             Self::NoCheckedSource => "no other node is known to have kept its data".into(),
+            Self::SuspectSource(sign) => {
+                format!("the node that it would copy {}: compare their data first", sign.explanation())
+            }
             Self::SourceLacksData => "the nodes in sync lack data that this one may have".into(),
             Self::SoleCopy(sequence) => {
                 format!(
@@ -102,6 +108,9 @@ pub(crate) fn find(
     }
     if !replicas[source].record.holdings.cover(&target.holdings) {
         return Err(Obstacle::SourceLacksWrites);
+    }
+    if let Some(sign) = replicas[source].record.sign() {
+        return Err(Obstacle::SuspectSource(sign));
     }
     if !replicas[source].may_be_source() {
         return Err(Obstacle::NoCheckedSource);
@@ -171,7 +180,7 @@ fn may_share_a_loss(comparison: &Comparison<'_>, pair: [usize; 2], target: Targe
     // A lower id marks only the node that the target was compared with, and that mark can end while the target is absent.
     let finding = &target.out_of_sync.finding;
     let have_lower_ids = finding.reason == Reason::Ids && finding.is_counter_lower == Some(false);
-    let has_sign = have_lower_ids || records.iter().any(|record| record.is_suspect);
+    let has_sign = have_lower_ids || records.iter().any(|record| record.sign().is_some());
 
     has_sign && records.iter().any(|record| record.joined_ms > 0)
 }

@@ -38,6 +38,7 @@ mod grounds;
 mod group;
 mod holdings;
 mod probe;
+mod record;
 mod replica;
 mod role;
 mod row;
@@ -49,9 +50,10 @@ pub use event::{
     Answer, Command, CommandError, Decision, Delivery, Effect, Event, Ledger, LostNode, Observation, Policy,
     StatePage, Stored, Turn,
 };
-pub use finding::{Finding, OutOfSync, Reason, Record};
+pub use finding::{Finding, OutOfSync, Reason};
 pub use fingerprint::{ComparedFields, Fingerprint};
 pub use floor::{Floor, Level};
 pub use group::{Group, NodeReport, Status, api_path, is_denial};
 pub use probe::{Exchange, Probe, ProbeKind, Seen, may_show_loss};
+pub use record::Record;
 pub use role::{Access, Assignment, Role};

@@ -6,8 +6,9 @@ use std::time::Duration;
 use common::node::NodeId;
 
 use crate::event::Observation;
-use crate::finding::{OutOfSync, Record};
+use crate::finding::OutOfSync;
 use crate::probe::Probe;
+use crate::record::Record;
 use crate::role::Assignment;
 
 #[derive(Debug)]
@@ -172,7 +173,7 @@ impl Replica {
 
     /// Whether nothing speaks against its data, so that healing may copy it.
     pub(crate) fn may_be_source(&self) -> bool {
-        self.is_admitted() && !self.is_second_choice() && !self.record.is_suspect && !self.is_newcomer()
+        self.is_admitted() && !self.is_second_choice() && self.record.sign().is_none() && !self.is_newcomer()
     }
 
     pub(crate) fn is_newcomer(&self) -> bool {

@@ -32,7 +32,7 @@ impl Step<'_> {
         }
 
         replica.record.holdings = Holdings::default();
-        replica.record.is_suspect = false;
+        replica.record.clear_sign();
         replica.writes.forget_strikes();
         replica.checks.differences.clear();
         self.cancel_audit();

@@ -17,6 +17,7 @@ use super::outcome::{self, Outcome};
 use super::{Group, Step};
 use crate::event::Decision;
 use crate::probe::may_show_loss;
+use crate::record::Sign;
 use crate::replica::may_have_changed_data;
 
 const NOT_FOUND: u16 = 404;
@@ -237,7 +238,7 @@ impl Step<'_> {
         outcomes: &[Outcome],
     ) {
         if self.group.opinions(node, sequence, status, outcomes).accepting > 0 {
-            self.group.replicas[node].record.is_suspect = true;
+            self.group.replicas[node].record.note_sign(Sign::DeniedAlone);
             self.save_record(node);
         }
     }

@@ -4,8 +4,9 @@ use common::delivery::Evidence;
 
 use super::Step;
 use super::outcome::Outcome;
-use crate::finding::{Finding, Reason, Record};
+use crate::finding::{Finding, Reason};
 use crate::fingerprint::Fingerprint;
+use crate::record::{Record, Sign};
 use crate::replica::OpenCase;
 use crate::stay::Harm;
 use crate::verdict::{self, Case, Ruling, Verdict, Vote};
@@ -77,7 +78,12 @@ impl Step<'_> {
             let loser = &case.votes[index];
             let has_lower_counter = loser.is_reliable && case.votes[reference].counts_less_than(loser);
             let winner = &mut self.group.replicas[heard[reference].node];
-            winner.record.is_suspect |= has_lower_counter || !winner.checks.differences.is_empty();
+            if has_lower_counter {
+                winner.record.note_sign(Sign::LowerId);
+            }
+            if !winner.checks.differences.is_empty() {
+                winner.record.note_sign(Sign::DifferedInAudit);
+            }
             self.save_record(heard[reference].node);
 
             self.take_out_for_answer(*sequence, reason, &heard[index], &heard[reference]);
@@ -164,7 +170,7 @@ impl Step<'_> {
         // The sign against a node that is further on may be from a later write.
         for replica in group.replicas.iter_mut().filter(|replica| replica.writes.newest_answered <= sequence)
         {
-            replica.record.is_suspect = false;
+            replica.record.clear_sign();
         }
 
         group.unaligned_at.take_if(|failed| *failed < sequence);
@@ -196,7 +202,8 @@ fn has_write_at_least_once(finding: &Finding, sequence: u64, record: &Record, re
         Reason::Repeated if finding.is_counter_lower == Some(true) => false,
         Reason::Repeated => {
             // If its counter was off before, a different id may be that of its only copy, and not of a second one.
-            let may_be_off = record.is_suspect || record.first_failed.is_some_and(|first| first < sequence);
+            let may_be_off =
+                record.sign().is_some() || record.first_failed.is_some_and(|first| first < sequence);
             !(may_be_off && Fingerprint(reference.evidence().fingerprint).has_counters())
         }
         _ => false,

@@ -9,8 +9,9 @@ use common::node::NodeId;
 use super::Step;
 use super::outcome::Outcome;
 use crate::event::{LostNode, Observation, Stored};
-use crate::finding::{Finding, OutOfSync, Reason, Record};
+use crate::finding::{Finding, OutOfSync, Reason};
 use crate::holdings::Holdings;
+use crate::record::Record;
 use crate::replica::{OpenCase, Replica, Return};
 use crate::stay::Harm;
 

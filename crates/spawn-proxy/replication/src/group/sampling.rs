@@ -7,6 +7,7 @@ use smallvec::SmallVec;
 use super::{Group, Step};
 use crate::event::{Answer, Effect};
 use crate::probe::{Probe, ProbeKind};
+use crate::record::Sign;
 use crate::replica::Replica;
 
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -28,7 +29,7 @@ impl Step<'_> {
         if self.reuses_id(&answer) {
             // It will respond to the probe of that id whether or not it has the first resource.
             let replica = &mut self.group.replicas[node];
-            replica.record.is_suspect = true;
+            replica.record.note_sign(Sign::ReusedId);
             replica.writes.reused_id = sequence;
         }
 

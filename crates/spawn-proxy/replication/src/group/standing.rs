@@ -4,6 +4,7 @@ use super::Step;
 use super::outcome::{self, Outcome};
 use crate::event::Effect;
 use crate::finding::{Finding, OutOfSync, Reason};
+use crate::record::Sign;
 use crate::replica::{Replica, Return};
 use crate::stay::{Alternatives, Harm, Stay, reason_to_stay};
 use crate::verdict::Vote;
@@ -144,7 +145,7 @@ impl Step<'_> {
             node = %id, reason = finding.message(), because = stay.explanation(),
             "the node differs, and stays in service"
         );
-        record.is_suspect = true;
+        record.note_sign(Sign::StayedDespiteFinding);
     }
 
     fn mark_out_of_sync(&mut self, node: usize, finding: Finding, others: Alternatives) {
