@@ -53,6 +53,8 @@ pub(crate) struct Counts {
     /// Those that had applied every acknowledged write so far, and none twice.
     pub(crate) good_taken_out: u64,
     pub(crate) healed: u64,
+    /// The nodes that healing has left to a person.
+    pub(crate) left_to_person: u64,
     pub(crate) misled: u64,
     /// A checksum of all effects and their times. A change that only rearranges code leaves it as it is.
     pub(crate) effects: u32,
@@ -60,7 +62,7 @@ pub(crate) struct Counts {
 
 impl World {
     pub(crate) fn status(&self, node: usize) -> Option<Status> {
-        self.proxy.group.report(&IDS[node]).map(|report| report.status)
+        self.proxy.group.report(self.log.id(node)).map(|report| report.status)
     }
 
     /// Whether the data lacks an acknowledged row or note from before this write, which nothing has replaced.
@@ -156,7 +158,8 @@ impl World {
         }
     }
 
-    /// Writes have one order, so a history is linearizable if each read shows all that was seen before it began.
+    /// Each read shows all that was acknowledged before it began. In one order, it also shows what earlier reads did, so
+    /// the history is linearizable.
     pub(crate) fn check_read(&mut self, node: usize, due: &BTreeSet<u64>) {
         self.check_server(node);
         self.facts.is_misled |= self.serves_doubled_write(node);
@@ -179,7 +182,11 @@ impl World {
             );
         }
         // A form that only one node takes is lost with that node, unless it has answered.
-        facts.seen.extend(data.applied.iter().filter(|own| !matches!(self.writes[own].0, Write::Form(_))));
+        if self.policy.is_one_order {
+            facts
+                .seen
+                .extend(data.applied.iter().filter(|own| !matches!(self.writes[own].0, Write::Form(_))));
+        }
         facts.last_read_at = Some(node);
         facts.counts.reads += 1;
     }
@@ -193,7 +200,7 @@ impl World {
 
     pub(crate) fn check_access(&mut self, node: usize, access: Access) {
         let role = &self.proxy.links[node].role;
-        let found = self.proxy.group.report(&IDS[node]).and_then(|report| report.out_of_sync);
+        let found = self.proxy.group.report(self.log.id(node)).and_then(|report| report.out_of_sync);
         if let Some(found) =
             found.filter(|own| access != role.access() && u128::from(own.found_ms) == self.now.as_millis())
         {
@@ -263,8 +270,20 @@ impl World {
         data.state()
     }
 
+    pub(crate) fn check_all_serve(&self) {
+        for node in 0..self.machines.len() {
+            let advice = || self.proxy.group.next_step(self.log.id(node), &self.log);
+            assert!(self.serving().any(|own| own == node), "{} needs a person: {}", IDS[node], advice());
+        }
+    }
+
     /// Once faults have ended, every node has a verdict, those in service are equal, and clients are served.
     pub(crate) fn check_recovery(&mut self) {
+        if self.policy.heals {
+            let is_out = |node: &usize| self.status(*node).is_none_or(|status| status == Status::OutOfSync);
+            self.facts.counts.left_to_person = (0..self.machines.len()).filter(is_out).count() as u64;
+        }
+
         // Nodes that return too late in turn each lack a write, and need a person.
         let is_in_sync = |node: usize| self.status(node).is_some_and(|status| status != Status::OutOfSync);
         if self.weather == Weather::NewNodes && !(0..self.machines.len()).any(is_in_sync) {

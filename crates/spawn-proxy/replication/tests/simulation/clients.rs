@@ -89,6 +89,11 @@ impl World {
         let sequence = self.log.newest;
         self.trace(format_args!("write {sequence} is {write:?}"));
         self.writes.insert(sequence, (write, self.now));
+        if !self.policy.is_one_order {
+            self.log.concurrent.insert(sequence, self.proxy.unknown_results.clone());
+            self.proxy.unknown_results.insert(sequence);
+        }
+
         for queue in self.log.queues.iter_mut().filter(|queue| queue.is_subscribed()) {
             queue.writes.insert(sequence, Progress::default());
         }
@@ -140,6 +145,7 @@ impl World {
             world.check_health(node);
             let role = &world.proxy.links[node].role;
             if world.is_usable(node) && role.is_trusted() && world.proxy.floor.may_show(role) {
+                world.proxy.unknown_results.retain(|own| !world.log.queues[node].in_flight.contains(own));
                 world.check_read(node, &due);
             } else {
                 world.proxy.clients.reads.push((level, due));

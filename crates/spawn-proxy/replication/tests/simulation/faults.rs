@@ -20,6 +20,8 @@ pub(crate) enum Weather {
     Returns = 2,
     /// They also return too late, and empty nodes are added or replace all others. The proxy may crash.
     NewNodes = 3,
+    /// Each of three machines may be lost in turn, with a node and perhaps with the leader, and returns.
+    Machines = 4,
     /// Nothing that makes a node differ, or leaves doubt.
     Calm = 5,
     /// Crashes, lost answers, full disks, and requests that nodes handle differently.
@@ -33,6 +35,10 @@ pub(crate) enum Weather {
 impl Weather {
     pub(crate) fn costs_no_node(self) -> bool {
         matches!(self, Self::Calm | Self::Returns)
+    }
+
+    pub(crate) fn has_log_in_redis(self) -> bool {
+        matches!(self, Self::Takeover | Self::Machines)
     }
 }
 
@@ -65,7 +71,7 @@ impl World {
                 machine.refusal = (403, end)
             }
             3 => machine.refusal = (429, end),
-            4 => _ = self.send(Event::Operator(&IDS[node], Command::MakePrimary)),
+            4 => _ = self.send(Event::Operator(self.log.id(node), Command::MakePrimary)),
             5 => machine.refusal = (500, end),
             6 => machine.refusal = (503, end),
             7 => machine.loses_next_answer = true,
@@ -103,6 +109,19 @@ impl World {
             !self.writes.range(last_row.map_or(0, |row| *row.0)..).any(|write| may_fail(&write));
         if self.facts.doubles_nothing || are_aligned && serving.iter().any(is_current) {
             self.after(40_000..40_001, |world| assert!(world.serving().count() > 0, "no node serves"));
+        }
+    }
+
+    /// The only fault of [`Weather::Machines`].
+    pub(crate) fn lose_machine_for_a_while(&mut self) {
+        let node = self.chance.rng().random_range(0..self.machines.len());
+        let millis = self.chance.rng().random_range(1000..20_000);
+        self.trace(format_args!("the machine of {} is lost for {millis} ms", IDS[node]));
+        self.outage(node, millis);
+
+        let has_leader = self.chance.rng().random_bool(0.7);
+        if has_leader {
+            self.proxy.last_log = Some(self.log.clone());
         }
     }
 

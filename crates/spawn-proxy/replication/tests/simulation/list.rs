@@ -6,7 +6,6 @@ use common::delivery::{Arrival, DeliveryState, Progress};
 use rand::RngExt;
 use replication::Ledger;
 
-use crate::delivery::Phase;
 use crate::faults::Weather;
 use crate::log::{IDS, Listing, Queue};
 use crate::world::{Link, Machine, World};
@@ -30,8 +29,30 @@ impl World {
 
         for node in leaving {
             self.unlist(node);
+            if self.chance.rng().random_bool(0.3) {
+                self.after(0..4000, move |world| world.rename(node));
+            }
             self.after(20..12_000, move |world| world.list(node));
         }
+    }
+
+    /// The node gets another address, once its attempts have ended, and keeps all that the log has of it.
+    pub(crate) fn rename(&mut self, node: usize) {
+        let is_cloned = self.log.clone.is_some_and(|(from, to, _)| node == from || node == to);
+        if is_cloned || !self.proxy.links[node].attempts.is_empty() {
+            return self.after(20..200, move |world| world.rename(node));
+        }
+
+        self.log.queues[node].renames += 1;
+        self.trace(format_args!("{} is now {}", IDS[node], self.log.id(node)));
+        self.reconnect(node);
+    }
+
+    /// The proxy forgets what it has observed of the node.
+    fn reconnect(&mut self, node: usize) {
+        self.proxy.floor.forget(&self.proxy.links[node].role);
+        self.proxy.links[node] = Link::default();
+        self.check_health(node);
     }
 
     pub(crate) fn add_empty_node(&mut self) {
@@ -59,16 +80,18 @@ impl World {
     pub(crate) fn finish_drains(&mut self) {
         for node in 0..self.machines.len() {
             let is_cloned = self.log.clone.is_some_and(|(from, to, _)| node == from || node == to);
-            let is_at_work = !matches!(self.proxy.links[node].phase, Phase::Idle);
+            let is_at_work = !self.proxy.links[node].attempts.is_empty();
             let queue = &self.log.queues[node];
             if !matches!(queue.listing, Listing::Leaving { .. }) || is_at_work || is_cloned {
                 continue;
             }
 
             let first_lacking = self.log.first_pending(node);
-            let is_touched = queue.writes.get(&first_lacking).is_some_and(|own| own.evidence.in_doubt);
-            if is_touched {
-                self.log.queues[node].listing = Listing::Leaving { last: first_lacking };
+            let is_touched = |own: &Progress| own.evidence.in_doubt || own.state == DeliveryState::Delivered;
+            let touched = queue.writes.range(first_lacking..).rfind(|(_, own)| is_touched(own));
+            if let Some((&touched, _)) = touched {
+                let last = self.log.last_for(node).min(self.log.newest).max(touched);
+                self.log.queues[node].listing = Listing::Leaving { last };
             } else if first_lacking > self.log.last_for(node).min(self.log.newest) {
                 self.trace(format_args!("the queue of {} ends before write {first_lacking}", IDS[node]));
                 let queue = &mut self.log.queues[node];
@@ -97,8 +120,7 @@ impl World {
             }
         }
 
-        self.proxy.links[node] = Link::default();
-        self.check_health(node);
+        self.reconnect(node);
     }
 
     fn is_retained(&self, sequence: u64) -> bool {

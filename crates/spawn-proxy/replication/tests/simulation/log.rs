@@ -8,11 +8,17 @@ use common::delivery::{Arrival, DeliveryState, Progress};
 use common::node::NodeId;
 use replication::{Ledger, Record, Stored};
 
-pub(crate) static IDS: LazyLock<[NodeId; 6]> =
-    LazyLock::new(|| [1, 2, 3, 4, 5, 6].map(|port| NodeId::new("n", port).unwrap()));
+/// The first addresses of the nodes, which also name them in traces.
+pub(crate) static IDS: LazyLock<[NodeId; 6]> = LazyLock::new(|| addresses(0));
+/// A node takes the next of these when it is renamed.
+static ADDRESSES: LazyLock<[[NodeId; 6]; 4]> = LazyLock::new(|| [0, 10, 20, 30].map(addresses));
+
+fn addresses(offset: u16) -> [NodeId; 6] {
+    [1, 2, 3, 4, 5, 6].map(|port| NodeId::new("n", offset + port).unwrap())
+}
 
 pub(crate) fn index(node: &NodeId) -> usize {
-    IDS.iter().position(|own| own == node).unwrap()
+    usize::from(node.port() % 10 - 1)
 }
 
 #[derive(Debug, Clone, Default)]
@@ -20,6 +26,8 @@ pub(crate) struct Log {
     pub(crate) newest: u64,
     pub(crate) queues: Vec<Queue>,
     pub(crate) rejected: BTreeSet<u64>,
+    /// For each write, the earlier ones whose result its client cannot have known.
+    pub(crate) concurrent: BTreeMap<u64, BTreeSet<u64>>,
     /// As JSON, so that it loses what the real one does.
     pub(crate) probes: String,
     /// The source and the target of a clone, and the first write that the copy lacks.
@@ -31,7 +39,9 @@ pub(crate) struct Queue {
     pub(crate) writes: BTreeMap<u64, Progress>,
     /// No earlier write is pending.
     pub(crate) cursor: Cell<u64>,
-    pub(crate) in_flight: Option<u64>,
+    pub(crate) in_flight: BTreeSet<u64>,
+    /// How often its address has changed.
+    pub(crate) renames: usize,
     pub(crate) record: Record,
     pub(crate) is_inactive: bool,
     pub(crate) listing: Listing,
@@ -58,6 +68,28 @@ impl Queue {
 }
 
 impl Log {
+    pub(crate) fn id(&self, node: usize) -> &'static NodeId {
+        &ADDRESSES[self.queues[node].renames % ADDRESSES.len()][node]
+    }
+
+    /// The unfinished writes of a node, oldest first.
+    pub(crate) fn pending(&self, node: usize) -> impl Iterator<Item = u64> {
+        let writes = self.queues[node].writes.range(self.first_pending(node)..);
+        writes.filter(|(_, own)| own.state == DeliveryState::Pending).map(|(sequence, _)| *sequence)
+    }
+
+    /// The newest write that a node has finished, or that was before its time.
+    pub(crate) fn newest_finished(&self, node: usize) -> u64 {
+        let first_pending = self.first_pending(node);
+        let mut later = self.queues[node].writes.range(first_pending..);
+        let finished = later.rfind(|(_, own)| own.state != DeliveryState::Pending);
+        finished.map_or(first_pending - 1, |(sequence, _)| *sequence)
+    }
+
+    fn named_queues(&self) -> impl Iterator<Item = (&NodeId, &Queue)> {
+        self.queues.iter().enumerate().map(|(node, queue)| (self.id(node), queue))
+    }
+
     pub(crate) fn progress(&mut self, node: usize, sequence: u64) -> &mut Progress {
         self.queues[node].writes.get_mut(&sequence).unwrap()
     }
@@ -88,15 +120,18 @@ impl Log {
 
     /// The progress of a write at the nodes whose queue has ended.
     pub(crate) fn at_absent_nodes(&self, sequence: u64) -> impl Iterator<Item = (&NodeId, &Progress)> {
-        let absent = IDS.iter().zip(&self.queues).filter(|(_, queue)| !queue.is_subscribed());
+        let absent = self.named_queues().filter(|(_, queue)| !queue.is_subscribed());
         absent.filter_map(move |(node, queue)| Some((node, queue.writes.get(&sequence)?)))
     }
 
     /// After a crash, the attempts in flight are in doubt.
     pub(crate) fn reopen(&mut self) {
         for queue in &mut self.queues {
-            if let Some(own) = queue.in_flight.take().and_then(|sequence| queue.writes.get_mut(&sequence)) {
-                (own.evidence.in_doubt, own.first_status, own.attempts) = (true, 0, own.attempts + 1);
+            for sequence in std::mem::take(&mut queue.in_flight) {
+                let Some(own) = queue.writes.get_mut(&sequence) else { continue };
+                own.evidence.in_doubt = true;
+                own.first_status = 0;
+                own.attempts += 1;
             }
         }
     }
@@ -104,12 +139,12 @@ impl Log {
 
 impl Ledger for Log {
     fn outcomes(&self, sequence: u64, each: &mut dyn FnMut(&NodeId, Progress, bool)) {
-        for (node, queue) in IDS.iter().zip(&self.queues).filter(|(_, queue)| queue.is_subscribed()) {
+        for (node, queue) in self.named_queues().filter(|(_, queue)| queue.is_subscribed()) {
             queue
                 .writes
                 .get(&sequence)
                 .into_iter()
-                .for_each(|own| each(node, *own, queue.in_flight == Some(sequence)));
+                .for_each(|own| each(node, *own, queue.in_flight.contains(&sequence)));
         }
     }
 
@@ -135,7 +170,7 @@ impl Ledger for Log {
                 .filter(|(_, own)| is_unjudged(own))
                 .map(|(sequence, _)| *sequence)
                 .collect(),
-            newest: self.cursor(node) - 1,
+            newest: self.newest_finished(index(node)),
             first_missed: queue.first_missed,
             arrival: queue.arrival,
         }

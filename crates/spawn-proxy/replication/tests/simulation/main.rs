@@ -19,7 +19,6 @@ mod service;
 mod world;
 
 use std::panic::catch_unwind;
-use std::time::Duration;
 
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -35,47 +34,75 @@ const BUSY: u64 = 30_000;
 
 fn history(seed: u64, weather: Weather) -> Counts {
     let mut rng = SmallRng::seed_from_u64(seed);
-    let nodes = [2, 3, 3, 3, 4][rng.random_range(0..5)];
-    let policy = Policy {
-        has_primary: rng.random_bool(0.7) || weather == Weather::Takeover,
-        is_one_order: true,
-        first_answers: rng.random_bool(0.8),
-        takes_out: true,
-        fails_writes: true,
-        heals: rng.random::<bool>() || matches!(weather, Weather::OneLoss | Weather::NewNodes),
-        write_timeout: Duration::from_secs(10),
-        grace: Duration::from_secs(2),
-        state_page: rng.random_bool(0.25).then(script::state_page),
-    };
+    let nodes = if weather == Weather::Machines { 3 } else { [2, 3, 3, 3, 4][rng.random_range(0..5)] };
+    let policy = random_policy(&mut rng, weather);
     let mut world = World::new(nodes, policy, weather, Chance::Random(rng), is_traced());
     world.forbids_late = world.policy.has_primary && world.chance.rng().random();
 
+    if weather == Weather::Machines {
+        world.needs_login = world.chance.rng().random();
+        for _ in 0..3 {
+            run_busy_time(&mut world);
+            world.check_all_serve();
+        }
+    } else {
+        run_busy_time(&mut world);
+    }
+
+    world.check_recovery();
+    world.facts.counts
+}
+
+fn random_policy(rng: &mut SmallRng, weather: Weather) -> Policy {
+    let always_heals = matches!(weather, Weather::OneLoss | Weather::NewNodes | Weather::Machines);
+
+    // Nodes take turns only with a primary and in one order.
+    Policy {
+        has_primary: rng.random_bool(0.7) || weather.has_log_in_redis(),
+        is_one_order: rng.random_bool(0.75) || weather.has_log_in_redis(),
+        first_answers: rng.random_bool(0.8),
+        heals: rng.random::<bool>() || always_heals,
+        state_page: rng.random_bool(0.25).then(script::state_page),
+        ..script::primary_mode()
+    }
+}
+
+/// Requests and faults, and then the time to recover from them.
+fn run_busy_time(world: &mut World) {
     // In bursts, so that requests meet each other and the faults.
     for burst in 0..10 {
         let at = world.chance.rng().random_range(0..BUSY);
         (0..8).for_each(|_| world.after(at..at + 200, World::random_request));
-        if weather == Weather::Takeover {
-            (burst == 0).then(|| world.after(at..at + 400, World::lose_machine));
-        } else if world.chance.rng().random_bool(0.7) {
-            world.after(at..at + 400, World::random_fault);
-        }
-        if matches!(weather, Weather::Returns | Weather::NewNodes) && world.chance.rng().random_bool(0.5) {
-            world.after(at.saturating_sub(400)..at + 400, World::random_edit);
-        }
+        plan_faults_of_burst(world, at, burst == 0);
     }
+
     world.after(0..BUSY / 2, |world| world.machines.iter_mut().for_each(|own| own.backup = own.data.clone()));
-    if weather == Weather::OneLoss {
+    if world.weather == Weather::OneLoss {
         world.after(0..BUSY, World::lose_one_nodes_data);
     }
-    if weather == Weather::NewNodes && world.chance.rng().random_bool(0.3) {
+    if world.weather == Weather::NewNodes && world.chance.rng().random_bool(0.3) {
         world.after(0..BUSY, |world| world.start_proxy(world.log.clone()));
     }
     world.run_for(BUSY / 1000 + 10);
+
     world.proxy.records_left = None;
     world.machines.iter_mut().for_each(|own| own.loses_next_answer = false);
     world.run_for(120);
-    world.check_recovery();
-    world.facts.counts
+}
+
+fn plan_faults_of_burst(world: &mut World, at: u64, is_first: bool) {
+    let during = at..at + 400;
+    match world.weather {
+        Weather::Takeover if is_first => world.after(during, World::lose_machine),
+        Weather::Machines if is_first => world.after(during, World::lose_machine_for_a_while),
+        Weather::Takeover | Weather::Machines => {}
+        _ if world.chance.rng().random_bool(0.7) => world.after(during, World::random_fault),
+        _ => {}
+    }
+
+    if matches!(world.weather, Weather::Returns | Weather::NewNodes) && world.chance.rng().random_bool(0.5) {
+        world.after(at.saturating_sub(400)..at + 400, World::random_edit);
+    }
 }
 
 fn history_count() -> u64 {
@@ -105,12 +132,13 @@ fn simulate(weather: Weather) {
 
     let sum = |count: fn(&Counts) -> u64| all.iter().map(count).sum::<u64>();
     println!(
-        "{weather:?}: {} histories, {} reads; {} nodes taken out, {} of them good; {} healed; a damaged node served in {}; effects {:x}",
+        "{weather:?}: {} histories, {} reads; {} nodes taken out, {} of them good; {} healed, {} left to a person; a damaged node served in {}; effects {:x}",
         all.len(),
         sum(|own| own.reads),
         sum(|own| own.taken_out),
         sum(|own| own.good_taken_out),
         sum(|own| own.healed),
+        sum(|own| own.left_to_person),
         sum(|own| own.misled),
         sum(|own| own.effects.into()),
     );
@@ -131,6 +159,11 @@ fn maintenance_upgrades_and_odd_requests_cost_no_node() {
 #[test]
 fn the_loss_of_the_leaders_machine_leaves_a_node_that_serves_and_has_nothing_twice() {
     simulate(Weather::Takeover);
+}
+
+#[test]
+fn with_three_nodes_and_healing_a_machine_that_is_lost_and_returns_needs_no_person() {
+    simulate(Weather::Machines);
 }
 
 #[test]

@@ -159,7 +159,7 @@ impl Cluster {
     }
 
     pub(crate) fn make_primary(&mut self, node: usize) {
-        self.world.send(Event::Operator(&IDS[node], Command::MakePrimary));
+        self.world.send(Event::Operator(self.world.log.id(node), Command::MakePrimary));
         self.world.react();
     }
 
@@ -180,7 +180,7 @@ impl Cluster {
     }
 
     pub(crate) fn declare_in_sync(&mut self, node: usize) {
-        self.world.send(Event::Operator(&IDS[node], Command::DeclareInSync));
+        self.world.send(Event::Operator(self.world.log.id(node), Command::DeclareInSync));
         self.world.react();
     }
 
@@ -243,11 +243,11 @@ impl Cluster {
     }
 
     pub(crate) fn finding(&self, node: usize) -> replication::Finding {
-        self.world.proxy.group.report(&IDS[node]).unwrap().out_of_sync.unwrap().finding
+        self.world.proxy.group.report(self.world.log.id(node)).unwrap().out_of_sync.unwrap().finding
     }
 
     pub(crate) fn advice(&self, node: usize) -> String {
-        self.world.proxy.group.next_step(&IDS[node], &self.world.log)
+        self.world.proxy.group.next_step(self.world.log.id(node), &self.world.log)
     }
 
     pub(crate) fn is_cloning(&self, from: usize, to: usize) -> bool {
@@ -267,7 +267,7 @@ impl Cluster {
     }
 
     pub(crate) fn is_at_work(&self, node: usize, write: u64) -> bool {
-        self.world.log.queues[node].in_flight == Some(write)
+        self.world.log.queues[node].in_flight.contains(&write)
     }
 
     pub(crate) fn has_stored_probe(&self, write: u64) -> bool {
@@ -275,9 +275,9 @@ impl Cluster {
     }
 
     fn last_status(&self, node: usize, write: u64) -> u16 {
-        match &self.world.proxy.links[node].phase {
+        match self.world.proxy.links[node].attempts.get(&write) {
             // A final response is not in the log while it waits for the primary's.
-            Phase::Withheld(response) if self.is_at_work(node, write) => response.status,
+            Some(Phase::Withheld(response)) => response.status,
             _ => self.progress(node, write).status,
         }
     }

@@ -1,13 +1,15 @@
 //! The clock, the machines, and the driver of the state machine.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use common::node::NodeId;
-use replication::{Decision, Effect, Event, Floor, Group, Ledger, Observation, Policy, Probe, Role, Seen};
+use replication::{
+    Decision, Effect, Event, Floor, Group, Ledger, Observation, Policy, Probe, ProbeKind, Role, Seen,
+};
 
 use crate::chance::Chance;
 use crate::checks::Facts;
@@ -28,6 +30,8 @@ pub(crate) struct World {
     /// A 403 comes from the service, after it has used up an id. Otherwise it comes from a deploy. Nothing could tell
     /// the two apart if both met at one write.
     pub(crate) forbids_late: bool,
+    /// Reads need a login, so the probes that the log has kept are of no use.
+    pub(crate) needs_login: bool,
     pub(crate) machines: Vec<Machine>,
     /// By sequence, with when it was received.
     pub(crate) writes: BTreeMap<u64, (Write, Duration)>,
@@ -64,6 +68,8 @@ pub(crate) struct Proxy {
     pub(crate) clients: Clients,
     /// The node whose turn it is, where nodes take turns at writes that must not be applied twice.
     pub(crate) baton: Option<usize>,
+    /// The writes of whose result no client can know yet.
+    pub(crate) unknown_results: BTreeSet<u64>,
     observed: Option<Vec<(NodeId, Observation)>>,
     wake_at: Duration,
     /// It crashes after so many more records, and leaves this log behind.
@@ -76,9 +82,10 @@ pub(crate) struct Proxy {
 pub(crate) struct Link {
     pub(crate) role: Arc<Role>,
     pub(crate) is_unhealthy: bool,
-    pub(crate) phase: Phase,
-    /// It was told to wait, and no [`Effect::Resume`] has come since.
-    pub(crate) is_held: bool,
+    /// By the sequence of their writes.
+    pub(crate) attempts: BTreeMap<u64, Phase>,
+    /// The writes that were told to wait, until the next [`Effect::Resume`].
+    pub(crate) held: BTreeSet<u64>,
 }
 
 impl World {
@@ -97,6 +104,7 @@ impl World {
             weather,
             policy,
             forbids_late: false,
+            needs_login: false,
             machines: vec![Machine::default(); nodes],
             writes: BTreeMap::new(),
             log: Log::default(),
@@ -174,7 +182,7 @@ impl World {
     pub(crate) fn start_proxy(&mut self, log: Log) {
         self.trace(format_args!("the proxy starts"));
         self.log = log;
-        self.facts.unanswered.extend(self.log.queues.iter().filter_map(|queue| queue.in_flight));
+        self.facts.unanswered.extend(self.log.queues.iter().flat_map(|queue| &queue.in_flight));
         let stored = self.log.stored(&IDS[0]).probes.last().map_or(0, |probe| probe.sequence);
         self.facts.unsampled.extend(self.facts.acknowledged.range(stored + 1..).map(|own| *own.0));
         self.log.reopen();
@@ -221,6 +229,10 @@ impl World {
         let observe = |node: usize| {
             let (link, applied_before) = (&self.proxy.links[node], self.log.first_pending(node));
             link.role.applied_before.store(applied_before, SeqCst);
+            self.proxy
+                .floor
+                .advance(&link.role, |sequence| self.log.pending(node).all(|own| own != sequence));
+
             let observation = Observation {
                 is_up: !link.is_unhealthy,
                 in_maintenance: self.machines[node].in_maintenance,
@@ -232,7 +244,7 @@ impl World {
                 is_behind: self.is_late(applied_before),
                 ..Observation::default()
             };
-            (IDS[node].clone(), observation)
+            (self.log.id(node).clone(), observation)
         };
         let observed: Vec<_> =
             (0..self.machines.len()).filter(|node| self.log.is_active(*node)).map(observe).collect();
@@ -265,7 +277,10 @@ impl World {
                 }
                 Effect::Sample(probes) => self.record().probes = serde_json::to_string(&probes).unwrap(),
                 Effect::RaiseFloor(sequence) => self.proxy.floor.raise(sequence),
-                Effect::AddToFloor { .. } => unreachable!("all writes are in one order"),
+                Effect::AddToFloor { sequence, lacking } => {
+                    let roles = lacking.iter().map(|node| &self.proxy.links[index(node)].role);
+                    self.proxy.floor.add(sequence, roles);
+                }
                 Effect::Publish(node, assignment) => {
                     self.check_access(index(&node), assignment.access);
                     self.proxy.links[index(&node)].role.set(assignment);
@@ -276,7 +291,7 @@ impl World {
                 Effect::Heal { from, to } => {
                     self.in_proxy_after(0..1, move |world| world.begin_clone(index(&from), index(&to)))
                 }
-                Effect::Resume => self.proxy.links.iter_mut().for_each(|link| link.is_held = false),
+                Effect::Resume => self.proxy.links.iter_mut().for_each(|link| link.held.clear()),
                 Effect::WakeAt(time) => self.proxy.wake_at = time,
                 Effect::Reply(reply) => decision = Some(reply),
                 Effect::Conflict | Effect::Doubt => {}
@@ -324,15 +339,19 @@ impl World {
     }
 
     fn probe(&mut self, node: NodeId, round: u64, probes: &[Probe]) {
-        let (is_down, machine) = (self.is_down(index(&node)), &mut self.machines[index(&node)]);
-        let in_flight = self.log.queues[index(&node)].in_flight;
+        let is_down = self.is_down(index(&node));
+        let machine = &mut self.machines[index(&node)];
+        let mut in_flight = self.log.queues[index(&node)].in_flight.iter();
         self.facts.has_probed_mid_write |=
-            machine.data.is_damaged && in_flight.is_some_and(|own| machine.data.rows.contains(&own));
+            machine.data.is_damaged && in_flight.any(|own| machine.data.rows.contains(own));
         machine.probed_at = [machine.probed_at[1], self.now];
         let ask = |probe: &Probe| {
             assert_ne!(probe.target, ACTION, "the proxy generated a request with an effect");
             let (status, body) = match machine.data.get(&probe.target, self.now) {
                 _ if is_down => return None,
+                _ if self.needs_login && probe.kind == ProbeKind::Made && probe.headers.is_empty() => {
+                    (401, String::new())
+                }
                 _ if machine.has_logged_out && probe.target.starts_with("/private") => (401, String::new()),
                 found => found.map_or((404, String::new()), |body| (200, body)),
             };
@@ -351,7 +370,8 @@ impl World {
             return;
         }
 
-        self.log.queues[to] = Queue { is_inactive: true, ..Queue::default() };
+        let renames = self.log.queues[to].renames;
+        self.log.queues[to] = Queue { is_inactive: true, renames, ..Queue::default() };
         self.facts.healing = Some((
             self.proxy.starts,
             self.machines[from].probed_at[0].max(self.now - Duration::from_secs(3)),
@@ -370,10 +390,10 @@ impl World {
     fn continue_clone(&mut self) {
         self.in_proxy_after(100..900, |world| {
             let Some((from, to, since)) = world.log.clone else { return };
-            let may_copy = world.proxy.group.may_copy(&IDS[from], &IDS[to]);
+            let may_copy = world.proxy.group.may_copy(world.log.id(from), world.log.id(to));
             if may_copy.is_none()
                 || world.log.first_pending(from) < since
-                || !matches!(world.proxy.links[to].phase, Phase::Idle)
+                || !world.proxy.links[to].attempts.is_empty()
             {
                 return world.continue_clone();
             }
