@@ -214,6 +214,7 @@ fn writes(values: &Values, problems: &mut Problems) -> Option<WritesConfig> {
             backoff: Backoff::new(FIRST_PAUSE, values.opt_duration(key!("updates.retry-max"))?),
         },
         unanimous_answer: values.opt_choice(key!("updates.unanimous-5xx"))? == "answer",
+        rejecting_statuses: rejecting_statuses(values, problems),
         when_full: match values.opt_choice(key!("updates.when-full"))?.as_ref() {
             "refuse" => WhenFull::Refuse,
             _ => WhenFull::Park,
@@ -222,6 +223,20 @@ fn writes(values: &Values, problems: &mut Problems) -> Option<WritesConfig> {
             .opt_text(key!("updates.status-url"))
             .map(|url| url.trim_end_matches('/').to_owned()),
     })
+}
+
+fn rejecting_statuses(values: &Values, problems: &mut Problems) -> Vec<u16> {
+    let mut statuses = Vec::new();
+    for text in values.texts(key!("updates.reject-on")) {
+        match text.trim().parse() {
+            Ok(status) if replication::is_denial(status) => statuses.push(status),
+            _ => {
+                let what = format!("has '{text}', but may have only 401, 403, 404 and 405");
+                problems.report(values, key!("updates.reject-on"), what);
+            }
+        }
+    }
+    statuses
 }
 
 fn log_location(values: &Values, problems: &mut Problems) -> Option<LogLocation> {

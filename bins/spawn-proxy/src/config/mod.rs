@@ -239,6 +239,8 @@ pub struct WritesConfig {
     pub delivery: DeliveryPolicy,
     /// Whether a write that every node refuses gets the refusal as its answer instead of being retried.
     pub unanimous_answer: bool,
+    /// The denials with which the primary rejects a write.
+    pub rejecting_statuses: Vec<u16>,
     /// What happens when the log is full.
     pub when_full: WhenFull,
     /// The base of `Location` in 202 answers, without a trailing slash; `None` for the API's own address.

@@ -62,8 +62,8 @@ impl Attempt {
     async fn report(&self, receiver: &mut Receiver, streamed: Option<WriteResponse>) {
         let (driver, has_primary) = (self.shared().driver(), self.config.mode == Mode::Primary);
         let (broken, status) = (receiver.ending == Ending::BrokeOff, receiver.status.as_u16());
-        let leads = has_primary
-            && (broken && self.node_state.role.is_primary() || self.leads_in_the_end(status).await);
+        let leads =
+            has_primary && (broken && self.node_state.role.is_primary() || self.leads_in_the_end().await);
         // A former primary may have answered the client and then left the list. Its ids remain the public ones.
         let sets_public_ids = leads && !self.shared().log.is_answered_by_absent_node(self.write.sequence);
         if has_primary && !sets_public_ids && status < 400 {
@@ -135,19 +135,13 @@ impl Attempt {
     }
 
     /// Whether this is the answer that the client gets. A primary that was replaced while it worked waits for the
-    /// answer of its successor, unless the client already has the beginning of its own. So does a node that was asked
-    /// about a write which the primary has denied.
-    async fn leads_in_the_end(&self, status: u16) -> bool {
-        let driver = self.shared().driver();
-        let mut withheld = Some(Event::Withheld { delivery: self.delivery(), status });
+    /// answer of its successor, unless the client already has the beginning of its own.
+    async fn leads_in_the_end(&self) -> bool {
         loop {
-            let mut resumed = driver.resumed.subscribe();
+            let mut resumed = self.shared().driver().resumed.subscribe();
             match self.turn() {
                 Turn::Waits if self.is_streamed() != Some(true) => {
                     self.pass_baton();
-                    if let Some(event) = withheld.take() {
-                        driver.send_from(&self.node_state, event, drop);
-                    }
                     drop(resumed.changed().await);
                 }
                 turn => return turn != Turn::Follows,

@@ -280,6 +280,7 @@ fn policy(config: &ReloadableConfig) -> Policy {
         first_answers: matches!(config.writes.ack, Ack::First | Ack::Queued),
         takes_out: config.takes_out,
         fails_writes: config.writes.unanimous_answer,
+        rejecting_statuses: config.writes.rejecting_statuses.clone(),
         heals: config.clone.heals,
         write_timeout: config.writes.timeout,
         grace: config.timeout / 2,

@@ -82,6 +82,14 @@ pub(super) static SETTINGS: &[Setting] = &[
     .group(WRITES)
     .default("answer"),
     Setting::new(
+        "updates.reject-on",
+        Kind::Texts,
+        "Which of 401, 403, 404 and 405 from the primary mean that the service has not begun the write, so that \
+         no other node gets it",
+    )
+    .group(WRITES)
+    .default("404 405"),
+    Setting::new(
         "updates.when-full",
         Kind::Choice(&["park", "refuse"]),
         "What to do when the log is full: park the node that is behind if others keep up, or refuse new \

@@ -24,6 +24,8 @@ pub struct Policy {
     pub takes_out: bool,
     /// A write that every node refuses fails, and is not retried.
     pub fails_writes: bool,
+    /// The [denials](crate::is_denial) with which the primary rejects a write.
+    pub rejecting_statuses: Vec<u16>,
     /// Nodes that are out of sync are overwritten.
     pub heals: bool,
     /// The longest wait for another node's answer to a write.
@@ -131,13 +133,6 @@ pub enum Event<'a> {
     Paused(bool),
     /// A node gave a final answer. Leads to [`Decision::Deliver`].
     Answered(Delivery<'a>, Answer<'a>),
-    /// A node gave a final answer while its [`Turn`] is to wait. [`Event::Answered`] follows when that ends.
-    Withheld {
-        /// The write and the node.
-        delivery: Delivery<'a>,
-        /// The status of the answer.
-        status: u16,
-    },
     /// A node refused a write. Leads to [`Decision::Wait`] or [`Decision::Final`]; without a
     /// decision, the attempt has failed.
     Refused {

@@ -52,8 +52,6 @@ pub(crate) enum Sign {
     DifferedInAudit,
     /// It gave a new resource the id of an earlier one.
     ReusedId,
-    /// Its denial stood against a node that accepted the write.
-    DeniedAlone,
     /// Another version has stored it.
     #[serde(other)]
     Unknown,
@@ -67,7 +65,6 @@ impl Sign {
             Self::LowerId => "gave a new row a lower id than another node did",
             Self::DifferedInAudit => "differed in an audit",
             Self::ReusedId => "gave out an id twice",
-            Self::DeniedAlone => "denied a write that another node accepted",
             Self::Unknown => "showed a sign of lost data",
         }
     }

@@ -31,8 +31,8 @@ pub(crate) struct Writes {
     pub(crate) doubts: BTreeSet<u64>,
     /// Pending writes that it has failed.
     pub(crate) failures: BTreeMap<u64, Failure>,
-    /// Pending writes whose answers wait for that of another node, each with its status.
-    pub(crate) withheld: BTreeMap<u64, u16>,
+    /// Pending writes that it gets again in spite of a denial, each with the beginning of that grace.
+    pub(crate) denied_since: BTreeMap<u64, Duration>,
     /// Writes whose answers wait for a verdict.
     pub(crate) open: BTreeMap<u64, OpenCase>,
     /// For each path, the answers in a row in which it alone had a different body.
@@ -61,15 +61,11 @@ pub(crate) struct Failure {
     pub(crate) status: Option<u16>,
     /// The number of attempts without a response.
     pub(crate) unanswered: u32,
-    /// Since when the write is sent again in spite of a denial.
-    pub(crate) retried_since: Option<Duration>,
-    /// The other nodes have outvoted its denial.
-    pub(crate) is_outvoted: bool,
 }
 
 impl Failure {
     pub(crate) fn new(now: Duration) -> Self {
-        Self { since: now, status: None, unanswered: 0, retried_since: None, is_outvoted: false }
+        Self { since: now, status: None, unanswered: 0 }
     }
 
     pub(crate) fn may_have_changed_data(&self) -> bool {

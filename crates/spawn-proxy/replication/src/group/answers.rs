@@ -66,7 +66,7 @@ impl Step<'_> {
         let writes = &mut self.group.replicas[node].writes;
         writes.doubts.remove(&sequence);
         writes.failures.remove(&sequence);
-        writes.withheld.remove(&sequence);
+        writes.denied_since.remove(&sequence);
         writes.newest_answered = writes.newest_answered.max(sequence);
         writes.is_failing = false;
     }

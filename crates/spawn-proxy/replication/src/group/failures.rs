@@ -7,7 +7,7 @@
 use common::delivery::{DeliveryState, Evidence};
 
 use super::Step;
-use super::denials::{is_about_rights, is_denial};
+use super::denials::is_denial;
 use super::outcome::{self, Outcome};
 use crate::event::{Decision, Effect};
 use crate::finding::{Finding, Reason};
@@ -19,6 +19,8 @@ const MAX_UNANSWERED: u32 = 2;
 /// The same for a write that another node has accepted, where giving up costs the node.
 const MAX_UNANSWERED_ALONE: u32 = 10;
 const PRECONDITION_FAILED: u16 = 412;
+/// What the client of a write gets that no node has responded to.
+const GIVEN_UP: u16 = 504;
 
 impl Step<'_> {
     /// Returns `None` if the attempt has failed.
@@ -28,6 +30,8 @@ impl Step<'_> {
         if is_denial(status) {
             return self.denied(sequence, status, &refused, &outcomes);
         }
+        // A later denial is another deploy, with a grace of its own.
+        self.group.replicas[node].writes.denied_since.remove(&sequence);
 
         let decision = match self.settled_status(sequence, &outcomes) {
             Some(settled) => self.refused_after(settled, node, status),
@@ -39,6 +43,13 @@ impl Step<'_> {
             self.doubt(node, sequence);
         }
         decision
+    }
+
+    /// The status that the nodes which have yet to finish a write must match, once there is one.
+    pub(super) fn settled_status(&self, sequence: u64, outcomes: &[Outcome]) -> Option<u16> {
+        let of_absent_node = || self.absent_response(sequence).map(|(_, response)| response.status);
+        let status = |reference: &Outcome| reference.status().unwrap_or(GIVEN_UP);
+        outcome::reference(outcomes).map(status).or_else(of_absent_node)
     }
 
     /// A node refuses a write that another one has finished.
@@ -97,19 +108,13 @@ impl Step<'_> {
     }
 
     /// `status` is `None` for an attempt without a response.
-    pub(super) fn note_failure(&mut self, node: usize, sequence: u64, status: Option<u16>) -> &mut Failure {
-        if !status.is_some_and(is_denial) {
-            self.unalign_counters(sequence);
-        }
+    fn note_failure(&mut self, node: usize, sequence: u64, status: Option<u16>) -> &mut Failure {
+        self.unalign_counters(sequence);
 
         let failures = &mut self.group.replicas[node].writes.failures;
         self.resumes |= failures.get(&sequence).is_none_or(|known| known.status != status);
 
         let failure = failures.entry(sequence).or_insert(Failure::new(self.now));
-        // An earlier failure of another kind, perhaps long ago, must not use up the grace for a denial.
-        if !status.is_some_and(is_denial) {
-            failure.retried_since = None;
-        }
         failure.status = status;
         failure
     }
@@ -160,23 +165,17 @@ impl Step<'_> {
         let is_open = self.settled_status(sequence, &outcomes).is_none();
         let may_fail = is_open && self.may_fail_write(&outcomes, client_waits);
         if self.group.policy.has_primary || is_denial(status) {
-            let ends_write = if is_denial(status) {
-                self.denial_rejects(node, sequence, status, &outcomes)
-            } else {
-                status == PRECONDITION_FAILED
-                    || may_fail && !self.may_any_have_applied(sequence, &outcomes, node)
-            };
+            let asks_for_rejection = if is_denial(status) { self.is_rejecting(status) } else { may_fail };
+            let may_be_applied =
+                failed.evidence().in_doubt || self.may_another_have_applied(sequence, &outcomes, node);
+            let ends_write = status == PRECONDITION_FAILED || asks_for_rejection && !may_be_applied;
             let decides = is_open && self.group.leader(self.now, sequence, &outcomes) == Some(node);
-            let rejects = ends_write && decides;
-            if rejects && is_denial(status) {
-                self.suspect_overruling_denier(node, sequence, status, &outcomes);
-            }
 
-            // Each denial may use up an id, so it matters if this node gets the write again, or another one never does.
-            if is_denial(status) && (!rejects || self.has_unasked_node(sequence, &outcomes)) {
+            // Each denial may use up an id, which the other nodes never do if the write is rejected.
+            if is_denial(status) {
                 self.note_uneven_denial(sequence);
             }
-            return rejects.then_some(Decision::Reject);
+            return (ends_write && decides).then_some(Decision::Reject);
         }
 
         if may_fail && outcomes.iter().all(|outcome| self.allows_rejection(sequence, outcome, client_waits)) {
@@ -184,12 +183,6 @@ impl Step<'_> {
         }
         self.note_failure(node, sequence, Some(status));
         None
-    }
-
-    /// Whether a node in sync has made no attempt at a write that none has finished.
-    fn has_unasked_node(&self, sequence: u64, outcomes: &[Outcome]) -> bool {
-        self.in_sync(outcomes)
-            .any(|outcome| !outcome.in_flight && self.group.failure(outcome.node, sequence).is_none())
     }
 
     /// A request that crashes its handler would otherwise be sent for ever, and hold up all later writes.
@@ -207,29 +200,24 @@ impl Step<'_> {
         self.group.policy.fails_writes && (client_waits || !is_told_to_wait)
     }
 
-    /// Whether a node in sync may have applied a write that the node `refuser` has just refused. A read may then have
+    /// Whether a node in sync, other than `refuser`, may have applied the write or be at work on it. A read may then have
     /// shown the write, for example at a former primary.
-    pub(super) fn may_any_have_applied(&self, sequence: u64, outcomes: &[Outcome], refuser: usize) -> bool {
-        let may_have_begun = |node: usize| {
-            self.group.failure(node, sequence).and_then(|failure| failure.status).is_some_and(is_about_rights)
-        };
+    pub(super) fn may_another_have_applied(
+        &self,
+        sequence: u64,
+        outcomes: &[Outcome],
+        refuser: usize,
+    ) -> bool {
         let may_have_it = |outcome: &Outcome| {
-            outcome.evidence().in_doubt || outcome.is_accepted() || may_have_begun(outcome.node)
+            let failure = self.group.failure(outcome.node, sequence);
+            let is_at_work = outcome.in_flight && failure.is_none_or(Failure::may_have_changed_data);
+            is_at_work || outcome.evidence().in_doubt || outcome.is_accepted()
+        };
+        let is_other_in_sync = |outcome: &&Outcome| {
+            outcome.node != refuser && !self.group.replicas[outcome.node].is_out_of_sync()
         };
 
-        self.is_other_at_work(sequence, outcomes, refuser) || self.in_sync(outcomes).any(may_have_it)
-    }
-
-    /// Whether a node in sync, other than `refuser`, may be applying the write right now.
-    pub(super) fn is_other_at_work(&self, sequence: u64, outcomes: &[Outcome], refuser: usize) -> bool {
-        self.in_sync(outcomes).any(|outcome| {
-            let failure = self.group.failure(outcome.node, sequence);
-            outcome.in_flight && outcome.node != refuser && failure.is_none_or(Failure::may_have_changed_data)
-        })
-    }
-
-    fn in_sync<'a>(&'a self, outcomes: &'a [Outcome]) -> impl Iterator<Item = &'a Outcome> {
-        outcomes.iter().filter(|outcome| !self.group.replicas[outcome.node].is_out_of_sync())
+        outcomes.iter().filter(is_other_in_sync).any(may_have_it)
     }
 
     /// In broadcast mode: whether the node has refused its first attempt, or is not waited for.
@@ -303,6 +291,6 @@ impl Step<'_> {
         let replica = &mut self.group.replicas[node];
         failures.retain(|sequence, _| *sequence >= replica.observed.applied_before);
         replica.writes.failures = failures;
-        replica.writes.withheld.retain(|sequence, _| *sequence >= replica.observed.applied_before);
+        replica.writes.denied_since.retain(|sequence, _| *sequence >= replica.observed.applied_before);
     }
 }

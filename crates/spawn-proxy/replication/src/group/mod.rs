@@ -162,9 +162,6 @@ impl Step<'_> {
             Event::Answered(Delivery { node, sequence }, answer) => {
                 return Some(self.answered(find(node)?, sequence, answer));
             }
-            Event::Withheld { delivery: Delivery { node, sequence }, status } => {
-                self.withheld(find(node)?, sequence, status);
-            }
             Event::Refused { delivery: Delivery { node, sequence }, status } => {
                 return self.refused(find(node)?, sequence, status);
             }

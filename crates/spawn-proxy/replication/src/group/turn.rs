@@ -11,8 +11,6 @@ use crate::replica::{Failure, Replica};
 /// How fit a node is to get a write before the others. Earlier fields count more.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct LeaderRank {
-    /// The other nodes are asked about a denial, but their responses do not replace it.
-    has_standing_denial: bool,
     /// Each node gets one try before any failure stands.
     is_untried: bool,
     serves: bool,
@@ -27,24 +25,7 @@ impl Group {
     /// Whether a write that is due by its order may be sent now.
     pub fn may_send(&self, now: Duration, delivery: Delivery<'_>, ledger: &dyn Ledger) -> bool {
         let is_held = self.find(delivery.node).is_some_and(|node| self.audits.holds(node, delivery.sequence));
-        if self.is_paused || is_held {
-            return false;
-        }
-        self.turn(now, delivery, ledger) != Turn::Waits || self.is_asked_about_denial(now, delivery, ledger)
-    }
-
-    fn is_asked_about_denial(
-        &self,
-        now: Duration,
-        Delivery { node, sequence }: Delivery<'_>,
-        ledger: &dyn Ledger,
-    ) -> bool {
-        // Most calls end here, without a look at the log.
-        if !self.nodes().any(|primary| self.has_standing_denial(primary, sequence)) {
-            return false;
-        }
-        let next = self.next_to_ask(now, sequence, &self.outcomes(sequence, ledger));
-        next.is_some_and(|next| self.replicas[next].id == *node)
+        !self.is_paused && !is_held && self.turn(now, delivery, ledger) != Turn::Waits
     }
 
     /// The node's turn at a write. It may change while an attempt is in flight.
@@ -99,7 +80,6 @@ impl Group {
         let rank = |outcome: &&Outcome| {
             let replica = &self.replicas[outcome.node];
             LeaderRank {
-                has_standing_denial: self.has_standing_denial(outcome.node, sequence),
                 is_untried: self.is_untried(now, sequence, outcome),
                 serves: self.serves(outcome.node),
                 may_have_changed_data: self

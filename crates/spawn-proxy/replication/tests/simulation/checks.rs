@@ -20,7 +20,7 @@ pub(crate) struct Facts {
     pub(crate) acknowledged: BTreeMap<u64, Option<usize>>,
     /// Those whose client was told that they are stored, even by a node that had lost data.
     pub(crate) promised: BTreeSet<u64>,
-    /// Those that a node has ended with 500, given up or denied for good, and those whose only copy was destroyed.
+    /// Those that a node has ended with 401, 403 or 500, or given up, and those whose only copy was destroyed.
     pub(crate) failed: BTreeSet<u64>,
     /// Those whose answer was lost at some node.
     pub(crate) unanswered: BTreeSet<u64>,
@@ -147,15 +147,6 @@ impl World {
         let mut others = (0..self.machines.len()).filter(|other| *other != node);
         let is_last = others.all(|other| self.proxy.links[other].role.is_out_of_sync());
         is_last && self.machines[node].data.applied_twice.is_some()
-    }
-
-    /// No node overrules a primary that denies the client's rights for the whole grace. So that write fails, even if a
-    /// read has seen it at the node that was asked about it.
-    pub(crate) fn note_rejection(&mut self, sequence: u64, status: u16) {
-        let (_, received) = self.writes[&sequence];
-        if matches!(status, 401 | 403) && self.now >= received + self.policy.grace {
-            self.facts.failed.insert(sequence);
-        }
     }
 
     /// Each read shows all that was acknowledged before it began. In one order, it also shows what earlier reads did, so

@@ -18,8 +18,6 @@ pub(crate) enum Phase {
     BackingOff,
     Refused(Response),
     Answered(Response),
-    /// The state machine knows that the answer waits.
-    Withheld(Response),
 }
 
 impl World {
@@ -70,25 +68,15 @@ impl World {
                 Some(_) => Some(Phase::Answered(response)),
                 None => self.fail(node, sequence, &response),
             },
-            Phase::Answered(response) if self.must_wait(delivery) => {
-                self.send(Event::Withheld { delivery, status: response.status });
-                Some(Phase::Withheld(response))
-            }
-            Phase::Answered(response) | Phase::Withheld(response) => {
-                match self.proxy.group.turn(self.now, delivery, &self.log) {
-                    Turn::Waits if self.policy.has_primary => {
-                        self.hold(node, sequence, Phase::Withheld(response))
-                    }
-                    turn => self.finish(node, sequence, &response, turn == Turn::Leads),
+            Phase::Answered(response) => match self.proxy.group.turn(self.now, delivery, &self.log) {
+                Turn::Waits if self.policy.has_primary => {
+                    self.hold(node, sequence, Phase::Answered(response))
                 }
-            }
+                turn => self.finish(node, sequence, &response, turn == Turn::Leads),
+            },
             Phase::InFlight | Phase::BackingOff => unreachable!("the attempt has a response"),
         };
         self.set_phase(node, sequence, phase);
-    }
-
-    fn must_wait(&self, delivery: Delivery<'_>) -> bool {
-        self.policy.has_primary && self.proxy.group.turn(self.now, delivery, &self.log) == Turn::Waits
     }
 
     /// Returns whether anything has changed.
@@ -235,7 +223,6 @@ impl World {
         }
         self.log.rejected.insert(sequence);
 
-        self.note_rejection(sequence, response.status);
         self.proxy.clients.report(node, sequence, Stage::Rejected, response, false);
         self.send(Event::Rejected(sequence));
     }
@@ -272,7 +259,7 @@ impl World {
             age: self.now - self.writes[&sequence].1,
             is_for_client: leads || !self.policy.has_primary,
         };
-        self.facts.failed.extend((status == 500).then_some(sequence));
+        self.facts.failed.extend(matches!(status, 401 | 403 | 500).then_some(sequence));
         let decision = self.send(Event::Answered(self.delivery(node, sequence), answer));
 
         self.record().queues[node].in_flight.remove(&sequence);

@@ -45,7 +45,9 @@ impl World {
 
         self.log.queues[node].renames += 1;
         self.trace(format_args!("{} is now {}", IDS[node], self.log.id(node)));
-        self.reconnect(node);
+        if self.log.queues[node].is_subscribed() {
+            self.reconnect(node);
+        }
     }
 
     /// The proxy forgets what it has observed of the node.

@@ -33,6 +33,7 @@ pub(crate) fn primary_mode() -> Policy {
         first_answers: true,
         takes_out: true,
         fails_writes: true,
+        rejecting_statuses: vec![404, 405],
         heals: false,
         write_timeout: Duration::from_secs(10),
         grace: GRACE,
@@ -277,7 +278,7 @@ impl Cluster {
     fn last_status(&self, node: usize, write: u64) -> u16 {
         match self.world.proxy.links[node].attempts.get(&write) {
             // A final response is not in the log while it waits for the primary's.
-            Some(Phase::Withheld(response)) => response.status,
+            Some(Phase::Answered(response)) => response.status,
             _ => self.progress(node, write).status,
         }
     }

@@ -113,10 +113,7 @@ impl Step<'_> {
             audit.participants().any(|other| replicas[other].is_admitted() && audit.is_answered_by(other));
 
         if is_waiting && has_reference && audit.is_answered_by(node) {
-            // A write whose response is withheld has no probe yet, and the node may have lost it meanwhile.
-            let is_sample_complete = replicas[node].writes.withheld.is_empty();
-            let is_checked =
-                is_sample_complete && Comparison { replicas, rows: &audit.rows }.has_kept_data(node);
+            let is_checked = Comparison { replicas, rows: &audit.rows }.has_kept_data(node);
             self.admit(node, is_checked);
         }
     }

@@ -1,9 +1,16 @@
 //! A node denies writes for a moment while it is deployed, and a service may deny one after it has used up an id. Neither
-//! must cost a write or a node.
+//! must cost a write, and no other write may wait for a denial.
+
+use std::time::Duration;
+
+use replication::Policy;
 
 use crate::faults::Weather;
 use crate::script::{A, B, C, Cluster, GRACE, primary_mode, with_healing};
 use crate::service::Write;
+
+/// How long a node takes over an ordinary write.
+const ATTEMPT: Duration = Duration::from_millis(32);
 
 /// A deploy that lasts until the node has denied the write once.
 #[track_caller]
@@ -136,14 +143,35 @@ fn a_denial_is_not_final_if_maintenance_began_while_the_write_was_in_flight() {
     assert_eq!(cluster.serving(), [A, B]);
 }
 
+fn rejecting(statuses: &[u16]) -> Policy {
+    Policy { rejecting_statuses: statuses.to_vec(), ..primary_mode() }
+}
+
 #[test]
 fn a_denial_that_uses_up_an_id_does_so_once_on_every_node() {
-    for denied in [Write::Forbidden, Write::Orphan] {
-        let mut cluster = Cluster::new(3, primary_mode(), Weather::Calm);
+    for (denied, policy) in [(Write::Forbidden, primary_mode()), (Write::Orphan, rejecting(&[]))] {
+        let mut cluster = Cluster::new(3, policy, Weather::Calm);
         let rows = [denied, Write::Create].map(|write| cluster.write(write));
 
         cluster.settle();
         assert!([A, B, C].iter().all(|node| cluster.data(*node).rows == rows), "{denied:?}");
+        cluster.finish();
+    }
+}
+
+#[test]
+fn writes_behind_denials_wait_for_no_other_node() {
+    for denied in [Write::Forbidden, Write::Delete(1)] {
+        // Both other nodes work on an import for eleven seconds more.
+        let mut cluster = Cluster::new(3, primary_mode(), Weather::Calm);
+        let import = cluster.write(Write::Import);
+        cluster.wait_until(|cluster| cluster.is_acknowledged(import));
+
+        (0..5).for_each(|_| _ = cluster.write(denied));
+        let row = cluster.write(Write::Create);
+        cluster.wait(ATTEMPT * 6);
+
+        assert!(cluster.is_acknowledged(row), "{denied:?}");
         cluster.finish();
     }
 }
@@ -163,70 +191,56 @@ fn a_forbidden_write_also_reaches_the_nodes_that_are_away() {
 }
 
 #[test]
-fn a_short_deploy_of_the_primary_costs_nothing_whatever_its_status() {
-    for status in [401, 403, 404, 405] {
-        let mut cluster = Cluster::new(3, primary_mode(), Weather::Calm);
+fn a_deploy_of_the_primary_costs_no_node_if_its_status_rejects() {
+    for (status, policy) in [(404, primary_mode()), (405, primary_mode()), (403, rejecting(&[403]))] {
+        let mut cluster = Cluster::new(3, policy, Weather::Calm);
         cluster.refuse_writes(A, status);
-        let row = cluster.write(Write::Create);
-        cluster.wait(GRACE / 2);
+        (0..3).for_each(|_| _ = cluster.write(Write::Create));
+        cluster.wait(GRACE * 2);
         cluster.accept_writes(A);
 
+        let row = cluster.write(Write::Create);
         cluster.settle();
-        assert!(cluster.is_acknowledged(row), "{status}");
         assert!([A, B, C].iter().all(|node| cluster.data(*node).rows == [row]), "{status}");
     }
 }
 
 #[test]
-fn a_primary_that_alone_keeps_to_404_is_outvoted() {
-    let mut cluster = Cluster::new(3, primary_mode(), Weather::Rough);
-    cluster.refuse_writes(A, 404);
-    let row = cluster.write(Write::Create);
+fn a_short_deploy_of_another_node_costs_nothing_whatever_its_status() {
+    for status in [401, 403, 404, 405] {
+        let mut cluster = Cluster::new(3, primary_mode(), Weather::Calm);
+        cluster.refuse_writes(B, status);
+        let row = cluster.write(Write::Create);
+        cluster.wait(GRACE / 2);
+        cluster.accept_writes(B);
 
-    cluster.settle();
-    assert!(cluster.is_acknowledged(row));
-    assert_eq!(cluster.serving(), [B, C]);
-}
-
-#[test]
-fn one_node_does_not_outvote_two_that_keep_to_404() {
-    let mut cluster = Cluster::new(3, primary_mode(), Weather::Rough);
-    [A, B].into_iter().for_each(|node| cluster.refuse_writes(node, 404));
-    let row = cluster.write(Write::Create);
-
-    cluster.settle();
-    assert!(!cluster.is_acknowledged(row));
-    assert_eq!(cluster.serving(), [A, B]);
+        cluster.settle();
+        assert!([A, B, C].iter().all(|node| cluster.data(*node).rows == [row]), "{status}");
+    }
 }
 
 /// As when a user has logged out by a link, which only the primary has seen.
 #[test]
-fn no_node_that_serves_has_a_write_that_the_primary_keeps_forbidding() {
+fn no_node_that_serves_has_a_write_that_the_primary_has_forbidden() {
     let mut cluster = Cluster::new(3, primary_mode(), Weather::Rough);
     cluster.refuse_writes(A, 403);
     let row = cluster.write(Write::Create);
 
     cluster.settle();
-    assert!(!cluster.is_acknowledged(row) && !cluster.has_applied(C, row));
-    assert_eq!(cluster.serving(), [A, C]);
+    assert!(!cluster.is_acknowledged(row));
+    assert_eq!(cluster.serving(), [A]);
 }
 
 #[test]
-fn a_denial_of_rights_stands_although_a_read_has_seen_the_write() {
-    let mut cluster = Cluster::new(3, primary_mode(), Weather::Rough);
-    cluster.make_primary(B);
-    cluster.refuse_writes(B, 403);
-
-    let row = cluster.write(Write::Create);
-    cluster.wait_for_response(A, row, 201);
-    assert_eq!(cluster.read().unwrap().rows, [row]);
-
+fn a_primary_that_denies_a_write_because_it_has_lost_data_is_found() {
+    let mut cluster = Cluster::new(3, primary_mode(), Weather::UnseenLosses);
+    cluster.write(Write::Put(1));
     cluster.settle();
-    assert!(!cluster.is_acknowledged(row) && cluster.is_out_of_sync(A));
 
-    cluster.accept_writes(B);
-    cluster.finish();
-    assert!(!cluster.read().unwrap().applied.contains(&row));
+    cluster.wipe(A);
+    cluster.write(Write::Edit(1));
+    cluster.settle();
+    assert_eq!(cluster.serving(), [B, C]);
 }
 
 #[test]
@@ -243,25 +257,6 @@ fn a_primary_whose_denial_stands_is_not_copied_over_the_node_that_accepted() {
 
     cluster.settle();
     assert!(cluster.has_applied(B, name));
-}
-
-#[test]
-fn a_node_that_was_away_while_its_response_was_withheld_is_not_called_in_sync() {
-    let mut cluster = Cluster::new(2, primary_mode(), Weather::Losses);
-    cluster.write(Write::Put(1));
-    cluster.settle();
-    let backup = cluster.data(B).clone();
-
-    cluster.refuse_writes(A, 404);
-    let row = cluster.write(Write::Create);
-    cluster.wait_until(|cluster| cluster.has_applied(B, row));
-    cluster.wait(GRACE / 10);
-    cluster.stop(B);
-    cluster.restore(B, backup);
-    cluster.start(B);
-
-    cluster.wait(GRACE / 2);
-    assert!(cluster.serving().contains(&B) && !cluster.is_in_sync(B));
 }
 
 #[test]
