@@ -195,6 +195,12 @@ impl Fingerprint {
         are_comparable && (1..range / 16).contains(&distance)
     }
 
+    /// `None` unless the ids in both responses are counters that differ.
+    pub(crate) fn is_counter_lower_than(self, other: Self) -> Option<bool> {
+        let is_lower = self.counts_less_than(other);
+        (is_lower || other.counts_less_than(self)).then_some(is_lower)
+    }
+
     pub(crate) fn is_telling(self) -> bool {
         self.has(TELLING)
     }

@@ -31,7 +31,7 @@ pub struct Record {
     is_suspect: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     sign: Option<Sign>,
-    /// The first write that has failed since counters last agreed. It may have used up an id on some nodes.
+    /// The first write since the counters last agreed at which it had a spare attempt, which may have used up an id.
     pub(crate) first_failed: Option<u64>,
     /// The sequences of the probes that it may lack, because an operator has declared it in sync without them.
     #[serde(skip_serializing_if = "Vec::is_empty")]

@@ -40,6 +40,8 @@ pub(crate) struct Writes {
     /// A path with too many of those. That may be lost data, or only a new version of the service.
     pub(crate) odd_path: Option<Box<str>>,
     pub(crate) newest_answered: u64,
+    /// The last write at which it had a [spare attempt](Replica::note_spare_attempt).
+    pub(crate) newest_spare_attempt: u64,
     /// The last write that it answered with the id of an earlier resource.
     pub(crate) reused_id: u64,
     /// It refuses a write that another node has answered.
@@ -136,6 +138,29 @@ impl Replica {
 
     pub(crate) fn is_out_of_sync(&self) -> bool {
         self.record.out_of_sync.is_some()
+    }
+
+    /// An attempt at this write has failed or has had no response. It may have used up an id that the other nodes have
+    /// not, so a higher counter at this node proves nothing until the counters agree again.
+    pub(crate) fn note_spare_attempt(&mut self, sequence: u64) {
+        let first = self.record.first_failed.get_or_insert(sequence);
+        *first = sequence.min(*first);
+        self.writes.newest_spare_attempt = self.writes.newest_spare_attempt.max(sequence);
+    }
+
+    /// Whether a spare attempt at an earlier write may have set its counter ahead.
+    pub(crate) fn may_have_counted_too_far(&self, sequence: u64) -> bool {
+        self.record.first_failed.is_some_and(|first| first < sequence)
+    }
+
+    /// All nodes have given the row of this write the same id. That says nothing of what the node has done since.
+    pub(crate) fn note_equal_counters(&mut self, sequence: u64) {
+        if self.writes.newest_spare_attempt <= sequence {
+            self.record.first_failed = None;
+        }
+        if self.writes.newest_answered <= sequence {
+            self.record.clear_sign();
+        }
     }
 
     /// Whether it can be sent requests.

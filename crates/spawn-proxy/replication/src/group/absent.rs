@@ -5,6 +5,7 @@ use common::delivery::{Evidence, Progress};
 use common::node::NodeId;
 
 use super::Step;
+use super::judging::harm_of;
 use super::outcome::{self, Outcome};
 use crate::event::Answer;
 use crate::finding::{Finding, Reason};
@@ -53,11 +54,18 @@ impl Step<'_> {
             return;
         }
 
-        let status = response.map(|response| response.status);
-        let other = Some((other.to_string(), accepted.status));
-        let finding = Finding { status, other, ..Finding::new(reason, Some(sequence)) };
-        let harm =
-            if reason == Reason::Repeated { Harm::WriteTwice } else { Harm::WrongDataBesideAbsentNode };
+        let reference = Fingerprint(accepted.evidence.fingerprint);
+        let finding = Finding {
+            status: response.map(|response| response.status),
+            other: Some((other.to_string(), accepted.status)),
+            is_counter_lower: response
+                .and_then(|response| response.fingerprint.is_counter_lower_than(reference)),
+            ..Finding::new(reason, Some(sequence))
+        };
+        let harm = match harm_of(&finding, &self.group.replicas[own.node], reference) {
+            Harm::WrongData => Harm::WrongDataBesideAbsentNode,
+            harm => harm,
+        };
         self.take_out(own.node, finding, harm);
     }
 

@@ -77,7 +77,6 @@ impl Step<'_> {
             awaited,
             is_complete: coming().next().is_none(),
             is_built_on: self.group.newest_acknowledged > sequence || has_clone,
-            are_counters_aligned: self.group.policy.is_one_order && self.group.unaligned_at.is_none(),
         }
     }
 
@@ -124,6 +123,8 @@ impl Step<'_> {
             is_audited: has_had_audit || needs_no_audit,
             is_out_of_sync,
             reuses_id: replica.writes.reused_id >= sequence,
+            // In the other orders, concurrent writes may take their ids in any order.
+            may_be_ahead: replica.may_have_counted_too_far(sequence) || !self.group.policy.is_one_order,
         }
     }
 

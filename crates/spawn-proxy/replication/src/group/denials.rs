@@ -36,10 +36,14 @@ impl Step<'_> {
             None if self.is_rejecting(status) => self.may_yet_be_rejected(sequence, denied, outcomes),
             None => false,
         };
+        if !has_failed {
+            return Some(Decision::Final);
+        }
 
+        self.group.replicas[denied.node].note_spare_attempt(sequence);
         // The node may have lost the target of the write.
-        self.group.audits.is_wanted |= has_failed && may_show_loss(status);
-        (!has_failed).then_some(Decision::Final)
+        self.group.audits.is_wanted |= may_show_loss(status);
+        None
     }
 
     pub(super) fn is_rejecting(&self, status: u16) -> bool {

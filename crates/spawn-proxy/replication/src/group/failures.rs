@@ -27,6 +27,9 @@ impl Step<'_> {
     pub(super) fn refused(&mut self, node: usize, sequence: u64, status: u16) -> Option<Decision> {
         let outcomes = self.outcomes(sequence);
         let refused = outcome::of_node(&outcomes, node).filter(Outcome::is_pending)?;
+        if may_have_changed_data(status) {
+            self.group.replicas[node].note_spare_attempt(sequence);
+        }
         if is_denial(status) {
             return self.denied(sequence, status, &refused, &outcomes);
         }
@@ -109,8 +112,6 @@ impl Step<'_> {
 
     /// `status` is `None` for an attempt without a response.
     fn note_failure(&mut self, node: usize, sequence: u64, status: Option<u16>) -> &mut Failure {
-        self.unalign_counters(sequence);
-
         let failures = &mut self.group.replicas[node].writes.failures;
         self.resumes |= failures.get(&sequence).is_none_or(|known| known.status != status);
 
@@ -119,30 +120,11 @@ impl Step<'_> {
         failure
     }
 
-    /// A write that fails may use up an id on some nodes, so counters that differ no longer prove a loss.
-    fn unalign_counters(&mut self, sequence: u64) {
-        self.group.unaligned_at = self.group.unaligned_at.max(Some(sequence));
-        self.note_that_ids_may_differ(sequence);
-    }
-
-    /// Few denials use up an id, so after one, two nodes with a higher counter still prove that the third has lost rows.
-    fn note_uneven_denial(&mut self, sequence: u64) {
-        self.group.newest_uneven_denial = self.group.newest_uneven_denial.max(sequence);
-        self.note_that_ids_may_differ(sequence);
-    }
-
-    /// From this write on, another id no longer shows that a node merely has a later write twice.
-    fn note_that_ids_may_differ(&mut self, sequence: u64) {
-        for replica in &mut self.group.replicas {
-            let first_failed = replica.record.first_failed.get_or_insert(sequence);
-            *first_failed = sequence.min(*first_failed);
-        }
-    }
-
     fn doubt(&mut self, node: usize, sequence: u64) {
         let Some(outcome) = self.outcome(node, sequence) else { return };
         let replica = &mut self.group.replicas[node];
 
+        replica.note_spare_attempt(sequence);
         if replica.writes.doubts.insert(sequence) {
             tracing::warn!(
                 node = %replica.id, sequence,
@@ -170,11 +152,6 @@ impl Step<'_> {
                 failed.evidence().in_doubt || self.may_another_have_applied(sequence, &outcomes, node);
             let ends_write = status == PRECONDITION_FAILED || asks_for_rejection && !may_be_applied;
             let decides = is_open && self.group.leader(self.now, sequence, &outcomes) == Some(node);
-
-            // Each denial may use up an id, which the other nodes never do if the write is rejected.
-            if is_denial(status) {
-                self.note_uneven_denial(sequence);
-            }
             return (ends_write && decides).then_some(Decision::Reject);
         }
 

@@ -6,8 +6,8 @@ use super::Step;
 use super::outcome::Outcome;
 use crate::finding::{Finding, Reason};
 use crate::fingerprint::Fingerprint;
-use crate::record::{Record, Sign};
-use crate::replica::OpenCase;
+use crate::record::Sign;
+use crate::replica::{OpenCase, Replica};
 use crate::stay::Harm;
 use crate::verdict::{self, Case, Ruling, Verdict, Vote};
 
@@ -99,18 +99,15 @@ impl Step<'_> {
             );
         }
 
+        let fingerprint = |outcome: &Outcome| Fingerprint(outcome.evidence().fingerprint);
         let finding = Finding {
             reason,
             sequence: Some(sequence),
             status: outcome.is_delivered().then_some(outcome.progress.status),
             other: Some((self.group.replicas[reference.node].id.to_string(), reference.progress.status)),
-            is_counter_lower: is_counter_lower(outcome, reference),
+            is_counter_lower: fingerprint(outcome).is_counter_lower_than(fingerprint(reference)),
         };
-        let harm = match reason {
-            Reason::Rejected => Harm::RejectedWrite,
-            _ if has_write_at_least_once(&finding, sequence, &replica.record, reference) => Harm::WriteTwice,
-            _ => Harm::WrongData,
-        };
+        let harm = harm_of(&finding, replica, fingerprint(reference));
         self.take_out(outcome.node, finding, harm);
     }
 
@@ -167,45 +164,26 @@ impl Step<'_> {
             return;
         }
 
-        // The sign against a node that is further on may be from a later write.
-        for replica in group.replicas.iter_mut().filter(|replica| replica.writes.newest_answered <= sequence)
-        {
-            replica.record.clear_sign();
-        }
-
-        group.unaligned_at.take_if(|failed| *failed < sequence);
-        if group.unaligned_at.is_none() && group.newest_uneven_denial <= sequence {
-            group.replicas.iter_mut().for_each(|replica| replica.record.first_failed = None);
+        for replica in &mut group.replicas {
+            replica.note_equal_counters(sequence);
         }
     }
 }
 
-/// `None` unless the ids in both responses are counters that differ.
-fn is_counter_lower(outcome: &Outcome, reference: &Outcome) -> Option<bool> {
-    let own = Fingerprint(outcome.evidence().fingerprint);
-    let other = Fingerprint(reference.evidence().fingerprint);
-
-    let is_lower = own.counts_less_than(other);
-    (is_lower || other.counts_less_than(own)).then_some(is_lower)
-}
-
-/// Whether the worst that a finding can mean is that the node has the write twice.
-fn has_write_at_least_once(finding: &Finding, sequence: u64, record: &Record, reference: &Outcome) -> bool {
+/// The worst that a node's response can mean. `reference` is the response that it should have given.
+pub(super) fn harm_of(finding: &Finding, replica: &Replica, reference: Fingerprint) -> Harm {
     // Only a success shows that it has the write at all: a redirect may be the refusal of a form.
-    if !matches!(finding.status, Some(200..300)) {
-        return false;
-    }
+    let is_success = matches!(finding.status, Some(200..300));
+
+    // A second copy has a higher id. But so has the only copy, if the counter was off before.
+    let was_ahead = finding.sequence.is_some_and(|sequence| replica.may_have_counted_too_far(sequence));
+    let may_be_off = reference.has_counters() && (was_ahead || replica.record.sign().is_some());
+    let may_have_wrong_id = may_be_off || finding.is_counter_lower == Some(true);
 
     match finding.reason {
-        Reason::Unproven => true,
-        // A second copy would have a higher id.
-        Reason::Repeated if finding.is_counter_lower == Some(true) => false,
-        Reason::Repeated => {
-            // If its counter was off before, a different id may be that of its only copy, and not of a second one.
-            let may_be_off =
-                record.sign().is_some() || record.first_failed.is_some_and(|first| first < sequence);
-            !(may_be_off && Fingerprint(reference.evidence().fingerprint).has_counters())
-        }
-        _ => false,
+        Reason::Rejected => Harm::RejectedWrite,
+        Reason::Unproven if is_success => Harm::WriteTwice,
+        Reason::Repeated if is_success && !may_have_wrong_id => Harm::WriteTwice,
+        _ => Harm::WrongData,
     }
 }

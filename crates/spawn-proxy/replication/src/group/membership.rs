@@ -23,10 +23,9 @@ impl Step<'_> {
         }
 
         if !self.group.has_started {
-            // Any write from before the start may have been acknowledged, and any may have failed.
+            // Any write from before the start may have been acknowledged.
             let newest = self.ledger.tail() - 1;
             self.group.newest_acknowledged = newest;
-            self.group.unaligned_at = (newest > 0).then_some(newest);
             self.group.newest_at_last_change = newest;
             self.group.has_started = true;
             self.raise_floor_to_absent_nodes(newest);
@@ -77,6 +76,11 @@ impl Step<'_> {
             }
             Some(first) => replica.record.holdings.skip(first),
             None => {}
+        }
+
+        // The record has only the first of its spare attempts.
+        if replica.record.first_failed.is_some() {
+            replica.writes.newest_spare_attempt = self.ledger.tail() - 1;
         }
 
         let node = self.group.replicas.len();
@@ -170,6 +174,7 @@ impl Step<'_> {
                 );
             }
             replica.writes.doubts.insert(sequence);
+            replica.note_spare_attempt(sequence);
 
             // A crash may have left the evidence of a response without its delivery.
             let doubt = Evidence { in_doubt: true, resent: outcome.evidence().resent, ..Evidence::default() };

@@ -54,10 +54,6 @@ pub struct Group {
     newest_at_last_change: u64,
     /// The newest write that a client may have been told is stored.
     newest_acknowledged: u64,
-    /// The last write that failed, perhaps after using up an id on some nodes, unless counters have agreed since.
-    unaligned_at: Option<u64>,
-    /// The newest write that some nodes have denied more often than others.
-    newest_uneven_denial: u64,
     has_started: bool,
     is_paused: bool,
     /// The time of the last [`Effect::WakeAt`].

@@ -26,8 +26,6 @@ pub(crate) struct Case {
     pub(crate) is_complete: bool,
     /// Whether a later acknowledgement or a clone builds on the response that the client got.
     pub(crate) is_built_on: bool,
-    /// Whether only lost data can have set the nodes' counters apart.
-    pub(crate) are_counters_aligned: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

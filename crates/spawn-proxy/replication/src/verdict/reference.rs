@@ -67,7 +67,7 @@ fn told_to_client(case: &Case, policy: &Policy, voters: &[usize], ids: Ids) -> O
 
     let rivals = unanimous_rivals(votes, told, ids);
     match rivals.first() {
-        Some(&rival) if is_taken_back(case, &votes[told], &votes[rival], rivals.len()) => {
+        Some(&rival) if is_taken_back(case, &votes[told], &rivals) => {
             Some(Reference { vote: rival, support: Support::Confirmed })
         }
         _ => Some(Reference { vote: told, support: Support::Alone }),
@@ -85,14 +85,14 @@ fn unanimous_rivals(votes: &[Vote], told: usize, ids: Ids) -> Indexes {
     if are_unanimous { others } else { Indexes::new() }
 }
 
-/// Whether the response that the client got is overruled by the `rivals` nodes that agree on another one. This is the
+/// Whether the response that the client got is overruled by the `rivals`, which agree on another one. This is the
 /// only rule that takes back a response without an audit.
-fn is_taken_back(case: &Case, told: &Vote, rival: &Vote, rivals: usize) -> bool {
+fn is_taken_back(case: &Case, told: &Vote, rivals: &[usize]) -> bool {
     if told.is_server_error() {
         // It has promised nothing with this response or since, as when its disk is full.
         !case.is_built_on
     } else {
-        shows_lost_rows(case, told, rival, rivals)
+        shows_lost_rows(case, told, rivals)
     }
 }
 
@@ -101,9 +101,11 @@ fn is_taken_back(case: &Case, told: &Vote, rival: &Vote, rivals: usize) -> bool 
 ///
 /// But the others may also have counted too far, after a write that failed only there. So the id must be known to name an
 /// earlier resource; or else two nodes must agree, and no failure can have set the counters apart.
-fn shows_lost_rows(case: &Case, told: &Vote, rival: &Vote, rivals: usize) -> bool {
-    let is_only_explanation = told.reuses_id || case.are_counters_aligned && rivals > 1;
-    told.counts_less_than(rival) && is_only_explanation
+fn shows_lost_rows(case: &Case, told: &Vote, rivals: &[usize]) -> bool {
+    let mut rivals = rivals.iter().map(|rival| &case.votes[*rival]);
+    let have_counted_right = rivals.len() > 1 && rivals.clone().all(|rival| !rival.may_be_ahead);
+
+    rivals.all(|rival| told.counts_less_than(rival)) && (told.reuses_id || have_counted_right)
 }
 
 /// The vote that most others agree with.

@@ -23,6 +23,7 @@ fn vote(text: &str) -> Vote {
         evidence,
         is_reliable: !has("doubt") && !has("broken"),
         reuses_id: has("reused"),
+        may_be_ahead: has("ahead"),
         is_out_of_sync: false,
         is_audited: !has("unaudited"),
     }
@@ -34,7 +35,6 @@ fn ruling(votes: &[&str], awaited: usize, has_primary: bool) -> Ruling {
         awaited,
         is_complete: awaited == 0,
         is_built_on: votes[0].contains("went-on"),
-        are_counters_aligned: true,
     };
     rule(&case, &Policy { first_answers: true, has_primary, ..Policy::default() })
 }

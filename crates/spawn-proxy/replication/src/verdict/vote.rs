@@ -17,6 +17,8 @@ pub(crate) struct Vote {
     pub(crate) is_out_of_sync: bool,
     /// The node has handed out the id of an earlier resource, with this response or since.
     pub(crate) reuses_id: bool,
+    /// Its counter may be higher than that of a node that has lost nothing.
+    pub(crate) may_be_ahead: bool,
 }
 
 /// Whether equal nodes give equal ids.
@@ -48,6 +50,7 @@ impl Vote {
             is_audited: false,
             is_out_of_sync: true,
             reuses_id: false,
+            may_be_ahead: false,
         }
     }
 
