@@ -172,18 +172,15 @@ impl<'a> Comparison<'a> {
         others().all(|other| row.is_held_by(other) && row.agree(second, other)).then_some(second)
     }
 
-    /// Whether the node has a resource that no write after `sequence` can have given it.
+    /// Whether the node has a resource that no write after `sequence` can have given it. A probe shows only that
+    /// something exists, so it vouches for no node that may have made it anew: a newcomer, or one with a sign against it.
     fn has_resource_from(&self, node: usize, sequence: u64) -> bool {
         let replica = &self.replicas[node];
-        // A newcomer can be ahead of the older nodes, and have made the same resource by a later write.
-        let may_be_own = |row: &Row| {
-            replica.is_newcomer() && row.probe.since.as_millis() > u128::from(replica.record.joined_ms)
-        };
-        let is_old_and_held = |row: &Row| {
-            row.is_current && row.probe.sequence <= sequence && row.is_held_by(node) && !may_be_own(row)
-        };
+        let may_be_vouched_for = !replica.is_newcomer() && replica.record.sign().is_none();
+        let is_old_and_held =
+            |row: &Row| row.is_current && row.probe.sequence <= sequence && row.is_held_by(node);
 
-        replica.record.sign().is_none() && self.rows.iter().any(is_old_and_held)
+        may_be_vouched_for && self.rows.iter().any(is_old_and_held)
     }
 
     /// The other nodes that are not out of sync.

@@ -4,13 +4,15 @@
 //! forbid an overwrite, but a source that passes them is not thereby right. So the source must have, by its
 //! [holdings](crate::holdings), every write that the target may have. And there must be one of three grounds:
 //!
-//! 1. A second node agrees with the source. A single loss cannot have hit both.
+//! 1. A second node agrees with the source, and [is no copy of it](crate::lineage). A single loss cannot have hit both.
 //! 2. The proxy's own log explains why the target differs, so the difference says nothing against the source.
 //! 3. The target is plainly empty, so it has nothing to lose.
 
 use crate::comparison::Comparison;
 use crate::finding::{OutOfSync, Reason};
 use crate::holdings::Holdings;
+use crate::lineage::{CloneMark, Lineage};
+use crate::probe::Probe;
 use crate::record::Sign;
 use crate::replica::Replica;
 use crate::row::Row;
@@ -52,7 +54,7 @@ impl Obstacle {
                     .into()
             }
             Self::SharedLoss => {
-                "a node in sync may have lost data, and a clone may have passed that loss on: compare their data with this node's first"
+                "one node in sync is a copy of the other, and a clone may have passed a loss on: compare their data with this node's first"
                     .into()
             }
             Self::SourceLacksWrites => "the log does not show that a node in sync has all that this one has".into(),
@@ -79,6 +81,7 @@ pub(crate) struct Target<'a> {
     pub(crate) node: Option<usize>,
     pub(crate) out_of_sync: &'a OutOfSync,
     pub(crate) holdings: Holdings,
+    pub(crate) lineage: &'a Lineage,
     /// It was plainly empty before that clone began.
     pub(crate) was_empty: bool,
 }
@@ -124,13 +127,8 @@ pub(crate) fn find(
     if agreeing.iter().any(|pair| !may_share_a_loss(comparison, *pair, target)) {
         return Ok(Ground::SecondNodeAgrees);
     }
-    let obstacle = if agreeing.is_empty() { Obstacle::LoneSource } else { Obstacle::SharedLoss };
 
-    // A copy of a lone source would become its second voice, and the two would then overwrite the remaining node.
-    let mut others = (0..replicas.len()).filter(|node| Some(*node) != target.node);
-    if others.any(|node| disputes(comparison, node, source)) {
-        return Err(obstacle);
-    }
+    let obstacle = if agreeing.is_empty() { Obstacle::LoneSource } else { Obstacle::SharedLoss };
     ground_for_lone_source(comparison, source, target).ok_or(obstacle)
 }
 
@@ -155,9 +153,6 @@ fn would_be_destroyed(comparison: &Comparison<'_>, row: &Row, source: usize, tar
 
 /// Whether two nodes agreed where the target differed, and still do.
 fn agree_against(comparison: &Comparison<'_>, pair: [usize; 2], target: Target<'_>) -> bool {
-    // A clone of the source only repeats it, and a node that was declared in sync may be on the target's side.
-    let was_in_sync =
-        |node: &usize| comparison.replicas[*node].record.joined_ms < target.out_of_sync.found_ms;
     let has_as_much = |node: &usize| {
         let replica = &comparison.replicas[*node];
         replica.record.holdings.cover(&target.holdings) && !replica.is_newcomer()
@@ -168,30 +163,49 @@ fn agree_against(comparison: &Comparison<'_>, pair: [usize; 2], target: Target<'
     };
     let has_odd_bodies = |node: &usize| comparison.replicas[*node].writes.odd_path.is_some();
 
-    let are_voices = pair.iter().all(|node| was_in_sync(node) && has_as_much(node) && !has_odd_bodies(node));
+    let are_voices = pair.iter().all(|node| has_as_much(node) && !has_odd_bodies(node));
     are_voices && !comparison.rows.iter().any(differs)
 }
 
-/// A single loss hits two nodes if one was cloned from the other afterwards. The record does not say whose copy a node
-/// is, so a sign against one of them counts against both if either has joined the running group.
+/// A clone is no second opinion: two nodes may agree only because one has copied a loss of the other. That does not
+/// apply to a difference which has provably arisen since the clone.
 fn may_share_a_loss(comparison: &Comparison<'_>, pair: [usize; 2], target: Target<'_>) -> bool {
-    let records = pair.map(|node| &comparison.replicas[node].record);
+    let lineages = pair.map(|node| &comparison.replicas[node].record.lineage);
+    let has_arisen_since =
+        |clone| has_miscounted_since(clone, target) || has_lost_data_since(comparison, clone, pair, target);
 
-    // A lower id marks only the node that the target was compared with, and that mark can end while the target is absent.
-    let finding = &target.out_of_sync.finding;
-    let have_lower_ids = finding.reason == Reason::Ids && finding.is_counter_lower == Some(false);
-    let has_sign = have_lower_ids || records.iter().any(|record| record.sign().is_some());
-
-    has_sign && records.iter().any(|record| record.joined_ms > 0)
+    !target.lineage.clones_apart_from(lineages).all(has_arisen_since)
 }
 
-/// Whether a node is out of sync for a reason that may be the source's fault.
-fn disputes(comparison: &Comparison<'_>, node: usize, source: usize) -> bool {
-    let record = &comparison.replicas[node].record;
-    record.out_of_sync.as_ref().is_some_and(|out_of_sync| {
-        let target = Target { node: Some(node), out_of_sync, holdings: record.holdings, was_empty: false };
-        ground_for_lone_source(comparison, source, target).is_none()
-    })
+/// Whether the target is out for its counter, which was still equal after the clone.
+fn has_miscounted_since(clone: CloneMark, target: Target<'_>) -> bool {
+    let finding = &target.out_of_sync.finding;
+    let is_out_for_counter = finding.reason == Reason::Ids && finding.is_counter_lower.is_some();
+
+    is_out_for_counter && target.lineage.has_counted_alike_since(clone)
+}
+
+/// Whether the target has returned from an absence without a resource that all three nodes stored after the clone.
+fn has_lost_data_since(
+    comparison: &Comparison<'_>,
+    clone: CloneMark,
+    pair: [usize; 2],
+    target: Target<'_>,
+) -> bool {
+    let Some(node) = target.node else { return false };
+    let OutOfSync { finding, found_ms, .. } = target.out_of_sync;
+
+    let was_stored_by_all = |probe: &Probe| {
+        let is_before_finding = finding.sequence.is_none_or(|first| probe.sequence < first)
+            && probe.since.as_millis() < u128::from(*found_ms);
+        probe.sequence > clone.last_write && is_before_finding && target.holdings.include(probe.sequence)
+    };
+    let is_lost = |row: &Row| {
+        let was_away = !comparison.replicas[node].has_been_present_since(&row.probe);
+        was_away && row.is_lacked_by(node) && pair.iter().all(|other| row.is_held_by(*other))
+    };
+
+    comparison.rows.iter().any(|row| row.is_current && was_stored_by_all(&row.probe) && is_lost(row))
 }
 
 fn ground_for_lone_source(comparison: &Comparison<'_>, source: usize, target: Target<'_>) -> Option<Ground> {

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 #[serde(default)]
 pub(crate) struct Holdings {
     appeared: Option<Appearance>,
-    /// It has appeared, and no audit has found earlier data on it.
+    /// It has appeared, and its state page has not equalled that of an older node.
     is_unproven: bool,
     /// While it was a newcomer, clients could get its responses to writes.
     has_served: bool,
@@ -73,7 +73,7 @@ impl Holdings {
         self.first_skipped
     }
 
-    /// An audit has found earlier data on the node. That lets it serve, but a sample does not show that it has all.
+    /// Its state page has equalled that of an older node. That lets it serve, but adds no write to the log's record.
     pub(crate) fn note_earlier_data(&mut self) {
         self.is_unproven = false;
     }
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn an_audit_ends_being_a_newcomer_but_adds_no_writes() {
+    fn the_state_page_ends_being_a_newcomer_but_adds_no_writes() {
         let mut filled_by_hand = appeared(21, 5);
         filled_by_hand.note_earlier_data();
         assert!(!filled_by_hand.is_newcomer() && !filled_by_hand.cover(&Holdings::default()));

@@ -37,6 +37,7 @@ mod floor;
 mod grounds;
 mod group;
 mod holdings;
+mod lineage;
 mod probe;
 mod record;
 mod replica;

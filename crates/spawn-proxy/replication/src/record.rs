@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::finding::OutOfSync;
 use crate::holdings::Holdings;
+use crate::lineage::Lineage;
 
 /// The part of a node's state that outlasts a restart.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,8 +20,8 @@ pub struct Record {
     pub(crate) unchecked: bool,
     /// Its answers to earlier writes are from before it was last out of sync, and count for nothing.
     pub(crate) since: u64,
-    /// When it last joined the running group or was declared in sync, in milliseconds since the Unix epoch. It may be a
-    /// copy of another node from then, so it is no second opinion on earlier findings.
+    /// Up to 0.5.0, the time at which it may have become a copy of some node. A start turns that into its lineage.
+    #[serde(skip_serializing_if = "is_zero")]
     pub(crate) joined_ms: u64,
     /// It gets writes first.
     pub(crate) primary: bool,
@@ -38,6 +39,12 @@ pub struct Record {
     pub(crate) excused: Vec<u64>,
     #[serde(skip_serializing_if = "Holdings::is_everything")]
     pub(crate) holdings: Holdings,
+    #[serde(skip_serializing_if = "Lineage::is_empty")]
+    pub(crate) lineage: Lineage,
+}
+
+fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 /// A sign that a node may have lost data, which is too weak to take it out.
@@ -99,7 +106,7 @@ mod tests {
         let stored = r#"{"out_of_sync":{"finding":{"reason":"status","sequence":18,"status":404,"other":["h:1",201]},"found_ms":5,"first_wrong":18,"retried_before":null},"probation":true,"unchecked":true,"since":3,"primary":true}"#;
         let again = serde_json::to_string(&serde_json::from_str::<Record>(stored).unwrap()).unwrap();
         let newer = r#","left_at":null,"is_suspect":false,"first_failed":null"#;
-        assert_eq!(again.replace(newer, "").replace(r#""joined_ms":0,"#, ""), stored);
+        assert_eq!(again.replace(newer, ""), stored);
     }
 
     #[test]

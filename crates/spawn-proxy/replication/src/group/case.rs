@@ -43,8 +43,12 @@ impl Step<'_> {
     /// that it was copied with. So this response speaks for it, even if the node that gave it has lost data since.
     fn inherited_answer(&self, sequence: u64, outcomes: &[Outcome]) -> Option<Outcome> {
         let replicas = &self.group.replicas;
-        let is_clone =
-            |node: usize| replicas[node].is_admitted() && outcomes.iter().all(|outcome| outcome.node != node);
+        let is_clone = |node: usize| {
+            let has_outcome = outcomes.iter().any(|outcome| outcome.node == node);
+            replicas[node].is_admitted()
+                && replicas[node].record.lineage.was_copied_with(sequence)
+                && !has_outcome
+        };
         let is_reference_in_service = |outcome: &Outcome| {
             let replica = &replicas[outcome.node];
             outcome.evidence().votes
@@ -71,7 +75,8 @@ impl Step<'_> {
             self.appoint_reference(sequence, outcomes, heard, &mut votes, is_overdue);
         }
 
-        let has_clone = outcomes.len() < self.group.replicas.len();
+        let has_clone =
+            self.group.replicas.iter().any(|replica| replica.record.lineage.was_copied_with(sequence));
         Case {
             votes,
             awaited,

@@ -19,24 +19,29 @@ impl Step<'_> {
     }
 
     fn declare_in_sync(&mut self, node: usize) {
-        let replica = &mut self.group.replicas[node];
-        if replica.record.out_of_sync.take().is_some() {
-            tracing::warn!(node = %replica.id, "an operator has declared the node in sync");
-            replica.record.since = replica.observed.applied_before.max(replica.writes.newest_answered + 1);
-            replica.record.joined_ms = self.now.as_millis() as u64;
-
-            // What it lacks of the data so far is accepted, and must not take it out again. The audit withdraws the
-            // excuse for what it has.
-            replica.record.excused = self.group.sample.probes.iter().map(|probe| probe.sequence).collect();
-            self.group.audits.is_wanted = true;
+        if self.group.replicas[node].record.out_of_sync.take().is_some() {
+            self.accept_difference(node);
+            self.note_copy_by_hand();
         }
 
+        let replica = &mut self.group.replicas[node];
         replica.record.holdings = Holdings::default();
         replica.record.clear_sign();
         replica.writes.forget_strikes();
         replica.checks.differences.clear();
         self.cancel_audit();
         self.admit(node, true);
+    }
+
+    /// What the node lacks of the data so far must not take it out again.
+    fn accept_difference(&mut self, node: usize) {
+        let replica = &mut self.group.replicas[node];
+        tracing::warn!(node = %replica.id, "an operator has declared the node in sync");
+        replica.record.since = replica.observed.applied_before.max(replica.writes.newest_answered + 1);
+
+        // The audit withdraws the excuse for what it has.
+        replica.record.excused = self.group.sample.probes.iter().map(|probe| probe.sequence).collect();
+        self.group.audits.is_wanted = true;
     }
 
     fn hand_over(&mut self, node: usize) -> Result<(), CommandError> {

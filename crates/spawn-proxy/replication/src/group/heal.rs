@@ -12,6 +12,7 @@ use crate::event::Effect;
 use crate::finding::{Finding, OutOfSync, Reason};
 use crate::grounds::{self, Ground, Obstacle, Target};
 use crate::holdings::Holdings;
+use crate::lineage::Lineage;
 use crate::replica::Replica;
 use crate::stay::Harm;
 
@@ -34,6 +35,7 @@ struct Repair {
     due: Option<Duration>,
     out_of_sync: Option<OutOfSync>,
     holdings: Holdings,
+    lineage: Lineage,
     /// The node has answered no client after this write.
     last_served: u64,
     clones: usize,
@@ -152,6 +154,7 @@ impl Step<'_> {
         repair.is_incomplete &= replica.is_none();
         if let Some(replica) = replica {
             repair.holdings = replica.record.holdings;
+            repair.lineage.clone_from(&replica.record.lineage);
         }
 
         if let Some(out_of_sync) = replica.and_then(needs_clone) {
@@ -209,6 +212,7 @@ impl Step<'_> {
             node: self.group.find(id),
             out_of_sync,
             holdings: repair.holdings,
+            lineage: &repair.lineage,
             was_empty: repair.was_empty,
         };
         if target.node.is_some_and(|target| !audit.has_reached(target)) {

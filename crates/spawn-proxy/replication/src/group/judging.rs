@@ -1,11 +1,13 @@
 //! Puts the responses to one write before the [rules](crate::verdict), and acts on their verdicts.
 
 use common::delivery::Evidence;
+use smallvec::SmallVec;
 
 use super::Step;
 use super::outcome::Outcome;
 use crate::finding::{Finding, Reason};
 use crate::fingerprint::Fingerprint;
+use crate::lineage::Lineage;
 use crate::record::Sign;
 use crate::replica::{OpenCase, Replica};
 use crate::stay::Harm;
@@ -167,6 +169,8 @@ impl Step<'_> {
         for replica in &mut group.replicas {
             replica.note_equal_counters(sequence);
         }
+        let all: SmallVec<[usize; 4]> = group.nodes().collect();
+        self.share_lineages(&all, Lineage::note_equal_counters);
     }
 }
 

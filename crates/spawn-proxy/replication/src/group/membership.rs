@@ -39,6 +39,9 @@ impl Step<'_> {
             if observed.absences != before.absences || observed.in_maintenance != before.in_maintenance {
                 self.begin_probation(node);
             }
+            if observed.is_copied && !before.is_copied {
+                self.note_clone_of(node);
+            }
         }
     }
 
@@ -53,8 +56,13 @@ impl Step<'_> {
         for (id, observed) in nodes {
             match before.iter().position(|replica| replica.id == *id) {
                 Some(known) => self.group.replicas.push(before.swap_remove(known)),
-                None => self.load(id, *observed, oldest_pending),
+                // A crash may have come before its record had the clone.
+                None => self.load(id, Observation { is_copied: false, ..*observed }, oldest_pending),
             }
+        }
+
+        for node in self.group.nodes() {
+            self.adopt_unknown_lineage(node);
         }
     }
 
@@ -102,13 +110,7 @@ impl Step<'_> {
             self.raise_floor(newest);
         }
         if !is_start || arrival.is_some() {
-            let record = &mut self.group.replicas[node].record;
-            record.primary = false;
-            // A node that resumes its queue is no copy of another.
-            if arrival != Some(Arrival::Resumed) {
-                record.joined_ms = self.now.as_millis() as u64;
-            }
-
+            self.group.replicas[node].record.primary = false;
             self.group.sample.joined(id);
             self.begin_probation(node);
         }

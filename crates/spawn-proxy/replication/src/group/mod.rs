@@ -7,6 +7,7 @@ mod answers;
 mod audit;
 mod case;
 mod commands;
+mod copies;
 mod denials;
 mod election;
 mod failures;

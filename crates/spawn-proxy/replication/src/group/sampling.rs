@@ -35,11 +35,6 @@ impl Step<'_> {
 
         self.group.sample.written(answer.method, answer.path, sequence);
 
-        // A newcomer that is ahead of the others would otherwise seem to have the earlier version.
-        if self.group.replicas[node].is_newcomer() && answer.method == "PUT" {
-            self.group.sample.remove(|probe| probe.sequence < sequence && probe.target == answer.path);
-        }
-
         let is_late = answer.is_late();
         // A PATCH does not make a resource any younger.
         let is_new = |made: &Probe| answer.method != "PATCH" || !self.group.sample.has_earlier(made);

@@ -91,11 +91,6 @@ impl World {
             .map(|own| *own.0)
     }
 
-    /// A new node that keeps the row of a failed write passes the probe of row 1, and no response shows its id.
-    fn begins_with_failed_row(&self, data: &Data) -> bool {
-        self.weather == Weather::NewNodes && data.rows.first().is_some_and(|row| !data.applied.contains(row))
-    }
-
     /// A node that has lost data in an outage is never called in sync, while there is another.
     fn check_server(&mut self, node: usize) {
         let data = &self.machines[node].data;
@@ -111,7 +106,6 @@ impl World {
             let is_excused = matches!(self.weather, Weather::UnseenLosses | Weather::OneLoss)
                 || is_last
                 || self.facts.has_probed_mid_write
-                || self.begins_with_failed_row(data)
                 || self.status(node) != Some(Status::InSync);
             assert!(
                 is_excused || lacked.is_none(),

@@ -6,6 +6,7 @@ use super::{AgreedState, Audit};
 use crate::comparison::{Comparison, Difference};
 use crate::finding::Finding;
 use crate::group::Step;
+use crate::lineage::Lineage;
 use crate::replica::{NotedDifference, Replica};
 use crate::row::Row;
 use crate::stay::Harm;
@@ -21,6 +22,8 @@ impl Step<'_> {
             self.group.audits.is_wanted = true;
         } else if second.exists() {
             self.group.audits.agreed_state = Some(AgreedState { tail: audit.tail, content: second.content });
+            let equal: Vec<usize> = row.answered().collect();
+            self.share_lineages(&equal, Lineage::note_equal_data);
         } else {
             self.advise(
                 "health-check.state-url does not return 2xx, so it cannot be used to compare the nodes",

@@ -25,9 +25,7 @@ impl Step<'_> {
     /// A full audit if there is a reason for one, and otherwise the routine comparison of the state page, if it is due.
     pub(super) fn begin_audit(&mut self) -> Option<Audit> {
         let repair_due = self.review_repairs();
-        // A single newcomer can still show that it has what its predecessors had.
-        let has_newcomer = self.group.replicas.iter().any(Replica::is_newcomer);
-        let has_nothing_to_compare = self.group.replicas.len() < 2 && repair_due.is_none() && !has_newcomer;
+        let has_nothing_to_compare = self.group.replicas.len() < 2 && repair_due.is_none();
         if !self.group.policy.takes_out || has_nothing_to_compare {
             return None;
         }

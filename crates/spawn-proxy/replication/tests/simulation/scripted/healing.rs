@@ -133,7 +133,7 @@ fn the_advice_says_how_to_restore_two_nodes_from_the_one_that_they_outvoted() {
     let (cluster, _) = outvoted_by_an_emptied_node_and_its_clone();
 
     let advice = cluster.advice(A);
-    assert!(advice.contains("a clone may have passed that loss on"), "{advice}");
+    assert!(advice.contains("a clone may have passed a loss on"), "{advice}");
     assert!(advice.contains("with this node (no node serves until in-sync"), "{advice}");
 }
 
