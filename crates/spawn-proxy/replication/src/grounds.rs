@@ -115,7 +115,7 @@ pub(crate) fn find(
     if let Some(sign) = replicas[source].record.sign() {
         return Err(Obstacle::SuspectSource(sign));
     }
-    if !replicas[source].may_be_source() {
+    if !replicas[source].may_be_source_against(&target.out_of_sync.finding) {
         return Err(Obstacle::NoCheckedSource);
     }
     if comparison.rows.iter().any(|row| would_be_destroyed(comparison, row, source, target)) {
@@ -124,6 +124,11 @@ pub(crate) fn find(
 
     let pairs = peers.iter().map(|peer| [source, *peer]);
     let agreeing: Vec<[usize; 2]> = pairs.filter(|pair| agree_against(comparison, *pair, target)).collect();
+    if !replicas[source].may_be_source() {
+        // Two unchecked nodes may both have returned empty, so they outvote nobody.
+        let has_both = !agreeing.is_empty() && is_explained_by_log(replicas, target);
+        return has_both.then_some(Ground::ExplainedByLog).ok_or(Obstacle::NoCheckedSource);
+    }
     if agreeing.iter().any(|pair| !may_share_a_loss(comparison, *pair, target)) {
         return Ok(Ground::SecondNodeAgrees);
     }

@@ -18,6 +18,9 @@ pub struct Record {
     pub(crate) probation: bool,
     /// It serves, although nothing has shown that it kept its data.
     pub(crate) unchecked: bool,
+    /// The first write that arrived after it came back into service unchecked.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) serves_unchecked_from: Option<u64>,
     /// Its answers to earlier writes are from before it was last out of sync, and count for nothing.
     pub(crate) since: u64,
     /// Up to 0.5.0, the time at which it may have become a copy of some node. A start turns that into its lineage.
@@ -55,8 +58,6 @@ pub(crate) enum Sign {
     StayedDespiteFinding,
     /// Its response stood, although another node gave the same row a higher id.
     LowerId,
-    /// Its response stood, while an audit had something against it.
-    DifferedInAudit,
     /// It gave a new resource the id of an earlier one.
     ReusedId,
     /// Another version has stored it.
@@ -70,7 +71,6 @@ impl Sign {
         match self {
             Self::StayedDespiteFinding => "differed while no better node could serve",
             Self::LowerId => "gave a new row a lower id than another node did",
-            Self::DifferedInAudit => "differed in an audit",
             Self::ReusedId => "gave out an id twice",
             Self::Unknown => "showed a sign of lost data",
         }

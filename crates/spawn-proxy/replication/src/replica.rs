@@ -6,7 +6,7 @@ use std::time::Duration;
 use common::node::NodeId;
 
 use crate::event::Observation;
-use crate::finding::OutOfSync;
+use crate::finding::{Finding, OutOfSync};
 use crate::probe::Probe;
 use crate::record::Record;
 use crate::role::Assignment;
@@ -192,9 +192,26 @@ impl Replica {
         self.record.unchecked || self.writes.odd_path.is_some()
     }
 
-    /// Whether nothing speaks against its data, so that healing may copy it.
+    /// Whether it is known to have kept its data, so that healing may copy it.
     pub(crate) fn may_be_source(&self) -> bool {
-        self.is_admitted() && !self.is_second_choice() && self.record.sign().is_none() && !self.is_newcomer()
+        self.is_unquestioned() && !self.record.unchecked
+    }
+
+    /// Whether healing may copy it over the node with this finding. Where reads need a login, probes are often of no
+    /// use, and sooner or later every node is unchecked. Such a node will do if the difference is no news about it: it
+    /// was in service before the write arrived, and has not been away since.
+    pub(crate) fn may_be_source_against(&self, finding: &Finding) -> bool {
+        let served_from = self.record.serves_unchecked_from;
+        let has_stayed = served_from.zip(finding.sequence).is_some_and(|(from, sequence)| from <= sequence);
+
+        self.may_be_source() || self.is_unquestioned() && has_stayed
+    }
+
+    fn is_unquestioned(&self) -> bool {
+        self.is_admitted()
+            && !self.is_newcomer()
+            && self.record.sign().is_none()
+            && self.writes.odd_path.is_none()
     }
 
     pub(crate) fn is_newcomer(&self) -> bool {

@@ -78,6 +78,12 @@ impl Healing {
         self.repairs.get(id).is_some_and(|repair| repair.due.is_some() && repair.obstacle.is_none())
     }
 
+    /// Why this node is being healed, if it is.
+    fn finding_of_running(&self, id: &NodeId) -> Option<&Finding> {
+        let repair = self.repairs.get(id).filter(|_| self.running.as_ref() == Some(id))?;
+        repair.out_of_sync.as_ref().map(|out_of_sync| &out_of_sync.finding)
+    }
+
     /// Why this node is left to a person, if it is.
     pub(super) fn obstacle(&self, id: &NodeId) -> Option<Obstacle> {
         self.repairs.get(id)?.obstacle
@@ -89,11 +95,10 @@ impl Group {
     /// which the copy would not share. False if it is a healing whose source has come into question since its audit.
     pub fn may_copy(&self, from: &NodeId, to: &NodeId) -> Option<bool> {
         let source = &self.replicas[self.find(from)?];
-        let is_in_question = if self.healing.running.as_ref() == Some(to) {
-            !source.may_be_source()
-        } else {
+        let is_in_question = match self.healing.finding_of_running(to) {
+            Some(finding) => !source.may_be_source_against(finding),
             // After a restart, it is no longer known which clone is a healing.
-            self.policy.heals && source.is_out_of_sync()
+            None => self.policy.heals && source.is_out_of_sync(),
         };
 
         if is_in_question { Some(false) } else { source.first_doubt().is_none().then_some(true) }
@@ -231,8 +236,8 @@ impl Step<'_> {
             .nodes()
             .filter(|node| replicas[*node].is_present() && !replicas[*node].is_out_of_sync());
         let (mut heard, unheard): (Vec<usize>, Vec<usize>) = in_sync.partition(has_had_its_say);
-        // The primary is the last choice, because a source takes no writes while it is copied.
-        heard.sort_by_key(|node| replicas[*node].record.primary);
+        // Among equals, the primary is the last choice, because a source takes no writes while it is copied.
+        heard.sort_by_key(|node| (replicas[*node].record.unchecked, replicas[*node].record.primary));
 
         let comparison = Comparison { replicas, rows: &audit.rows };
         let mut plan = Plan::Wait;
@@ -280,7 +285,11 @@ impl Step<'_> {
         // Invariant 3. Unlike the others it is checked in every build, since a crash does less harm than a wrong clone.
         let target = self.group.find(id).map(|target| &self.group.replicas[target]);
         assert!(target.is_none_or(Replica::is_out_of_sync), "healing would overwrite {id}, which is in sync");
-        assert!(self.group.replicas[source].may_be_source(), "healing would copy a node that is in question");
+        let is_fit = |out: &OutOfSync| self.group.replicas[source].may_be_source_against(&out.finding);
+        assert!(
+            repair.out_of_sync.as_ref().is_some_and(is_fit),
+            "healing would copy a node that is in question"
+        );
 
         let from = self.group.replicas[source].id.clone();
         tracing::warn!(node = %id, %from, ?ground, "healing: the node's data is overwritten with a copy");

@@ -78,15 +78,10 @@ impl Step<'_> {
 
             // The reference wins, but perhaps only because the evidence against it is too weak.
             let loser = &case.votes[index];
-            let has_lower_counter = loser.is_reliable && case.votes[reference].counts_less_than(loser);
-            let winner = &mut self.group.replicas[heard[reference].node];
-            if has_lower_counter {
-                winner.record.note_sign(Sign::LowerId);
+            if loser.is_reliable && case.votes[reference].counts_less_than(loser) {
+                self.group.replicas[heard[reference].node].record.note_sign(Sign::LowerId);
+                self.save_record(heard[reference].node);
             }
-            if !winner.checks.differences.is_empty() {
-                winner.record.note_sign(Sign::DifferedInAudit);
-            }
-            self.save_record(heard[reference].node);
 
             self.take_out_for_answer(*sequence, reason, &heard[index], &heard[reference]);
         }
@@ -178,6 +173,7 @@ impl Step<'_> {
 pub(super) fn harm_of(finding: &Finding, replica: &Replica, reference: Fingerprint) -> Harm {
     // Only a success shows that it has the write at all: a redirect may be the refusal of a form.
     let is_success = matches!(finding.status, Some(200..300));
+    let is_client_error = matches!(finding.status, Some(400..500));
 
     // A second copy has a higher id. But so has the only copy, if the counter was off before.
     let was_ahead = finding.sequence.is_some_and(|sequence| replica.may_have_counted_too_far(sequence));
@@ -186,7 +182,7 @@ pub(super) fn harm_of(finding: &Finding, replica: &Replica, reference: Fingerpri
 
     match finding.reason {
         Reason::Rejected => Harm::RejectedWrite,
-        Reason::Unproven if is_success => Harm::WriteTwice,
+        Reason::Unproven if is_success || is_client_error => Harm::WriteTwice,
         Reason::Repeated if is_success && !may_have_wrong_id => Harm::WriteTwice,
         _ => Harm::WrongData,
     }

@@ -73,11 +73,13 @@ impl Step<'_> {
         let Replica { id, record, .. } = &mut self.group.replicas[node];
         if record.probation {
             tracing::info!(node = %id, compared = is_checked, "the node is back in service");
+            record.serves_unchecked_from = Some(self.ledger.tail());
         }
 
         record.probation = false;
         record.unchecked = !is_checked;
         if is_checked {
+            record.serves_unchecked_from = None;
             record.holdings.note_earlier_data();
         }
     }

@@ -164,9 +164,7 @@ fn objection(policy: &Policy, vote: &Vote, reference: &Vote, ids: Ids) -> Option
         None => {}
     }
 
-    let has_nothing_to_prove =
-        vote.evidence.votes || reference.evidence.broken || matches!(vote.status, Some(400..500));
-    if has_nothing_to_prove {
+    if vote.evidence.votes || reference.evidence.broken {
         None
     } else if vote.evidence.broken {
         Some(Reason::BrokeOff)
@@ -192,7 +190,8 @@ fn objection_to_repeat(policy: &Policy, vote: &Vote, reference: &Vote) -> Option
         return Some(Reason::Repeated);
     }
 
-    // A response such as `ok` is the same either way (invariant 4). Only in broadcast mode must a service tolerate repeats.
+    // A response such as `ok` is the same either way (invariant 4), and so is an error, which may use up an id each time.
+    // Only in broadcast mode must a service tolerate repeats.
     let is_fully_compared = repeated.same_ids(once).is_some() && repeated.same_body(once).is_some();
     let is_proven = vote.is_accepted() && repeated.is_telling() && is_fully_compared;
     (policy.has_primary && !is_proven).then_some(Reason::Unproven)

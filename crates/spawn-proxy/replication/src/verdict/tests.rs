@@ -68,6 +68,7 @@ fn the_answer_that_the_client_got_stands_unless_it_shows_lost_rows() {
         (&[TOLD_ONE, TWO], 1, ".?"),
         (&[TOLD_ONE, TWO, ONE], 0, ".x."),
         (&[TOLD_ONE, TWO, TWO], 0, "x.."),
+        (&[TOLD_ONE, TWO, r#"201 {"id":2} ahead"#], 0, ".xx"),
         (&[TWO, TOLD_ONE], 0, "x."),
         (&[TWO, r#"201 {"id":1} told reused"#], 0, ".x"),
         (&[TOLD_ONE, ONE, TWO], 2, "..x"),
@@ -140,8 +141,11 @@ fn a_node_in_doubt_must_answer_as_one_without() {
     ];
     check(table, false);
     check(table, true);
-    check(&[(&["200 ok told", "200 ok doubt"], 0, "..")], false);
-    check(&[(&["200 ok told", "200 ok doubt"], 0, ".x")], true);
+
+    for same_either_way in [["200 ok told", "200 ok doubt"], ["403 no told", "403 no doubt"]] {
+        check(&[(&same_either_way, 0, "..")], false);
+        check(&[(&same_either_way, 0, ".x")], true);
+    }
 }
 
 #[test]

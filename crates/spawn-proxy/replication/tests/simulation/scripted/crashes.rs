@@ -120,14 +120,11 @@ fn a_doubt_about_a_rejected_write_does_not_cost_the_only_node_with_a_form() {
         if third == ThirdNode::AddedEmpty {
             cluster.add_empty_node();
         }
-        let last_asked = if third == ThirdNode::Up { C } else { B };
-        cluster.wait_until(|cluster| cluster.is_acknowledged(form) && cluster.is_at_work(last_asked, denied));
+        cluster.wait_until(|cluster| cluster.is_acknowledged(form) && cluster.is_at_work(A, denied));
 
         // B rejects that write, and the crash comes before the end of A's attempt is stored.
         cluster.begin_maintenance(A);
-        // If C was not asked, the proxy first notes for each node that the ids may differ.
-        let notes = if third == ThirdNode::Down { 3 } else { 0 };
-        cluster.crash_proxy_after_records(notes + 3);
+        cluster.crash_proxy_after_records(3);
         cluster.wait_until(|cluster| cluster.may_have_rejected_write(A, denied));
         cluster.end_maintenance(A);
         cluster.settle();

@@ -58,9 +58,10 @@ fn nodes_that_pass_every_probe_are_no_source_for_an_older_one_until_they_are_dec
     }
     cluster.settle();
     assert_eq!(cluster.serving(), [A, B, C]);
+    assert!(!cluster.is_in_sync(B) && !cluster.is_in_sync(C), "probes have vouched for a newcomer");
 
-    cluster.configure(with_healing());
     cluster.unlist(A);
+    cluster.configure(with_healing());
     write_and_settle(&mut cluster, Write::Put(2));
     cluster.list(A);
     cluster.settle();
@@ -122,9 +123,9 @@ fn a_new_node_that_has_acknowledged_what_the_old_one_refuses_is_not_overwritten(
     assert!(cluster.has_applied(B, second_claim) && !cluster.has_applied(A, second_claim));
 }
 
-/// The failed write gives the new node a first row of its own, which an audit takes for the older nodes' row.
+/// The failed write gives the new node a first row of its own, so it passes the probe of the older nodes' row.
 #[test]
-fn a_new_node_that_has_served_is_not_overwritten_after_it_has_passed_an_audit() {
+fn a_new_node_that_has_served_and_passes_every_probe_is_neither_trusted_nor_overwritten() {
     let mut cluster = Cluster::new(2, with_healing(), Weather::NewNodes);
     write_and_settle(&mut cluster, Write::Create);
     write_and_settle(&mut cluster, Write::Claim(1));
@@ -140,9 +141,6 @@ fn a_new_node_that_has_served_is_not_overwritten_after_it_has_passed_an_audit() 
     cluster.settle();
     cluster.list(C);
     cluster.settle();
-    assert_eq!(cluster.serving(), [A, B, C]);
-
-    write_and_settle(&mut cluster, Write::Create);
     assert!(cluster.is_out_of_sync(C) && cluster.has_applied(C, second_claim));
 }
 
