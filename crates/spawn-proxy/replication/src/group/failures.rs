@@ -261,7 +261,7 @@ impl Step<'_> {
         let mut failures = std::mem::take(&mut self.group.replicas[node].writes.failures);
         // The two limits of `Group::is_untried`.
         for failure in failures.values() {
-            self.set_timer(failure.since + self.group.policy.grace);
+            self.set_timer(failure.since + self.group.patience_with_lag());
             self.set_timer(failure.since + self.group.policy.write_timeout);
         }
 

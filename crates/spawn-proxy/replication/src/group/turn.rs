@@ -8,6 +8,8 @@ use super::outcome::{self, Outcome, reference};
 use crate::event::{Delivery, Ledger, Turn};
 use crate::replica::{Failure, Replica};
 
+const LONGEST_WAIT_FOR_LAG: Duration = Duration::from_secs(1);
+
 /// How fit a node is to get a write before the others. Earlier fields count more.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct LeaderRank {
@@ -109,15 +111,28 @@ impl Group {
             && !self.keeps_others_waiting(now, sequence, outcome)
     }
 
-    /// A node that is stuck on an earlier write, or slow at this one, must not hold up a node that has failed this one.
+    /// A node that is stuck, lags or is slow must not hold up a node that has failed this write, since all later writes
+    /// wait for that one.
     fn keeps_others_waiting(&self, now: Duration, sequence: u64, outcome: &Outcome) -> bool {
-        let limit = if outcome.in_flight { self.policy.write_timeout } else { self.policy.grace };
-        let is_stuck = self.replicas[outcome.node].writes.is_failing;
+        let replica = &self.replicas[outcome.node];
+        let limit = if outcome.in_flight { self.policy.write_timeout } else { self.patience_with_lag() };
+
+        // Anybody may be able to send a request that fails everywhere, and two nodes have shown that this is one.
+        let is_request_at_fault =
+            self.failures(sequence).filter(|failure| failure.may_have_changed_data()).count() > 1;
+        let lags = !outcome.in_flight && replica.observed.applied_before < sequence;
+        let is_passed_over =
+            replica.writes.is_failing || self.policy.has_primary && is_request_at_fault && lags;
 
         // In primary mode, a node without a response has none that could stand, so it gains nothing by going on.
         let mut waiting =
             self.failures(sequence).filter(|failure| failure.status.is_some() || !self.policy.has_primary);
-        waiting.any(|failure| is_stuck || now >= failure.since + limit)
+        waiting.any(|failure| is_passed_over || now >= failure.since + limit)
+    }
+
+    /// How long a failed write waits for a node that has not begun it.
+    pub(super) fn patience_with_lag(&self) -> Duration {
+        self.policy.grace.min(LONGEST_WAIT_FOR_LAG)
     }
 
     pub(super) fn failure(&self, node: usize, sequence: u64) -> Option<&Failure> {
