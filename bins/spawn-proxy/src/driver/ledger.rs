@@ -61,12 +61,12 @@ impl Ledger for LogLedger<'_> {
     }
 
     fn stored(&self, node: &NodeId) -> Stored {
-        let record = self.0.note(node, RECORD).unwrap_or_default();
+        let record = self.0.note(node, RECORD).map(|stored| Record::from_json(&stored));
         let probes = self.probes_of(node).unwrap_or_default();
         let above = self.0.queue(node).and_then(|queue| queue.cursor.above().last());
 
         Stored {
-            record: serde_json::from_slice(&record).unwrap_or_default(),
+            record: record.unwrap_or_default(),
             probes: serde_json::from_slice(&probes).unwrap_or_default(),
             unjudged: self.0.unjudged(node).iter().map(|sequence| sequence.0).collect(),
             newest: above.map_or(self.cursor(node) - 1, |last| last.0),

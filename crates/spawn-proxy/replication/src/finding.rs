@@ -59,6 +59,9 @@ pub struct Finding {
     /// The ids in both answers are counters, and this one is lower or higher.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) is_counter_lower: Option<bool>,
+    /// What the log had concluded about the node cannot be read.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_record_unreadable: bool,
 }
 
 /// The kinds of difference.
@@ -87,7 +90,7 @@ pub enum Reason {
     State,
     /// Its table of ids is full.
     TableFull,
-    /// Redis has lost a write that it lacks, or the record of how it differs.
+    /// Redis has lost a write that it lacks, or the record of whether it differs is lost or cannot be read.
     Lost,
     /// Writes went to other nodes while it had no queue, or a clone to it did not finish.
     Missed,
@@ -95,7 +98,14 @@ pub enum Reason {
 
 impl Finding {
     pub(crate) fn new(reason: Reason, sequence: Option<u64>) -> Self {
-        Self { reason, sequence, status: None, other: None, is_counter_lower: None }
+        Self {
+            reason,
+            sequence,
+            status: None,
+            other: None,
+            is_counter_lower: None,
+            is_record_unreadable: false,
+        }
     }
 
     /// What happened, as a sentence.
@@ -155,6 +165,11 @@ impl Finding {
                     "Its health-check.state-url differs from that of {other}, although both have the same \
                      writes"
                 )
+            }
+            Reason::Lost if self.is_record_unreadable => {
+                "Its record in the log cannot be read, so nothing is known of its data: a newer version may have \
+                 written that record"
+                    .to_owned()
             }
             Reason::Lost if self.sequence.is_none() => {
                 "It was out of sync when Redis lost the end of the log".to_owned()

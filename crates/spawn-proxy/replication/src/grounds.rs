@@ -36,6 +36,8 @@ pub(crate) enum Obstacle {
     SoleCopy(u64),
     /// The target is a newcomer, and has responded to clients' writes.
     NewcomerHasServed,
+    /// The record of the target cannot be read, and may have forbidden an overwrite.
+    UnreadableRecord,
     /// The target has been cloned several times, to no avail.
     ClonesDoNotHelp,
 }
@@ -69,6 +71,7 @@ impl Obstacle {
                 )
             }
             Self::NewcomerHasServed => "this node has served clients without the earlier data".into(),
+            Self::UnreadableRecord => "the log no longer says what this node has: compare their data first".into(),
             Self::ClonesDoNotHelp => "several clones have not kept this node in sync".into(),
         }
     }
@@ -103,6 +106,9 @@ pub(crate) fn find(
     target: Target<'_>,
 ) -> Result<Ground, Obstacle> {
     let replicas = comparison.replicas;
+    if target.out_of_sync.finding.is_record_unreadable {
+        return Err(Obstacle::UnreadableRecord);
+    }
     if let Some(sequence) = target.out_of_sync.sole_write {
         return Err(Obstacle::SoleCopy(sequence));
     }

@@ -3,9 +3,11 @@
 //! After a rollback, an earlier version reads these records. It ignores fields that it does not know, but takes a record
 //! with an unknown variant for that of a node in sync. So add optional fields, and no variant to an enum that it knows.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
-use crate::finding::OutOfSync;
+use crate::finding::{Finding, OutOfSync, Reason};
 use crate::holdings::Holdings;
 use crate::lineage::Lineage;
 
@@ -78,6 +80,21 @@ impl Sign {
 }
 
 impl Record {
+    /// Reads a stored record. One that cannot be read may have said that the node differs, or that it has the only copy
+    /// of a write. So that node is out of sync until a person decides.
+    pub fn from_json(stored: &[u8]) -> Self {
+        serde_json::from_slice(stored).unwrap_or_else(|_| {
+            let finding = Finding { is_record_unreadable: true, ..Finding::new(Reason::Lost, None) };
+            let mut out_of_sync = OutOfSync::new(finding, Duration::ZERO);
+            out_of_sync.must_resend_from(1);
+            Self { out_of_sync: Some(out_of_sync), ..Self::default() }
+        })
+    }
+
+    pub(crate) fn is_unreadable(&self) -> bool {
+        self.out_of_sync.as_ref().is_some_and(|out_of_sync| out_of_sync.finding.is_record_unreadable)
+    }
+
     /// The first sign against the node that nothing has cleared. Probes no longer vouch for such a node, and healing does
     /// not copy it.
     pub(crate) fn sign(&self) -> Option<Sign> {
@@ -107,6 +124,27 @@ mod tests {
         let again = serde_json::to_string(&serde_json::from_str::<Record>(stored).unwrap()).unwrap();
         let newer = r#","left_at":null,"is_suspect":false,"first_failed":null"#;
         assert_eq!(again.replace(newer, ""), stored);
+    }
+
+    #[test]
+    fn a_record_of_release_0_5_opens_whole() {
+        let stored = r#"{"out_of_sync":{"finding":{"reason":"ids","sequence":9,"status":201,"other":["h:1",201],"is_counter_lower":false},"found_ms":70,"first_wrong":9,"retried_before":null,"sole_write":9},"probation":false,"unchecked":true,"since":3,"joined_ms":50,"primary":false,"left_at":2,"is_suspect":true,"first_failed":8,"excused":[1],"holdings":{"appeared":{"first_write":2,"time_ms":50},"is_unproven":true,"has_served":true,"first_skipped":null}}"#;
+        let record = Record::from_json(stored.as_bytes());
+
+        assert_eq!(serde_json::to_string(&record).unwrap(), stored);
+        assert_eq!(record.sign(), Some(Sign::Unknown));
+    }
+
+    #[test]
+    fn a_record_that_cannot_be_read_is_that_of_a_node_out_of_sync() {
+        let with_new_reason = r#"{"out_of_sync":{"finding":{"reason":"later"},"found_ms":5}}"#;
+        for stored in ["", "{", "null", r#"{"probation":7}"#, with_new_reason] {
+            let record = Record::from_json(stored.as_bytes());
+            assert!(record.is_unreadable(), "{stored}");
+
+            let stored_again = serde_json::to_vec(&record).unwrap();
+            assert_eq!(Record::from_json(&stored_again), record);
+        }
     }
 
     #[test]

@@ -98,11 +98,10 @@ impl Step<'_> {
 
         let fingerprint = |outcome: &Outcome| Fingerprint(outcome.evidence().fingerprint);
         let finding = Finding {
-            reason,
-            sequence: Some(sequence),
             status: outcome.is_delivered().then_some(outcome.progress.status),
             other: Some((self.group.replicas[reference.node].id.to_string(), reference.progress.status)),
             is_counter_lower: fingerprint(outcome).is_counter_lower_than(fingerprint(reference)),
+            ..Finding::new(reason, Some(sequence))
         };
         let harm = harm_of(&finding, replica, fingerprint(reference));
         self.take_out(outcome.node, finding, harm);

@@ -71,6 +71,13 @@ impl Step<'_> {
         let Stored { record, probes, unjudged, newest, first_missed, arrival } = self.ledger.stored(id);
         let is_start = !self.group.has_started;
         let mut replica = Replica::new(id.clone(), observed, record);
+        if replica.record.is_unreadable() {
+            tracing::error!(
+                node = %id,
+                "the node's record in the log cannot be read, so it is out of sync: run the version that wrote \
+                 the log, or let `spawn-proxy status` show the choices"
+            );
+        }
 
         // A clone has the record of its source, and a crash may have come between the records of two primaries.
         let has_primary_already = self.group.replicas.iter().any(|other| other.record.primary);

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use common::delivery::{DeliveryState, Progress};
-use replication::{Command, Event, Ledger, Policy, Probe, ProbeKind, StatePage, Status};
+use replication::{Command, Event, Ledger, Policy, Probe, ProbeKind, Record, StatePage, Status};
 
 use crate::chance::Chance;
 use crate::delivery::Phase;
@@ -203,6 +203,11 @@ impl Cluster {
     pub(crate) fn fail_clone(&mut self) {
         self.world.fail_clone();
         self.world.react();
+    }
+
+    /// It takes effect at the next start.
+    pub(crate) fn store_record(&mut self, node: usize, json: &str) {
+        self.world.log.queues[node].record = Record::from_json(json.as_bytes());
     }
 
     /// It restarts at once.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use replication::Policy;
 
 use crate::faults::Weather;
-use crate::script::{A, B, C, Cluster, D, broadcast_mode, primary_mode, state_page};
+use crate::script::{A, B, C, Cluster, D, broadcast_mode, primary_mode, state_page, with_healing};
 use crate::service::Write;
 
 #[test]
@@ -165,4 +165,21 @@ fn of_two_nodes_that_wait_for_a_verdict_the_one_that_has_lost_rows_does_not_deci
     cluster.finish();
     assert_eq!(cluster.serving(), [B, C]);
     assert!(cluster.read().unwrap().applied.contains(&lost));
+}
+
+#[test]
+fn a_node_whose_record_cannot_be_read_neither_serves_nor_is_overwritten() {
+    let mut cluster = Cluster::new(3, with_healing(), Weather::Rough);
+    cluster.write(Write::Create);
+    cluster.settle();
+
+    cluster.store_record(A, r#"{"out_of_sync":"in another form"}"#);
+    cluster.crash_proxy();
+    cluster.settle();
+    assert_eq!(cluster.serving(), [B, C]);
+    assert!(cluster.advice(A).contains("the log no longer says"), "{}", cluster.advice(A));
+
+    cluster.declare_in_sync(A);
+    cluster.finish();
+    assert_eq!(cluster.serving(), [A, B, C]);
 }
