@@ -216,7 +216,7 @@ impl World {
         attempts
     }
 
-    fn reject(&mut self, node: usize, sequence: u64, response: &Response) {
+    pub(crate) fn reject(&mut self, node: usize, sequence: u64, response: &Response) {
         let all = self.record().queues.iter_mut().filter_map(|queue| queue.writes.get_mut(&sequence));
         for pending in all.filter(|own| own.state == DeliveryState::Pending) {
             pending.state = DeliveryState::Rejected;

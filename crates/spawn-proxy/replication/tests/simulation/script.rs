@@ -12,7 +12,7 @@ use crate::chance::Chance;
 use crate::delivery::Phase;
 use crate::faults::Weather;
 use crate::log::IDS;
-use crate::service::{Data, Write};
+use crate::service::{Data, Response, Write};
 use crate::world::World;
 
 /// The first primary.
@@ -202,6 +202,12 @@ impl Cluster {
 
     pub(crate) fn fail_clone(&mut self) {
         self.world.fail_clone();
+        self.world.react();
+    }
+
+    /// As the proxy does when a node hangs on a write that the others have refused.
+    pub(crate) fn reject(&mut self, write: u64) {
+        self.world.reject(B, write, &Response::of(500));
         self.world.react();
     }
 

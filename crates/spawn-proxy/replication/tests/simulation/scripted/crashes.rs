@@ -114,19 +114,18 @@ fn a_doubt_about_a_rejected_write_does_not_cost_the_only_node_with_a_form() {
         cluster.write(Write::Create);
         cluster.settle();
 
-        // Only A stores the form. The audit that would decide the dispute waits for the next write, which all deny.
+        // Only A stores the form. The audit that would decide the dispute waits for the next write, which is slow.
         let form = cluster.write(Write::Form(A));
-        let denied = cluster.write(Write::Delete(1));
+        let import = cluster.write(Write::Import);
         if third == ThirdNode::AddedEmpty {
             cluster.add_empty_node();
         }
-        cluster.wait_until(|cluster| cluster.is_acknowledged(form) && cluster.is_at_work(A, denied));
+        cluster.wait(Duration::from_secs(1));
+        assert!(cluster.is_acknowledged(form) && cluster.is_at_work(A, import));
 
-        // B rejects that write, and the crash comes before the end of A's attempt is stored.
-        cluster.begin_maintenance(A);
-        cluster.crash_proxy_after_records(3);
-        cluster.wait_until(|cluster| cluster.may_have_rejected_write(A, denied));
-        cluster.end_maintenance(A);
+        cluster.reject(import);
+        cluster.crash_proxy();
+        assert!(cluster.may_have_rejected_write(A, import));
         cluster.settle();
         cluster.start(C);
 

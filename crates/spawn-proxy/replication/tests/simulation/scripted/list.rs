@@ -67,7 +67,10 @@ fn nodes_that_pass_every_probe_are_no_source_for_an_older_one_until_they_are_dec
     cluster.settle();
     assert!(cluster.is_out_of_sync(A) && cluster.has_applied(A, name));
 
+    // Healing would take the second one out as soon as the first is declared.
+    cluster.configure(primary_mode());
     [B, C].into_iter().for_each(|new| cluster.declare_in_sync(new));
+    cluster.configure(with_healing());
     cluster.wait_until(|cluster| cluster.is_cloning(B, A) || cluster.is_cloning(C, A));
 }
 
