@@ -21,14 +21,13 @@ impl Attempt {
         if leads && status.is_server_error() {
             self.node_state.check(self.config.health.timeout * 2).await;
         }
+
         let driver = self.shared().driver();
         let mut resumed = driver.resumed.subscribe();
         loop {
-            match driver.send_from(
-                &self.node_state,
-                Event::Refused { delivery: self.delivery(), status: status.as_u16() },
-                identity,
-            ) {
+            let client_waits = self.client_still_waits();
+            let event = Event::Refused { delivery: self.delivery(), status: status.as_u16(), client_waits };
+            match driver.send_from(&self.node_state, event, identity) {
                 Some(Decision::Wait) => drop(resumed.changed().await),
                 decision => return decision == Some(Decision::Final),
             }

@@ -36,6 +36,12 @@ pub struct Policy {
     pub state_page: Option<StatePage>,
 }
 
+impl Policy {
+    pub(crate) fn is_rejecting(&self, status: u16) -> bool {
+        self.rejecting_statuses.contains(&status)
+    }
+}
+
 /// The page of `health-check.state-url`.
 #[derive(Debug, Clone)]
 pub struct StatePage {
@@ -140,6 +146,8 @@ pub enum Event<'a> {
         delivery: Delivery<'a>,
         /// The status of the refusal.
         status: u16,
+        /// Whether a client still waits for the write.
+        client_waits: bool,
     },
     /// An attempt was sent, and has ended without an answer.
     Unanswered(Delivery<'a>),

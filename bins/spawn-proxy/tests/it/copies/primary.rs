@@ -114,35 +114,66 @@ async fn the_primary_alone_decides_conditions_and_refusals() {
 }
 
 #[tokio::test]
-async fn a_node_that_denies_writes_during_a_deploy_costs_no_node() {
+async fn a_follower_that_denies_writes_during_a_deploy_costs_no_node() {
     for status in [401, 403, 404, 405] {
         let copies = three(false);
         let proxy = primary_mode(&copies).start().await;
 
-        for (deploying, path) in [(&copies[0], "/items/a"), (&copies[1], "/items/b")] {
-            (0..3).for_each(|_| deploying.fail(Fault::Answers(status)));
-            assert_eq!(proxy.put(path, "1").await.status, 200);
-            proxy.all_serve().await;
-        }
-        assert!(copies.iter().all(|copy| copy.data().items.keys().eq(["a", "b"])), "{status}");
+        (0..3).for_each(|_| copies[1].fail(Fault::Answers(status)));
+        assert_eq!(proxy.put("/items/a", "1").await.status, 200);
+
+        proxy.all_serve().await;
+        assert!(copies.iter().all(|copy| copy.data().items.keys().eq(["a"])), "{status}");
     }
 }
 
 #[tokio::test]
-async fn a_write_that_the_service_denies_reaches_each_node_once_and_its_key_can_be_used_again() {
-    for status in [401, 403, 404] {
+async fn the_setting_says_which_denials_reach_the_other_nodes_and_their_key_can_be_used_again() {
+    let only_403 = r#"updates.reject-on = ["403"]"#;
+    let table =
+        [("", 401, 1), ("", 403, 1), ("", 404, 0), ("", 405, 0), (only_403, 403, 0), (only_403, 404, 1)];
+
+    for (settings, status, at_followers) in table {
+        let dir = TempDir::new();
         let copies = three(false);
-        let proxy = primary_mode(&copies).start().await;
+        let proxy = primary_mode(&copies).settings(&dir, settings).start().await;
         let write =
             async || super::post("/items", "1").header("Idempotency-Key", "k").of(proxy.addr).await.status;
 
-        copies.iter().for_each(|copy| copy.fail(Fault::Answers(status)));
+        copies.iter().take(1 + 2 * at_followers).for_each(|copy| copy.fail(Fault::Answers(status)));
         assert_eq!(write().await, status);
         proxy.all_serve().await;
-        assert_eq!(copies.each_ref().map(Service::writes), [1; 3], "{status}");
+        assert_eq!(copies.each_ref().map(Service::writes), [1, at_followers, at_followers], "{status}");
 
         assert_eq!(write().await, 201, "{status}");
+        proxy.all_serve().await;
     }
+}
+
+#[tokio::test]
+async fn a_denial_is_answered_and_later_writes_go_on_while_both_other_nodes_hang() {
+    let copies = three(false);
+    let proxy = primary_mode(&copies).start().await;
+    copies[1..].iter().for_each(|copy| copy.slow_down(Duration::from_secs(600)));
+
+    for status in [401, 403, 404, 405] {
+        copies[0].fail(Fault::Answers(status));
+        assert_eq!(proxy.post("/login", "wrong").await.status, status);
+        proxy.create("1").await;
+    }
+    assert_eq!(copies.each_ref().map(|copy| copy.data().items.len()), [4, 0, 0]);
+}
+
+#[tokio::test]
+async fn a_write_that_got_202_outlives_a_deploy_of_the_primary() {
+    let copies = three(false);
+    let proxy = primary_mode(&copies).and(&["--ack", "queued"]).start().await;
+
+    copies[0].fail(Fault::Answers(404));
+    assert_eq!(proxy.put("/items/a", "1").await.status, 202);
+
+    assert_eq!(proxy.out_of_sync(copies[0].addr).await["reason"], "status");
+    assert_eq!(proxy.get("/items/a").await.status, 200);
 }
 
 #[tokio::test]

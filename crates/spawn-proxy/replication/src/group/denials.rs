@@ -30,10 +30,13 @@ impl Step<'_> {
         status: u16,
         denied: &Outcome,
         outcomes: &[Outcome],
+        client_waits: bool,
     ) -> Option<Decision> {
         let has_failed = match self.settled_status(sequence, outcomes) {
             Some(settled) => self.is_asked_again(settled, sequence, status, denied),
-            None if self.is_rejecting(status) => self.may_yet_be_rejected(sequence, denied, outcomes),
+            None if self.denial_rejects(status, client_waits) => {
+                self.may_yet_be_rejected(sequence, denied, outcomes)
+            }
             None => false,
         };
         if !has_failed {
@@ -46,8 +49,9 @@ impl Step<'_> {
         None
     }
 
-    pub(super) fn is_rejecting(&self, status: u16) -> bool {
-        self.group.policy.rejecting_statuses.contains(&status)
+    /// A client that does not wait may have got 202, and a rejection would lose its write. So every node gets that one.
+    pub(super) fn denial_rejects(&self, status: u16, client_waits: bool) -> bool {
+        client_waits && self.group.policy.is_rejecting(status)
     }
 
     /// No write is rejected that a node may have applied, since a read may have shown it. That takes a fault or a change
@@ -72,7 +76,7 @@ impl Step<'_> {
         }
 
         let had_effect = settled < 400 || may_have_changed_data(settled);
-        let is_deploy_likely = self.is_rejecting(status) && status != settled;
+        let is_deploy_likely = self.group.policy.is_rejecting(status) && status != settled;
         (had_effect || is_deploy_likely) && self.gets_another_try(sequence, denied)
     }
 

@@ -24,14 +24,20 @@ const GIVEN_UP: u16 = 504;
 
 impl Step<'_> {
     /// Returns `None` if the attempt has failed.
-    pub(super) fn refused(&mut self, node: usize, sequence: u64, status: u16) -> Option<Decision> {
+    pub(super) fn refused(
+        &mut self,
+        node: usize,
+        sequence: u64,
+        status: u16,
+        client_waits: bool,
+    ) -> Option<Decision> {
         let outcomes = self.outcomes(sequence);
         let refused = outcome::of_node(&outcomes, node).filter(Outcome::is_pending)?;
         if may_have_changed_data(status) {
             self.group.replicas[node].note_spare_attempt(sequence);
         }
         if is_denial(status) {
-            return self.denied(sequence, status, &refused, &outcomes);
+            return self.denied(sequence, status, &refused, &outcomes, client_waits);
         }
         // A later denial is another deploy, with a grace of its own.
         self.group.replicas[node].writes.denied_since.remove(&sequence);
@@ -147,7 +153,8 @@ impl Step<'_> {
         let is_open = self.settled_status(sequence, &outcomes).is_none();
         let may_fail = is_open && self.may_fail_write(&outcomes, client_waits);
         if self.group.policy.has_primary || is_denial(status) {
-            let asks_for_rejection = if is_denial(status) { self.is_rejecting(status) } else { may_fail };
+            let asks_for_rejection =
+                if is_denial(status) { self.denial_rejects(status, client_waits) } else { may_fail };
             let may_be_applied =
                 failed.evidence().in_doubt || self.may_another_have_applied(sequence, &outcomes, node);
             let ends_write = status == PRECONDITION_FAILED || asks_for_rejection && !may_be_applied;

@@ -159,8 +159,8 @@ impl Step<'_> {
             Event::Answered(Delivery { node, sequence }, answer) => {
                 return Some(self.answered(find(node)?, sequence, answer));
             }
-            Event::Refused { delivery: Delivery { node, sequence }, status } => {
-                return self.refused(find(node)?, sequence, status);
+            Event::Refused { delivery: Delivery { node, sequence }, status, client_waits } => {
+                return self.refused(find(node)?, sequence, status, client_waits);
             }
             Event::Unanswered(Delivery { node, sequence }) => self.unanswered(find(node)?, sequence),
             Event::Failed { delivery: Delivery { node, sequence }, client_waits } => {

@@ -67,7 +67,7 @@ fn told_to_client(case: &Case, policy: &Policy, voters: &[usize], ids: Ids) -> O
 
     let rivals = unanimous_rivals(votes, told, ids);
     match rivals.first() {
-        Some(&rival) if is_taken_back(case, &votes[told], &rivals) => {
+        Some(&rival) if is_taken_back(case, policy, &votes[told], &rivals) => {
             Some(Reference { vote: rival, support: Support::Confirmed })
         }
         _ => Some(Reference { vote: told, support: Support::Alone }),
@@ -87,9 +87,9 @@ fn unanimous_rivals(votes: &[Vote], told: usize, ids: Ids) -> Indexes {
 
 /// Whether the response that the client got is overruled by the `rivals`, which agree on another one. This is the
 /// only rule that takes back a response without an audit.
-fn is_taken_back(case: &Case, told: &Vote, rivals: &[usize]) -> bool {
-    if told.is_server_error() {
-        // It has promised nothing with this response or since, as when its disk is full.
+fn is_taken_back(case: &Case, policy: &Policy, told: &Vote, rivals: &[usize]) -> bool {
+    if told.is_server_error() || told.status.is_some_and(|status| policy.is_rejecting(status)) {
+        // It has promised nothing with this response or since, as when its disk is full or it is being deployed.
         !case.is_built_on
     } else {
         shows_lost_rows(case, told, rivals)

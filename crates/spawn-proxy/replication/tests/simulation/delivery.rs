@@ -62,8 +62,7 @@ impl World {
     fn report_response(&mut self, node: usize, sequence: u64) {
         let delivery = self.delivery(node, sequence);
         let phase = match self.proxy.links[node].attempts.insert(sequence, Phase::InFlight).unwrap() {
-            Phase::Refused(response) => match self.send(Event::Refused { delivery, status: response.status })
-            {
+            Phase::Refused(response) => match self.report_refusal(delivery, response.status) {
                 Some(Decision::Wait) => self.hold(node, sequence, Phase::Refused(response)),
                 Some(_) => Some(Phase::Answered(response)),
                 None => self.fail(node, sequence, &response),
@@ -77,6 +76,11 @@ impl World {
             Phase::InFlight | Phase::BackingOff => unreachable!("the attempt has a response"),
         };
         self.set_phase(node, sequence, phase);
+    }
+
+    fn report_refusal(&mut self, delivery: Delivery<'_>, status: u16) -> Option<Decision> {
+        let client_waits = self.proxy.clients.waits_for(delivery.sequence);
+        self.send(Event::Refused { delivery, status, client_waits })
     }
 
     /// Returns whether anything has changed.

@@ -225,6 +225,21 @@ fn a_deploy_of_the_primary_costs_no_node_if_its_status_rejects() {
 }
 
 #[test]
+fn a_deploy_of_the_primary_does_not_lose_a_write_whose_client_cannot_be_told() {
+    let mut cluster = Cluster::new(3, primary_mode(), Weather::Rough);
+    [A, B, C].into_iter().for_each(|node| cluster.begin_maintenance(node));
+    let row = cluster.write(Write::Create);
+    cluster.crash_proxy();
+
+    cluster.refuse_writes(A, 404);
+    [A, B, C].into_iter().for_each(|node| cluster.end_maintenance(node));
+    cluster.finish();
+
+    assert_eq!(cluster.serving(), [B, C]);
+    assert!(cluster.has_applied(B, row));
+}
+
+#[test]
 fn a_short_deploy_of_another_node_costs_nothing_whatever_its_status() {
     for status in [401, 403, 404, 405] {
         let mut cluster = Cluster::new(3, primary_mode(), Weather::Calm);
