@@ -128,13 +128,14 @@ pub(crate) fn find(
         return Err(Obstacle::SourceLacksData);
     }
 
+    // Two unchecked nodes may both have returned empty, so they outvote nobody.
+    if !replicas[source].may_be_source() {
+        let is_explained = is_explained_by_log(replicas, target);
+        return is_explained.then_some(Ground::ExplainedByLog).ok_or(Obstacle::NoCheckedSource);
+    }
+
     let pairs = peers.iter().map(|peer| [source, *peer]);
     let agreeing: Vec<[usize; 2]> = pairs.filter(|pair| agree_against(comparison, *pair, target)).collect();
-    if !replicas[source].may_be_source() {
-        // Two unchecked nodes may both have returned empty, so they outvote nobody.
-        let has_both = !agreeing.is_empty() && is_explained_by_log(replicas, target);
-        return has_both.then_some(Ground::ExplainedByLog).ok_or(Obstacle::NoCheckedSource);
-    }
     if agreeing.iter().any(|pair| !may_share_a_loss(comparison, *pair, target)) {
         return Ok(Ground::SecondNodeAgrees);
     }
@@ -188,12 +189,13 @@ fn may_share_a_loss(comparison: &Comparison<'_>, pair: [usize; 2], target: Targe
     !target.lineage.clones_apart_from(lineages).all(has_arisen_since)
 }
 
-/// Whether the target is out for its counter, which was still equal after the clone.
+/// Whether the target is out for its counter, and no copied loss explains that: its own is the lower one, or was still
+/// equal after the clone.
 fn has_miscounted_since(clone: CloneMark, target: Target<'_>) -> bool {
     let finding = &target.out_of_sync.finding;
-    let is_out_for_counter = finding.reason == Reason::Ids && finding.is_counter_lower.is_some();
+    let is_own_fault = |is_lower: bool| is_lower || target.lineage.has_counted_alike_since(clone);
 
-    is_out_for_counter && target.lineage.has_counted_alike_since(clone)
+    finding.reason == Reason::Ids && finding.is_counter_lower.is_some_and(is_own_fault)
 }
 
 /// Whether the target has returned from an absence without a resource that all three nodes stored after the clone.

@@ -23,12 +23,13 @@ pub(crate) enum Phase {
 impl World {
     /// Takes the next step of a node's deliveries. Returns whether there was one.
     pub(crate) fn deliver(&mut self, node: usize) -> bool {
+        let has_response = |phase: &Phase| !matches!(phase, Phase::InFlight | Phase::BackingOff);
         if !self.log.is_active(node) {
+            self.proxy.links[node].attempts.retain(|_, phase| !has_response(phase));
             return false;
         }
 
         let link = &self.proxy.links[node];
-        let has_response = |phase: &Phase| !matches!(phase, Phase::InFlight | Phase::BackingOff);
         let mut attempts = link.attempts.iter();
         match attempts.find(|(sequence, phase)| has_response(phase) && !link.held.contains(sequence)) {
             Some((&sequence, _)) => self.report_response(node, sequence),
