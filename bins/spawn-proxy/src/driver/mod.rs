@@ -245,6 +245,7 @@ impl Driver {
                 Effect::AddToFloor { sequence, lacking } => {
                     self.floor.add(sequence, lacking.iter().map(|id| &state.node(id).role))
                 }
+                Effect::AddNodeToFloor { node, sequence } => self.floor.add_node(&state.node(&node).role, sequence),
                 Effect::Publish(node, assignment) => {
                     state.node(&node).role.set(assignment);
                     self.signals.nodes_changed();

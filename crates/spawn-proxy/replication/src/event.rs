@@ -250,6 +250,13 @@ pub enum Effect {
         /// The nodes that do not have it yet.
         lacking: SmallVec<[NodeId; 2]>,
     },
+    /// Call [`Floor::add_node`](crate::Floor::add_node).
+    AddNodeToFloor {
+        /// The node that has joined.
+        node: NodeId,
+        /// The newest write that a client may have seen.
+        sequence: u64,
+    },
     /// Call [`Role::set`](crate::Role::set) of a node.
     Publish(NodeId, Assignment),
     /// Send probes to a node, and report [`Event::Probed`].

@@ -118,6 +118,16 @@ impl Floor {
         self.answers.store(number, SeqCst);
     }
 
+    /// A node has joined, and may lack any of the answers so far. It has them once it has every write up to `sequence`.
+    pub fn add_node(&self, node: &Arc<Role>, sequence: u64) {
+        let mut all = lock(&self.lacking);
+        all.retain(|known| !Arc::ptr_eq(&known.node, node));
+
+        let all_until = Some(NumberedAnswer { number: 1, sequence });
+        all.push(Lacking { node: node.clone(), answers: VecDeque::new(), all_until });
+        node.has_answers.store(0, SeqCst);
+    }
+
     /// Called when a node has finished writes; `has` says which.
     pub fn advance(&self, node: &Role, has: impl Fn(u64) -> bool) {
         if node.has_answers.load(SeqCst) == u64::MAX {

@@ -117,6 +117,10 @@ impl Step<'_> {
             !is_out_of_sync && !replica.has_doubt_before(sequence) && !self.group.is_outranked(outcome.node);
         let is_reliable = !is_repeat && !evidence.broken && was_equal;
 
+        let has_earlier_write =
+            replica.observed.applied_before < sequence || replica.has_doubt_before(sequence);
+        let has_overtaken = !self.group.policy.is_one_order && !is_out_of_sync && has_earlier_write;
+
         let open_case = replica.writes.open.get(&sequence);
         let has_had_audit = open_case.is_some_and(|case| case.since <= replica.checks.others_cleared);
         let needs_no_audit = is_overdue || is_out_of_sync || !self.group.policy.takes_out;
@@ -130,6 +134,7 @@ impl Step<'_> {
             reuses_id: replica.writes.reused_id >= sequence,
             // In the other orders, concurrent writes may take their ids in any order.
             may_be_ahead: replica.may_have_counted_too_far(sequence) || !self.group.policy.is_one_order,
+            is_provisional: has_overtaken && !is_overdue,
         }
     }
 

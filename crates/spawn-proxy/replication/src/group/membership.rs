@@ -8,7 +8,7 @@ use common::node::NodeId;
 
 use super::Step;
 use super::outcome::Outcome;
-use crate::event::{LostNode, Observation, Stored};
+use crate::event::{Effect, LostNode, Observation, Stored};
 use crate::finding::{Finding, OutOfSync, Reason};
 use crate::holdings::Holdings;
 use crate::record::Record;
@@ -117,6 +117,7 @@ impl Step<'_> {
             self.raise_floor(newest);
         }
         if !is_start || arrival.is_some() {
+            self.effects.push(Effect::AddNodeToFloor { node: id.clone(), sequence: self.group.floor });
             self.group.replicas[node].record.primary = false;
             self.group.sample.joined(id);
             self.begin_probation(node);

@@ -138,6 +138,7 @@ fn verdict(case: &Case, policy: &Policy, vote: &Vote, reference: Option<Referenc
 
     // A plain contradiction may just as well be the fault of the reference.
     let is_contradiction = matches!(reason, Reason::Status | Reason::Ids | Reason::Body);
+    let support = if case.votes[reference].is_provisional { Support::Open } else { support };
     match support {
         Support::Open if !vote.is_dead_letter() => Verdict::Undecided,
         Support::Alone if is_contradiction && !vote.is_audited => Verdict::Disputed,

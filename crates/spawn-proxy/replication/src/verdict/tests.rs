@@ -24,6 +24,7 @@ fn vote(text: &str) -> Vote {
         is_reliable: !has("doubt") && !has("broken"),
         reuses_id: has("reused"),
         may_be_ahead: has("ahead"),
+        is_provisional: has("provisional"),
         is_out_of_sync: false,
         is_audited: !has("unaudited"),
     }
@@ -131,6 +132,7 @@ fn a_node_in_doubt_must_answer_as_one_without() {
     let table: &[(&[&str], usize, &str)] = &[
         (&["200 7 told", "200 7 doubt"], 1, ".."),
         (&["200 7 told", "200 8 doubt"], 0, ".x"),
+        (&["200 7 told provisional", "200 8 doubt"], 0, ".?"),
         (&["200 8 doubt"], 2, "?"),
         (&[r#"201 {"id":"3f2a9c1e"} told"#, r#"201 {"id":"b81d44e0"} doubt"#], 0, ".x"),
         (&["201 created told put", "200 replaced doubt put"], 0, ".."),

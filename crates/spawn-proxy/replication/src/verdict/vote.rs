@@ -19,6 +19,8 @@ pub(crate) struct Vote {
     pub(crate) reuses_id: bool,
     /// Its counter may be higher than that of a node that has lost nothing.
     pub(crate) may_be_ahead: bool,
+    /// The node has overtaken an earlier write, on which it may yet turn out to be wrong.
+    pub(crate) is_provisional: bool,
 }
 
 /// Whether equal nodes give equal ids.
@@ -51,6 +53,7 @@ impl Vote {
             is_out_of_sync: true,
             reuses_id: false,
             may_be_ahead: false,
+            is_provisional: false,
         }
     }
 

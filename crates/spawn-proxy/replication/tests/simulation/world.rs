@@ -281,6 +281,9 @@ impl World {
                     let roles = lacking.iter().map(|node| &self.proxy.links[index(node)].role);
                     self.proxy.floor.add(sequence, roles);
                 }
+                Effect::AddNodeToFloor { node, sequence } => {
+                    self.proxy.floor.add_node(&self.proxy.links[index(&node)].role, sequence)
+                }
                 Effect::Publish(node, assignment) => {
                     self.check_access(index(&node), assignment.access);
                     self.proxy.links[index(&node)].role.set(assignment);
