@@ -1,7 +1,8 @@
 //! An awaited node returns to its old queue, and gets the writes that it has missed.
 //!
-//! It takes its slot back, so that its responses to earlier writes, its open verdicts and its notes are still there. No
-//! write is kept for its sake: the log has them for as long as it retains any finished write.
+//! It takes its slot back, and so finds its queue as if it had only been down. Its responses, its open verdicts and its
+//! notes are still there, and a write that was in doubt still is. No write is kept for its sake: the log has them for as
+//! long as it retains any finished write.
 
 use common::node::NodeId;
 
@@ -11,14 +12,57 @@ use super::writer::Writer;
 use crate::format::record::{Record, Slot};
 use crate::{Arrival, DeliveryState, Evidence, LogError, Progress};
 
+/// A node cannot resume if it has finished more writes out of order. Their records have to share one frame.
+const MAX_FINISHED_EARLY: usize = 16 * 1024;
+
 impl Core {
-    /// The absence of a node that would get each write that it lacks exactly once, if it returned now.
+    /// The absence of a node that would get exactly the writes that it has not finished, if it returned now.
     pub(super) fn resumable_absence(&self, node: &NodeId) -> Option<Absence> {
         let absence = self.absence(node).filter(|absence| absence.is_awaited)?;
         let is_in_log = absence.first_lacking >= self.state.first();
-        let is_sent = self.newest_sent_at(absence.slot, absence.first_lacking, &|_| true).is_some();
 
-        (self.state.slot(node).is_none() && is_in_log && !is_sent).then_some(absence)
+        (self.state.slot(node).is_none() && is_in_log && self.can_restore_queue(absence)).then_some(absence)
+    }
+
+    fn can_restore_queue(&self, absence: Absence) -> bool {
+        let is_rejected =
+            |sequence| self.state.segment(sequence).is_some_and(|segment| segment.entry(sequence).rejected);
+        // A rewind replaces a dead letter. And it skips a rejected write, so no response would end the doubt.
+        let is_obstacle = |(sequence, progress): (u64, Progress)| {
+            progress.state == DeliveryState::Dead || (progress.evidence.in_doubt && is_rejected(sequence))
+        };
+
+        !self.rest_of_queue(absence).any(is_obstacle)
+            && self.finished_early(absence).count() <= MAX_FINISHED_EARLY
+    }
+
+    /// How far an absent node had come with each write, from the first that it lacks.
+    fn rest_of_queue(&self, absence: Absence) -> impl Iterator<Item = (u64, Progress)> {
+        let end = self.state.node(absence.slot).and_then(|node| node.until).unwrap_or(0);
+        (absence.first_lacking..end)
+            .filter_map(move |sequence| Some((sequence, self.state.progress(absence.slot, sequence)?)))
+    }
+
+    /// The writes that were delivered to an absent node ahead of one that it lacks.
+    fn finished_early(&self, absence: Absence) -> impl Iterator<Item = (u64, Progress)> {
+        self.rest_of_queue(absence).filter(|(_, progress)| progress.state == DeliveryState::Delivered)
+    }
+
+    /// The records that give a node its old queue back: all writes since, except for those that it has.
+    fn resuming_records(&self, node: &NodeId, absence: Absence) -> Vec<Record> {
+        let slot = absence.slot;
+        let mut records = vec![
+            Record::Subscribe { slot, name: node.to_string() },
+            Record::Rewind { slot, from: absence.first_lacking },
+        ];
+
+        for (sequence, progress) in self.finished_early(absence) {
+            let Progress { state, attempts, status, digest, evidence, .. } = progress;
+            let error = String::new();
+            records.push(Record::Evidence { slot, sequence, evidence });
+            records.push(Record::Finished { slot, sequence, state, attempts, status, digest, error });
+        }
+        records
     }
 
     /// See [`FileLog::newest_sent`](crate::FileLog::newest_sent).
@@ -68,11 +112,8 @@ impl Writer {
 
         self.shared.core().set_arrival(slot, Some(Arrival::Resumed));
 
-        // In one frame, since the first record alone would skip the missed writes.
-        let records = [
-            Record::Subscribe { slot, name: node.to_string() },
-            Record::Rewind { slot, from: first_lacking },
-        ];
+        // In one frame, since only some of the records would skip a write, or send one twice.
+        let records = self.shared.core().resuming_records(node, absence);
         self.store_all(&records)?;
         records.into_iter().for_each(|record| self.apply(record));
 

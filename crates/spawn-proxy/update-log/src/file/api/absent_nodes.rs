@@ -34,7 +34,7 @@ impl FileLog {
         self.shared.core().absence(node).is_some_and(|absence| absence.is_awaited)
     }
 
-    /// Whether a node is awaited, the log still has all writes that it lacks, and none of them may have reached it.
+    /// Whether a node is awaited, and the log can still give it back its queue, with all writes that it lacks.
     pub fn would_catch_up(&self, node: &NodeId) -> bool {
         self.shared.core().resumable_absence(node).is_some()
     }

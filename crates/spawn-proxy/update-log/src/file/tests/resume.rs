@@ -61,6 +61,26 @@ fn it_gets_discarded_and_later_writes_but_no_rejected_one_also_after_a_crash() {
 }
 
 #[test]
+fn a_write_in_flight_stays_in_doubt_and_one_that_overtook_it_is_not_sent_again() {
+    let disk = MemDisk::default();
+    let log = start(&disk, 1 << 20);
+    let in_flight = write_to(&log, &["a"]);
+    assert!(wait(log.begin_attempt(&node("b"), Sequence(in_flight))));
+    let overtaking = write_to(&log, &["a", "b"]);
+    wait(log.suspend(&node("b"), true)).unwrap();
+    let later = write_to(&log, &["a"]);
+
+    wait(log.subscribe(&node("b"))).unwrap();
+
+    let crashed = open(&disk.killed()).unwrap();
+    for log in [log, crashed] {
+        assert_eq!(pending_for(&log, "b"), [in_flight, later]);
+        assert_eq!(log.unjudged(&node("b")), [Sequence(in_flight)]);
+        assert!(log.has_applied(&node("b"), Sequence(overtaking)));
+    }
+}
+
+#[test]
 fn its_queue_outlasts_the_segments_in_which_it_left_and_returned() {
     let disk = MemDisk::default();
     let log = start(&disk, 0);
@@ -106,7 +126,7 @@ fn the_log_opens_when_its_oldest_segment_is_from_an_absence() {
 #[test]
 fn it_gets_nothing_if_it_could_not_get_each_write_exactly_once() {
     type WayToLeave = fn(&FileLog);
-    let ways_to_leave: [(&str, WayToLeave); 6] = [
+    let ways_to_leave: [(&str, WayToLeave); 5] = [
         ("it is not awaited", |log| _ = wait(log.unsubscribe(&node("b"), true))),
         ("it is no longer awaited", |log| {
             wait(log.suspend(&node("b"), true)).unwrap();
@@ -116,13 +136,11 @@ fn it_gets_nothing_if_it_could_not_get_each_write_exactly_once() {
             wait(log.park(&node("b"))).unwrap();
             wait(log.suspend(&node("b"), true)).unwrap();
         }),
-        ("a write is in flight", |log| {
-            assert!(wait(log.begin_attempt(&node("b"), Sequence(2))));
+        ("it may have applied a write that was rejected since", |log| {
+            let sequence = Sequence(append(log, new_write("rejected", 0)));
+            assert!(wait(log.begin_attempt(&node("b"), sequence)));
             wait(log.suspend(&node("b"), true)).unwrap();
-        }),
-        ("a later write has overtaken", |log| {
-            write_to(log, &["a", "b"]);
-            wait(log.suspend(&node("b"), true)).unwrap();
+            assert!(wait(log.reject_despite(sequence, answer(500, "no"), Vec::new())));
         }),
         ("the writes have left the log", |log| {
             wait(log.suspend(&node("b"), true)).unwrap();
