@@ -3,15 +3,10 @@
 use common::node::{Node, NodeId};
 
 use super::store::StoredNodes;
-use super::{ChangeError, Editor, NodeChange, Nodes, addresses, drain};
+use super::{ChangeError, Editor, NodeChange, Nodes, addresses};
 use crate::config::Move;
 
 impl Editor {
-    /// Whether this node left the configuration and is being drained.
-    fn leaves(&self, id: &NodeId) -> bool {
-        self.stored.draining.iter().any(|draining| draining.leaves && draining.id == *id)
-    }
-
     /// The configured nodes that were being drained because they had left, perhaps under their old address.
     fn returning(&self, configured: &[Node], moves: &[Move]) -> Vec<NodeId> {
         let same_address = configured.iter().map(|node| &node.id).filter(|id| self.leaves(id));
@@ -23,7 +18,7 @@ impl Editor {
 impl Nodes {
     /// Merges the configured nodes into the current ones, at start and at each reload. Changes through the
     /// API win over the configuration. A node that left the configuration while it has pending writes is
-    /// [drained](drain). `moves` has the old and the new address of nodes that have moved.
+    /// [drained](super::drain). `moves` has the old and the new address of nodes that have moved.
     ///
     /// # Errors
     /// If the addresses, the log or the disk prevent it; the nodes stay as they were.
@@ -93,7 +88,7 @@ impl Nodes {
                 let (node, leaving) = self.start_leaving(editor, id);
                 change.nodes.retain(|node| node.id != *id);
                 change.nodes.push(node);
-                change.leaving.extend(leaving);
+                change.leaving.push(leaving);
             }
 
             match self.apply(editor, change, configured.to_vec()).await {
@@ -106,7 +101,9 @@ impl Nodes {
                     for (old, new) in &moves {
                         tracing::info!(node = %new, %old, "the node has moved, and keeps its queue and its translation table");
                     }
-                    waited_for.iter().for_each(|id| drain::log_left(id, editor.leaves(id)));
+                    for id in &waited_for {
+                        tracing::info!(node = %id, "the node left the configuration while it has pending writes: draining it");
+                    }
                     editor.stored.removed().for_each(|node| {
                         tracing::warn!(
                             %node,

@@ -1,5 +1,8 @@
 //! Drains nodes: they get no more reads, and go into maintenance or are removed once they have their pending
 //! writes.
+//!
+//! A node that has left the configuration and cannot take its writes is removed without them, and is then absent like
+//! any other. **No queue is removed while it has the last copy of a write.**
 
 use std::convert::Infallible;
 
@@ -7,6 +10,8 @@ use common::node::{Node, NodeId};
 use common::queue::Sequence;
 
 use super::{ChangeError, Editor, NodeChange, Nodes};
+
+type DrainResult = Result<(), ChangeError<Infallible>>;
 
 /// A node that is being drained.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,34 +25,14 @@ pub struct DrainingNode {
     pub leaves: bool,
 }
 
-/// How a drain ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum DrainOutcome {
-    /// It has its writes and goes into maintenance.
-    Maintenance,
-    /// It has its writes and is removed.
-    Removed,
-    /// It left the configuration and cannot be reached: it stays in maintenance until an operator decides.
-    Stranded,
-}
-
-/// The outcome of a drain; `None` while it is in progress.
-fn ended(draining: &DrainingNode, has_all: bool, is_usable: bool) -> Option<DrainOutcome> {
-    match (has_all, draining.leaves) {
-        (true, true) => Some(DrainOutcome::Removed),
-        (true, false) => Some(DrainOutcome::Maintenance),
-        (false, leaves) => (leaves && !is_usable).then_some(DrainOutcome::Stranded),
-    }
-}
-
-/// The nodes that are still being drained after a change: not those that it removed, resumed or set to
-/// maintenance.
+/// The nodes that are still being drained after a change: not those that it removed or resumed. Maintenance
+/// ends a drain too, unless the node leaves.
 pub(super) fn after(before: &[DrainingNode], change: &NodeChange) -> Vec<DrainingNode> {
     let renamed =
         |id: &NodeId| change.renamed.iter().find(|(old, _)| old == id).map_or(id, |(_, new)| new).clone();
     let now = before.iter().map(|one| DrainingNode { id: renamed(&one.id), ..one.clone() });
     let goes_on = |one: &DrainingNode| {
-        let on = |node: &Node| node.id == one.id && node.active && !node.maintenance;
+        let on = |node: &Node| node.id == one.id && node.active && (one.leaves || !node.maintenance);
         change.nodes.iter().any(on) && !change.undrained.contains(&one.id)
     };
     let known = |id: &NodeId| before.iter().any(|one| renamed(&one.id) == *id);
@@ -59,6 +44,13 @@ pub(super) fn after(before: &[DrainingNode], change: &NodeChange) -> Vec<Drainin
 pub(super) fn some_remain(nodes: &[Node], draining: &[DrainingNode]) -> bool {
     let leaves = |id: &NodeId| draining.iter().any(|one| one.leaves && one.id == *id);
     nodes.iter().any(|node| node.active && !leaves(&node.id))
+}
+
+impl Editor {
+    /// Whether this node left the configuration and is being drained.
+    pub(super) fn leaves(&self, id: &NodeId) -> bool {
+        self.stored.draining.iter().any(|draining| draining.leaves && draining.id == *id)
+    }
 }
 
 impl Nodes {
@@ -92,31 +84,55 @@ impl Nodes {
         self.shared.log.tail().borrow().0.saturating_sub(1)
     }
 
-    /// Handles a node that left the configuration while it has pending writes. It is drained if possible.
-    /// Otherwise it goes into maintenance, as does a node whose removal was interrupted and never reported.
-    pub(super) fn start_leaving(&self, editor: &Editor, id: &NodeId) -> (Node, Option<DrainingNode>) {
-        let known = editor.stored.nodes.iter().find(|node| node.id == *id && node.active);
-        if let Some(node) = known.filter(|node| !node.maintenance && self.is_usable(id)) {
-            return (node.clone(), Some(DrainingNode { id: id.clone(), last: self.last(), leaves: true }));
+    /// Begins the drain of a node that left the configuration while it has pending writes. One that is not in the stored
+    /// list goes into maintenance: the log may be from a backup, whose writes must not reach the original nodes.
+    pub(super) fn start_leaving(&self, editor: &Editor, id: &NodeId) -> (Node, DrainingNode) {
+        let stored = editor.stored.nodes.iter().find(|node| node.id == *id && node.active);
+        let node = stored.cloned().unwrap_or_else(|| Node { maintenance: true, ..Node::new(id.clone()) });
+
+        (node, DrainingNode { id: id.clone(), last: self.last(), leaves: true })
+    }
+
+    /// Whether the node is neither down nor in maintenance.
+    pub(super) fn takes_writes(&self, id: &NodeId) -> bool {
+        let table = self.shared.table.load();
+        table.get(id).is_some_and(|entry| entry.node_state.is_usable() && !entry.node.maintenance)
+    }
+
+    /// The nodes in whose hands a write is safe: they stay, and are not out of sync.
+    pub(super) fn keepers(&self, editor: &Editor) -> Vec<NodeId> {
+        let table = self.shared.table.load();
+        let in_sync = table.entries().iter().filter(|entry| !entry.node_state.role.is_out_of_sync());
+        let active = in_sync.map(|entry| &entry.node).filter(|node| node.active);
+
+        active.map(|node| node.id.clone()).filter(|id| !editor.leaves(id)).collect()
+    }
+
+    /// Whether a node has the writes that its drain waits for.
+    fn is_drained(&self, draining: &DrainingNode) -> bool {
+        let log = &self.shared.log;
+        log.queue(&draining.id).is_none_or(|queue| queue.cursor.low().0 > draining.last)
+            || log.is_parked(&draining.id)
+    }
+
+    /// The last write that a leaving node must get, if that is later than planned.
+    fn later_end(&self, draining: &DrainingNode, keepers: &[NodeId]) -> Option<u64> {
+        let log = &self.shared.log;
+        if self.is_drained(draining) && log.first_sole_write(&draining.id, keepers).is_some() {
+            return Some(self.last());
         }
-        let node = known.cloned().unwrap_or_else(|| Node::new(id.clone()));
-        (Node { active: true, maintenance: true, ..node }, None)
+
+        // Deliveries go on while a drain is being stored, and those that have begun should finish.
+        let newest_sent = log.newest_sent(&draining.id, Sequence(draining.last + 1), &|_| true)?;
+        Some(newest_sent.0)
     }
 
-    /// Whether the node is healthy. An unknown one counts as healthy.
-    fn is_usable(&self, id: &NodeId) -> bool {
-        self.shared.table.load().get(id).is_none_or(|entry| entry.node_state.is_usable())
-    }
-
-    /// Deliveries go on while a drain is being stored. A node that leaves must finish those too, and all before them, or
-    /// it could not catch up from one place in the log when it returns.
     fn extend_drains(&self, editor: &mut Editor) {
+        let keepers = self.keepers(editor);
         let mut has_changed = false;
         for draining in editor.stored.draining.iter_mut().filter(|draining| draining.leaves) {
-            if let Some(newest) =
-                self.shared.log.newest_sent(&draining.id, Sequence(draining.last + 1), &|_| true)
-            {
-                draining.last = newest.0;
+            if let Some(last) = self.later_end(draining, &keepers) {
+                draining.last = last;
                 has_changed = true;
             }
         }
@@ -129,55 +145,91 @@ impl Nodes {
 
     /// Sets drained nodes to maintenance or removes them. If that fails, the next call tries again.
     pub async fn finish_drains(&self) {
-        let mut editor = self.editor.lock().await;
+        let editor = &mut *self.editor.lock().await;
+        editor.kept_for_writes.retain(|id| editor.stored.draining.iter().any(|one| one.id == *id));
         if editor.stored.draining.is_empty() {
             return;
         }
 
-        self.extend_drains(&mut editor);
+        self.extend_drains(editor);
         for draining in editor.stored.draining.clone() {
-            let id = &draining.id;
+            let finished = if draining.leaves {
+                self.remove_when_due(editor, &draining).await
+            } else {
+                self.rest_when_due(editor, &draining).await
+            };
 
-            let has_all = self.shared.log.queue(id).is_none_or(|queue| queue.cursor.low().0 > draining.last)
-                || self.shared.log.is_parked(id);
-            let Some(ended) = ended(&draining, has_all, self.is_usable(id)) else { continue };
-            let mut nodes = editor.stored.nodes.clone();
-            match ended {
-                DrainOutcome::Removed => nodes.retain(|node| node.id != *id),
-                DrainOutcome::Maintenance | DrainOutcome::Stranded => {
-                    nodes.iter_mut().filter(|node| node.id == *id).for_each(|node| node.maintenance = true);
-                }
-            }
-            // Writes after the last one are only for the remaining nodes.
-            let discard = ended == DrainOutcome::Removed && some_remain(&nodes, &editor.stored.draining);
-            let change = NodeChange { nodes, discard, ends_drain: true, ..NodeChange::default() };
-            let configured = editor.stored.configured.clone();
-            let done = self.apply::<Infallible>(&mut editor, change, configured).await;
-            match (done, ended) {
-                (Ok(_), DrainOutcome::Removed) => {
-                    tracing::info!(node = %id, "the node is drained and removed, because it left the configuration");
-                }
-                (Ok(_), DrainOutcome::Maintenance) => {
-                    tracing::info!(node = %id, "the node is drained and in maintenance")
-                }
-                (Ok(_), DrainOutcome::Stranded) => log_left(id, false),
-                // There are new writes that no other node would get: the next call tries again.
-                (Err(ChangeError::WouldDiscard(_)), _) => {}
-                (Err(error), _) => {
-                    tracing::error!(node = %id, %error, "cannot record that the node is drained, retrying");
+            match finished {
+                // A write has just arrived that no other node will get.
+                Ok(()) | Err(ChangeError::WouldDiscard(_)) => {}
+                Err(error) => {
+                    tracing::error!(node = %draining.id, %error, "cannot record that the node is drained, retrying");
                 }
             }
         }
     }
+
+    async fn rest_when_due(&self, editor: &mut Editor, draining: &DrainingNode) -> DrainResult {
+        if !self.is_drained(draining) {
+            return Ok(());
+        }
+
+        let mut nodes = editor.stored.nodes.clone();
+        nodes.iter_mut().filter(|node| node.id == draining.id).for_each(|node| node.maintenance = true);
+        self.end_drain(editor, nodes).await?;
+
+        tracing::info!(node = %draining.id, "the node is drained and in maintenance");
+        Ok(())
+    }
+
+    async fn remove_when_due(&self, editor: &mut Editor, draining: &DrainingNode) -> DrainResult {
+        let id = &draining.id;
+        let is_drained = self.is_drained(draining);
+        let takes_writes = self.takes_writes(id);
+        if takes_writes && !is_drained {
+            return Ok(());
+        }
+
+        if let Some(sole_write) = self.shared.log.first_sole_write(id, &self.keepers(editor)) {
+            if !takes_writes && editor.kept_for_writes.insert(id.clone()) {
+                log_kept(id, sole_write);
+            }
+            return Ok(());
+        }
+
+        let nodes = without(id, &editor.stored.nodes, &editor.stored.configured);
+        self.end_drain(editor, nodes).await?;
+
+        if is_drained {
+            tracing::info!(node = %id, "the node is drained and removed, because it left the configuration");
+        } else {
+            tracing::info!(node = %id, "the node left the configuration and cannot take its pending writes: removed; it catches up if it returns within updates.retain");
+        }
+        Ok(())
+    }
+
+    async fn end_drain(&self, editor: &mut Editor, nodes: Vec<Node>) -> DrainResult {
+        let change = NodeChange { nodes, discard: true, ends_drain: true, ..NodeChange::default() };
+        let configured = editor.stored.configured.clone();
+        self.apply(editor, change, configured).await.map(drop)
+    }
 }
 
-/// Logs what happens to a node that left the configuration while it has pending writes.
-pub(super) fn log_left(id: &NodeId, drains: bool) {
-    if drains {
-        tracing::info!(node = %id, "the node left the configuration: removing it once its pending writes are delivered");
-    } else {
-        tracing::error!(node = %id, "node left the configuration while writes wait for it, and cannot be drained: kept in maintenance; DELETE it with discard=true to drop them");
-    }
+/// The list once a leaving node has lost its queue. If the configuration has only deactivated it, it stays listed.
+fn without(id: &NodeId, nodes: &[Node], configured: &[Node]) -> Vec<Node> {
+    let deactivated = configured.iter().find(|node| node.id == *id && !node.active);
+    let remaining = |node: &Node| if node.id == *id { deactivated.cloned() } else { Some(node.clone()) };
+
+    nodes.iter().filter_map(remaining).collect()
+}
+
+fn log_kept(id: &NodeId, sole_write: Sequence) {
+    tracing::error!(
+        node = %id, sequence = sole_write.0,
+        "the node left the configuration and cannot take its pending writes, but no node in sync has this one: keeping \
+         its queue. Bring a node back that has the earlier data, or drop the writes with DELETE \
+         /nodes/HOST/PORT?discard=true"
+    );
 }
 
 #[cfg(test)]
@@ -193,16 +245,13 @@ mod tests {
     }
 
     #[test]
-    fn leaving_node_is_removed_once_caught_up_and_kept_if_unreachable() {
-        for (leaves, has_all, healthy, expected) in [
-            (true, true, false, Some(DrainOutcome::Removed)),
-            (true, false, true, None),
-            (true, false, false, Some(DrainOutcome::Stranded)),
-            (false, true, true, Some(DrainOutcome::Maintenance)),
-            (false, false, false, None),
-        ] {
-            assert_eq!(ended(&draining(1, leaves), has_all, healthy), expected);
-        }
+    fn a_node_that_the_configuration_deactivates_stays_listed() {
+        let inactive = Node { active: false, ..Node::new(id(1)) };
+        let nodes = [Node::new(id(1)), Node::new(id(2))];
+        let configured = [inactive.clone()];
+
+        assert_eq!(without(&id(1), &nodes, &configured), [inactive, Node::new(id(2))]);
+        assert_eq!(without(&id(2), &nodes, &configured), [Node::new(id(1))]);
     }
 
     #[test]

@@ -15,12 +15,14 @@ pub mod jobs;
 mod last_resort;
 pub mod log_pressure;
 pub mod plan;
+mod steps;
 pub(crate) mod storage;
 pub mod store;
 mod task_set;
 pub mod twins;
 pub mod watchers;
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
@@ -29,13 +31,13 @@ use arc_swap::ArcSwap;
 use common::node::{Node, NodeId};
 use replication::{Command, Delivery, Event};
 use tokio::sync::Mutex;
-use update_log::{LogError, UnsubscribeError};
+use update_log::LogError;
 
 use addresses::AddressError;
 use clone::{CloneError, CloneNotes};
 use drain::DrainingNode;
 use log_pressure::LogPressure;
-use plan::Step;
+use steps::StepContext;
 use store::{ListStore, StoredNodes};
 use task_set::TaskSet;
 
@@ -72,6 +74,8 @@ struct Editor {
     /// Whether a list of nodes has ever been stored.
     has_list: bool,
     store: ListStore,
+    /// The leaving nodes that an error has named, because their queues have the last copy of a write.
+    kept_for_writes: HashSet<NodeId>,
 }
 
 impl Editor {
@@ -96,7 +100,7 @@ pub struct NodeChange {
     pub renamed: Vec<(NodeId, NodeId)>,
     /// Whether the pending writes of removed or deactivated nodes may be dropped.
     pub discard: bool,
-    /// Whether those are only the writes that came after a drain began, so that nobody has given them up.
+    /// Whether the change ends a drain. Nobody has given the writes up then, so each must survive elsewhere.
     pub ends_drain: bool,
     /// Nodes whose drain ends because they were resumed.
     pub undrained: Vec<NodeId>,
@@ -159,7 +163,8 @@ impl Nodes {
         upstream_tls: Arc<UpstreamTls>,
     ) -> Self {
         let (has_list, stored) = (stored.is_some(), stored.unwrap_or_default());
-        let editor = Editor { tasks: TaskSet::new(spawner), stored, has_list, store };
+        let editor =
+            Editor { tasks: TaskSet::new(spawner), stored, has_list, store, kept_for_writes: HashSet::new() };
         Self {
             shared,
             pressure: LogPressure::default(),
@@ -217,18 +222,19 @@ impl Nodes {
         self.stop_awaiting_inactive(&change).await?;
 
         let before = editor.stored.clone();
-        let is_first_list = self.is_log_unused();
+        let context = StepContext {
+            before: before.nodes.clone(),
+            keepers: self.keepers(editor),
+            is_first_list: self.is_log_unused(),
+        };
         let nodes = change.nodes.clone();
         let draining = drain::after(&editor.stored.draining, &change);
         let stored = StoredNodes { configured, nodes, renamed: renamed.clone(), draining };
         editor.publish(stored).await.map_err(ChangeError::Store)?;
         let mut changed = ChangeSummary::default();
         for (done, step) in steps.iter().enumerate() {
-            if let Step::Rename(_, new) = step {
-                // The log would mistake a late answer from the replaced node for one from the renamed node.
-                editor.tasks.abandon(new).await;
-            }
-            match self.apply_step(step, &before.nodes, &change, is_first_list).await {
+            self.abandon_attempts(editor, step, &change).await;
+            match self.apply_step(step, &change, &context).await {
                 Ok(discarded) => changed.discarded += discarded,
                 Err(error) => {
                     self.roll_back(editor, before, &change.nodes, &steps[..done]).await;
@@ -258,63 +264,6 @@ impl Nodes {
             self.shared.driver().set_nodes(&table);
             self.shared.table.store(table);
         }
-    }
-
-    /// Applies one step to the log, and returns the number of dropped writes.
-    async fn apply_step<E>(
-        &self,
-        step: &Step,
-        before: &[Node],
-        change: &NodeChange,
-        is_first_list: bool,
-    ) -> Result<u64, ChangeError<E>> {
-        let log = &self.shared.log;
-        match step {
-            Step::Subscribe(id) if self.clone_to(id).is_some() => self.finish_copy(id).await?,
-            Step::Subscribe(id) if is_first_list => log.subscribe(id).await?,
-            Step::Subscribe(id) => self.subscribe_late(id).await?,
-            Step::Rename(old, new) => log.rename(old, new).await?,
-            Step::Unsubscribe(id) => {
-                let ended = if plan::is_awaited(id, before, change) {
-                    log.suspend(id, change.discard).await
-                } else {
-                    log.unsubscribe(id, change.discard).await
-                };
-                return ended.map_err(|error| match error {
-                    UnsubscribeError::Pending(pending) => {
-                        ChangeError::WouldDiscard(vec![(id.clone(), pending)])
-                    }
-                    UnsubscribeError::Log(error) => error.into(),
-                });
-            }
-        }
-        Ok(0)
-    }
-
-    /// Undoes a change after the log refused one of its steps. A removed queue cannot be restored without a
-    /// gap, so its node stays as requested.
-    async fn roll_back(&self, editor: &mut Editor, before: StoredNodes, requested: &[Node], done: &[Step]) {
-        for step in done.iter().rev() {
-            let undone = match step {
-                Step::Unsubscribe(_) => Ok(()),
-                Step::Rename(old, new) => self.shared.log.rename(new, old).await,
-                // No node has used this queue yet, so its writes can be dropped.
-                Step::Subscribe(id) => match self.undo_subscription(id).await {
-                    Err(UnsubscribeError::Log(error)) => Err(error),
-                    Ok(_) | Err(UnsubscribeError::Pending(_)) => Ok(()),
-                },
-            };
-            if let Err(error) = undone {
-                tracing::error!(%error, ?step, "cannot roll back a failed change of nodes before the next start");
-            }
-        }
-        let ended: Vec<&NodeId> = plan::leaving(done).collect();
-        let nodes = plan::after_failure(&before.nodes, requested, &ended);
-        let stored = StoredNodes { nodes: nodes.clone(), ..before };
-        if let Err(error) = editor.publish(stored).await {
-            tracing::error!(%error, "cannot restore the node list after a failed change");
-        }
-        self.install(editor, nodes, &[]);
     }
 
     /// Replaces the table of nodes, then starts and stops tasks, so that no request goes to a removed node.

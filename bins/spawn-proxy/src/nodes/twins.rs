@@ -123,7 +123,10 @@ pub(crate) fn listed<L>(shared: &Shared<L>) -> Vec<(NodeId, NodeId)> {
     let mut servers: HashMap<(IpAddr, u16), &NodeId> = HashMap::new();
     let mut twins = Vec::new();
 
-    for entry in table.entries().iter().filter(|entry| entry.node.active && !entry.draining) {
+    // A name that no longer resolves keeps its last addresses, which may have passed to another node. It is down then.
+    let gets_writes =
+        |entry: &&NodeEntry| entry.node.active && !entry.draining && entry.node_state.is_usable();
+    for entry in table.entries().iter().filter(gets_writes) {
         let id = &entry.node.id;
         let firsts = last_resolved(entry)
             .into_iter()

@@ -5,6 +5,7 @@ mod backup;
 mod differing;
 mod doubt;
 mod equal;
+mod gone;
 mod harmless;
 mod healing;
 mod linearizable;

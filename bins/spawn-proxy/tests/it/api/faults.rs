@@ -89,14 +89,15 @@ async fn a_rename_cut_short_by_kill_9_is_finished_at_the_start() {
 }
 
 #[tokio::test]
-async fn a_removal_cut_short_by_kill_9_leaves_the_node_in_maintenance() {
+async fn a_removal_cut_short_by_kill_9_is_completed_and_the_node_can_still_catch_up() {
     let (mut proxy, mut nodes) = with_backlog().await;
     cut_short(&mut proxy, |kept| drop(kept["nodes"].as_array_mut().unwrap().pop())).await;
     let unreachable = nodes[1].addr();
-    let kept = &proxy.results(&node(unreachable)).await[0];
-    assert_eq!((&kept["active"], &kept["maintenance"]), (&json!(true), &json!(true)));
-    assert_eq!(proxy.pending(unreachable).await, 2);
+    let is_absent = async || proxy.results("/absent-nodes").await.pop();
+    let absent = eventually("the removal to be completed", SOON, is_absent).await;
+    assert_eq!((&absent["node"], &absent["catches_up"]), (&json!(unreachable.to_string()), &json!(true)));
+
     nodes[1].restart();
-    assert_eq!(proxy.change(unreachable, r#"{"maintenance":false}"#).await, 202);
+    assert_eq!(proxy.change(unreachable, r#"{"active":true}"#).await, 201);
     eventually("the node to catch up", SOON, async || (nodes[1].applied() == 2).then_some(())).await;
 }

@@ -173,7 +173,7 @@ async fn a_bad_file_changes_nothing_and_the_next_good_one_applies() {
 }
 
 #[tokio::test]
-async fn node_removed_from_the_file_keeps_its_backlog_in_maintenance() {
+async fn unreachable_node_that_leaves_the_file_is_removed_and_gets_its_backlog_when_it_returns() {
     let mut nodes = RecorderNode::start_many(2);
     let proxy = start(&[&nodes[0], &nodes[1]], "").await;
     nodes[1].stop();
@@ -185,25 +185,12 @@ async fn node_removed_from_the_file_keeps_its_backlog_in_maintenance() {
         let all = proxy.results("/nodes").await;
         all.into_iter().find(|node| node["port"] == left.port())
     };
+
     reload(&proxy, file(&[&nodes[0]], "")).await;
-    eventually("the node to rest", SOON, async || of_left().await.filter(|node| node["maintenance"] == true))
-        .await;
-    assert_eq!(of_left().await.unwrap()["active"], true);
-    assert_eq!(
-        (proxy.put("/k/5", "1").await.status, proxy.pending(left).await),
-        (200, 6),
-        "it goes on to accumulate"
-    );
-    eventually("it to be logged", SOON, async || {
-        proxy.process.log().iter().any(|line| line.contains("left the configuration")).then_some(())
-    })
-    .await;
-    // Reloading the same file changes nothing.
-    reload(&proxy, file(&[&nodes[0]], "")).await;
-    assert_eq!(
-        (of_left().await.unwrap()["maintenance"].clone(), proxy.pending(left).await),
-        (Value::Bool(true), 6)
-    );
+    eventually("the node to be gone", SOON, async || of_left().await.is_none().then_some(())).await;
+    assert_eq!(proxy.put("/k/5", "1").await.status, 200);
+    assert_eq!(proxy.results("/absent-nodes").await[0]["catches_up"], true);
+
     nodes[1].restart();
     reload(&proxy, file(&[&nodes[0], &nodes[1]], "")).await;
     proxy.caught_up().await;

@@ -82,6 +82,22 @@ impl State {
         absence.first_lacking < self.first() || (absence.first_lacking..self.next()).any(went_to_others)
     }
 
+    /// See [`FileLog::first_sole_write`](crate::FileLog::first_sole_write).
+    pub(super) fn first_sole_write(&self, slot: Slot, keepers: &[NodeId]) -> Option<u64> {
+        let keepers: Vec<Slot> = keepers.iter().filter_map(|keeper| self.slot(keeper)).collect();
+        let has_copy = |(other, progress): (Slot, Progress)| {
+            if self.node(other).is_some_and(|node| node.is_subscribed()) {
+                other != slot && keepers.contains(&other) && progress.state != DeliveryState::Discarded
+            } else {
+                progress.state == DeliveryState::Delivered && progress.evidence.votes
+            }
+        };
+
+        let unfinished = self.node(slot)?.first_unfinished()..self.next();
+        let mut pending = unfinished.filter(|sequence| self.is_pending(slot, *sequence));
+        pending.find(|sequence| !self.nodes_of(*sequence).any(has_copy))
+    }
+
     /// See [`FileLog::is_answered_by_absent_node`](crate::FileLog::is_answered_by_absent_node).
     pub(super) fn is_answered_by_absent_node(&self, sequence: u64) -> bool {
         let has_ended = |slot| self.node(slot).is_some_and(|node| !node.is_subscribed());

@@ -11,7 +11,7 @@ use common::queue::Sequence;
 
 use super::core::Core;
 use super::dead_letters;
-use super::inbox::Departure;
+use super::inbox::{Departure, Droppable};
 use super::redelivery;
 use super::shared::{Shared, disk_error};
 use super::state::{Node, State};
@@ -158,7 +158,7 @@ impl Writer {
         let record = Record::Clone { slot: target, from: Some(source), at_ms: self.clock.now_ms() };
         if let Err(error) = self.store(&record) {
             // If this fails too, the next start removes the queue, since it belongs to no active node.
-            let _ = self.unsubscribe(to, Departure { discard: true, is_awaited: false });
+            let _ = self.unsubscribe(to, Departure { droppable: Droppable::All, is_awaited: false });
             return Err(error);
         }
         self.apply(record);

@@ -36,11 +36,27 @@ pub(crate) enum StoredResponse {
     OnDisk(ResponseLocation),
 }
 
+/// Which pending writes may be dropped when a queue ends. Any other one prevents that.
+#[derive(Debug, Clone)]
+pub(crate) enum Droppable {
+    None,
+    /// All but [sole writes](super::FileLog::first_sole_write).
+    Copies {
+        keepers: Vec<NodeId>,
+    },
+    All,
+}
+
+impl Droppable {
+    pub(crate) fn all_if(discard: bool) -> Self {
+        if discard { Self::All } else { Self::None }
+    }
+}
+
 /// How a node's queue ends.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(crate) struct Departure {
-    /// Pending writes are discarded. Otherwise they prevent the departure.
-    pub(crate) discard: bool,
+    pub(crate) droppable: Droppable,
     /// The node is expected back, and is then to get the writes that it has missed.
     pub(crate) is_awaited: bool,
 }

@@ -6,7 +6,7 @@
 use common::node::NodeId;
 
 use super::frame;
-use super::inbox::{Command, Departure};
+use super::inbox::{Command, Departure, Droppable};
 use super::redelivery;
 use super::writer::{SyncMode, Writer};
 use crate::format::record::Record;
@@ -119,9 +119,17 @@ impl Writer {
         node: &NodeId,
         departure: Departure,
     ) -> Result<u64, UnsubscribeError> {
-        let slot = self.shared.core().slot_of(node)?;
-        let pending = self.shared.core().pending_count(slot);
-        if pending > 0 && !departure.discard {
+        let core = self.shared.core();
+        let slot = core.slot_of(node)?;
+        let pending = core.pending_count(slot);
+        let is_needed = match departure.droppable {
+            Droppable::None => pending > 0,
+            Droppable::Copies { keepers } => core.state.first_sole_write(slot, &keepers).is_some(),
+            Droppable::All => false,
+        };
+        drop(core);
+
+        if is_needed {
             return Err(UnsubscribeError::Pending(pending));
         }
         redelivery::end_dead_letter_retries(&self.shared, node)?;

@@ -4,7 +4,7 @@ use common::node::NodeId;
 use common::queue::Sequence;
 
 use crate::file::FileLog;
-use crate::file::inbox::{Command, Departure};
+use crate::file::inbox::{Command, Departure, Droppable};
 use crate::{Arrival, Evidence, LogError, LogFuture, NodeQueue, RewindError, UnsubscribeError};
 
 impl FileLog {
@@ -32,15 +32,38 @@ impl FileLog {
     /// [`UnsubscribeError::Pending`] if writes are pending and `discard` is false; nothing is changed.
     pub fn unsubscribe(&self, node: &NodeId, discard: bool) -> LogFuture<'_, Result<u64, UnsubscribeError>> {
         let node = node.clone();
-        let departure = Departure { discard, is_awaited: false };
+        let departure = Departure { droppable: Droppable::all_if(discard), is_awaited: false };
         Box::pin(async move { self.request(|reply| Command::Unsubscribe { node, departure, reply }).await? })
     }
 
     /// The same for a node that is expected back. It is then [awaited](Self::is_awaited), unless it is parked.
     pub fn suspend(&self, node: &NodeId, discard: bool) -> LogFuture<'_, Result<u64, UnsubscribeError>> {
         let node = node.clone();
-        let departure = Departure { discard, is_awaited: true };
+        let departure = Departure { droppable: Droppable::all_if(discard), is_awaited: true };
         Box::pin(async move { self.request(|reply| Command::Unsubscribe { node, departure, reply }).await? })
+    }
+
+    /// Ends a queue whose pending writes all survive without it. With `is_awaited` it does so as
+    /// [`suspend`](Self::suspend) does.
+    ///
+    /// # Errors
+    /// [`UnsubscribeError::Pending`] if the queue has a [sole write](Self::first_sole_write); nothing is changed.
+    pub fn release(
+        &self,
+        node: &NodeId,
+        keepers: Vec<NodeId>,
+        is_awaited: bool,
+    ) -> LogFuture<'_, Result<u64, UnsubscribeError>> {
+        let node = node.clone();
+        let departure = Departure { droppable: Droppable::Copies { keepers }, is_awaited };
+        Box::pin(async move { self.request(|reply| Command::Unsubscribe { node, departure, reply }).await? })
+    }
+
+    /// The first write that would lose its last copy with the queue of `node`. A write survives if one of the `keepers`
+    /// has it or will get it, or if a node stored it while in sync and has left since.
+    pub fn first_sole_write(&self, node: &NodeId, keepers: &[NodeId]) -> Option<Sequence> {
+        let core = self.shared.core();
+        core.state.first_sole_write(core.state.slot(node)?, keepers).map(Sequence)
     }
 
     /// Moves `old`'s cursor and pending writes to `new`, which must not be subscribed. Drops `new`'s dead

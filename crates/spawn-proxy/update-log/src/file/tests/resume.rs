@@ -162,6 +162,23 @@ fn it_gets_nothing_if_it_could_not_get_each_write_exactly_once() {
 }
 
 #[test]
+fn a_queue_is_released_only_if_a_keeper_has_or_will_get_each_of_its_writes() {
+    let log = start(&MemDisk::default(), 1 << 20);
+    let keepers = |name: &str| vec![node(name)];
+    let undelivered = write_to(&log, &[]);
+    wait(log.subscribe(&node("late"))).unwrap();
+
+    for keepers in [Vec::new(), keepers("b"), keepers("late")] {
+        assert_eq!(log.first_sole_write(&node("b"), &keepers), Some(Sequence(undelivered)));
+        assert!(wait(log.release(&node("b"), keepers, true)).is_err());
+    }
+
+    assert_eq!(wait(log.release(&node("b"), keepers("a"), true)).unwrap(), 1);
+    assert!(log.would_catch_up(&node("b")));
+    assert_eq!(log.first_sole_write(&node("a"), &keepers("b")), Some(Sequence(undelivered)));
+}
+
+#[test]
 fn it_is_still_awaited_after_a_return_that_the_disk_refused() {
     let disk = MemDisk::default();
     let log = start(&disk, 1 << 20);
