@@ -1,6 +1,6 @@
 //! Absent nodes: those that are inactive or have left the list. The log keeps their translation tables, and knows which
 //! writes they missed. One that has only left the list is *awaited*: it gets those writes when it returns, if the log
-//! still has them. A table is removed only by [`Nodes::forget`], or replaced by a finished clone.
+//! still has them. The nodes that have been absent longest are forgotten when there are too many.
 
 use common::node::NodeId;
 use common::queue::Sequence;
@@ -8,9 +8,16 @@ use update_log::{Arrival, LogError, UnsubscribeError};
 
 use super::{Editor, NodeChange, Nodes};
 use crate::upstream::dictionary;
+use crate::upstream::table::NodeEntry;
 
 /// Of the absent nodes that have no table and are not in the list, this many are remembered.
 const MAX_REMEMBERED: usize = 1000;
+/// The same for those that have a table, which takes far more memory.
+const MAX_KEPT_TABLES: usize = 32;
+
+fn oldest_beyond(longest_absent_first: &[NodeId], limit: usize) -> &[NodeId] {
+    &longest_absent_first[..longest_absent_first.len().saturating_sub(limit)]
+}
 
 impl Nodes {
     /// Removes what the log keeps of an absent node, including its table. Returns the number of removed pairs.
@@ -26,20 +33,24 @@ impl Nodes {
         Ok(pairs)
     }
 
-    /// Forgets the longest absent nodes beyond [`MAX_REMEMBERED`]. Service discovery may bring new addresses forever.
+    /// Forgets the longest absent nodes beyond the limits. Service discovery may bring new addresses forever.
     pub(super) async fn forget_oldest(&self, editor: &Editor) {
         let log = &self.shared.log;
-        let mut removable = log.absent_nodes();
-        if removable.len() <= MAX_REMEMBERED {
-            return;
+        let mut unlisted = log.absent_nodes();
+        unlisted.retain(|id| !editor.stored.nodes.iter().any(|node| node.id == *id));
+
+        let with_table = unlisted.extract_if(.., |id| dictionary::has_table(log, id)).collect::<Vec<_>>();
+        let mut surplus = oldest_beyond(&unlisted, MAX_REMEMBERED).to_vec();
+        // Without a node that serves, any of the tables may be the one that clients' ids depend on. Nor do new ones arise.
+        if self.shared.table.load().entries().iter().any(NodeEntry::serves_clients) {
+            surplus.extend_from_slice(oldest_beyond(&with_table, MAX_KEPT_TABLES));
         }
 
-        let is_listed = |id: &NodeId| editor.stored.nodes.iter().any(|node| node.id == *id);
-        removable.retain(|id| !is_listed(id) && !dictionary::has_table(log, id));
-        for id in removable.iter().rev().skip(MAX_REMEMBERED) {
+        for id in &surplus {
             if let Err(error) = log.forget(id).await {
                 return tracing::warn!(node = %id, %error, "cannot forget an absent node, retrying at the next change");
             }
+            tracing::info!(node = %id, "forgot the node that has been absent longest: it counts as new if it returns");
         }
     }
 
@@ -90,7 +101,7 @@ impl Nodes {
         Ok(())
     }
 
-    /// Says that the table of a node is kept, since it takes memory until somebody removes it.
+    /// Says that the table of a node is kept, since it takes memory.
     pub(super) fn log_kept_table(&self, id: &NodeId) {
         if dictionary::has_table(&self.shared.log, id) {
             tracing::info!(node = %id, "the node's translation table is kept until the node returns: see GET /absent-nodes");

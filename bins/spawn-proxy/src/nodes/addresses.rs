@@ -8,9 +8,6 @@ use super::{Editor, Nodes};
 use crate::config::Move;
 use crate::upstream::dictionary;
 
-/// While this many absent nodes have a table, no unknown node may join, because it could leave another table behind.
-const MAX_KEPT_TABLES: usize = 32;
-
 /// Why nodes are not accepted at these addresses. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum AddressError {
@@ -47,12 +44,6 @@ pub enum AddressError {
          replace the old one, and add --moved-node OLD=NEW"
     )]
     Twins(NodeId, NodeId),
-    /// The limit of kept tables is reached.
-    #[error(
-        "cannot add {0} while the translation tables of {MAX_KEPT_TABLES} absent nodes are kept: see GET /absent-nodes, \
-         and DELETE those that will not return"
-    )]
-    TooManyTables(NodeId),
 }
 
 fn join(ids: &[NodeId]) -> String {
@@ -120,20 +111,6 @@ impl Nodes {
 
         let known = [log.nodes(), log.absent_nodes()].concat();
         Err(AddressError::Unmapped { kept, known, unknown: active })
-    }
-
-    /// Refuses a queue for an unknown node while [`MAX_KEPT_TABLES`] are kept.
-    pub(super) fn check_table_limit(&self, joining: &NodeId) -> Result<(), AddressError> {
-        let log = &self.shared.log;
-        if log.knows(joining) {
-            return Ok(());
-        }
-
-        let kept_tables = log.absent_nodes().iter().filter(|id| dictionary::has_table(log, id)).count();
-        if kept_tables >= MAX_KEPT_TABLES {
-            return Err(AddressError::TooManyTables(joining.clone()));
-        }
-        Ok(())
     }
 
     /// Refuses a rename onto the address of a node that has a table, because a rename replaces that node.

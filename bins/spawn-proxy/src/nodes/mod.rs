@@ -210,7 +210,6 @@ impl Nodes {
         let steps = plan::steps(&self.shared.log.nodes(), &self.shared.log.absent_nodes(), &change);
         let renamed = plan::renames(&steps);
         self.check_filled(&steps, &change)?;
-        plan::newly_subscribed(&steps).try_for_each(|id| self.check_table_limit(id))?;
         let waiting: Vec<(NodeId, u64)> = plan::leaving(&steps)
             .filter_map(|id| Some((id.clone(), self.shared.log.queue(id)?.pending)))
             .filter(|(_, pending)| *pending > 0)

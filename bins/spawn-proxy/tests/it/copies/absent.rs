@@ -327,13 +327,13 @@ async fn target_of_a_cancelled_clone_is_out_of_sync_when_it_is_activated() {
 }
 
 #[tokio::test]
-async fn no_unknown_node_joins_while_too_many_tables_are_kept() {
+async fn the_oldest_of_too_many_kept_tables_makes_room_but_not_while_no_node_serves() {
     let copies = three(true);
     let (proxy, _) = start_with_items(&copies, &[]).await;
     let target = |number: u8| SocketAddr::from(([127, 0, 1, number], copies[2].addr.port()));
     let begin_clone = async |to| proxy.act(to, &format!("clone?from={}", copies[1].addr)).await.status;
 
-    for to in (1..=32).map(target) {
+    for to in (1..=33).map(target) {
         assert_eq!(begin_clone(to).await, 202);
         eventually("the clone to finish", SOON, async || {
             (proxy.act(to, "clone/done").await.status == 202).then_some(())
@@ -341,9 +341,10 @@ async fn no_unknown_node_joins_while_too_many_tables_are_kept() {
         .await;
         assert_eq!(ask("DELETE", &route(to)).of(proxy.api).await.status, 200);
     }
-    assert_eq!(begin_clone(target(33)).await, 409);
-    assert_eq!(proxy.change(target(33), r#"{"active":true}"#).await, 409);
+    assert_eq!(proxy.results("/absent-nodes").await.len(), 32);
+    assert_eq!(absent(&proxy, &target(1).to_string()).await, Value::Null);
 
-    assert_eq!(ask("DELETE", &format!("/absent-nodes/{}", target(1))).of(proxy.api).await.status, 200);
-    assert_eq!(begin_clone(target(33)).await, 202);
+    assert_eq!(ask("DELETE", "/nodes").of(proxy.api).await.status, 200);
+    assert!(absent(&proxy, &target(2).to_string()).await["translations"].as_u64() >= Some(2));
+    assert_eq!(proxy.results("/absent-nodes").await.len(), 35);
 }
