@@ -10,10 +10,11 @@ use common::node::NodeId;
 
 use super::core::Core;
 use super::frame;
+use super::redelivery;
 use super::state::State;
 use super::writer::{SyncMode, Writer};
 use crate::codec::{Input, put_number};
-use crate::format::record::{NoteChange, Slot};
+use crate::format::record::{NoteChange, Record, Slot};
 use crate::{Arrival, DeliveryState, LogError, Progress};
 
 /// No node gets this slot. Each of its notes has the name of a node as its key, and an [`Absence`] as its value.
@@ -239,7 +240,31 @@ impl Writer {
     /// Gives an absent node another name. `new` must have no queue.
     pub(super) fn rename_absent(&mut self, old: &NodeId, new: &NodeId) -> Result<(), LogError> {
         let absence = self.shared.core().absence(old).ok_or_else(|| LogError::Node(old.clone()))?;
+
+        // The absence goes last, so that a rename that was interrupted can be made again.
+        let letters = self.shared.core().dead_letters_of(old, |_, _| true);
+        redelivery::readdress(&self.shared, &letters, new)?;
+        self.rename_ended_queues(old, new)?;
         self.store_absences(&[(old, None), (new, Some(absence))])
+    }
+
+    /// Keeps the responses of an absent node from counting for the next node at its old address.
+    fn rename_ended_queues(&mut self, old: &NodeId, new: &NodeId) -> Result<(), LogError> {
+        // `Record::Rename` would make the queue count as subscribed.
+        let renaming =
+            |slot| [Record::Subscribe { slot, name: new.to_string() }, Record::Unsubscribe { slot }];
+
+        let core = self.shared.core();
+        let ended = core.state.nodes.iter().filter(|(_, node)| node.name == *old);
+        let records: Vec<Record> = ended.flat_map(|(slot, _)| renaming(*slot)).collect();
+        drop(core);
+        if records.is_empty() {
+            return Ok(());
+        }
+
+        self.store_all(&records)?;
+        records.into_iter().for_each(|record| self.apply(record));
+        Ok(())
     }
 
     /// Makes all of the changes durably, or none.

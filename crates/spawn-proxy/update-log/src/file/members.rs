@@ -105,6 +105,8 @@ impl Writer {
         redelivery::prepare_rename(&self.shared, old, slot)?;
         redelivery::overtake_earlier(&self.shared, new, since)?;
         redelivery::drop_earlier_dead_letters(&self.shared, new, slot, since)?;
+        let own_letters = self.shared.core().dead_letters_of(old, |(owner, _), _| owner == slot);
+        redelivery::readdress(&self.shared, &own_letters, new)?;
 
         let record = Record::Rename { slot, name: new.to_string() };
         self.store(&record)?;

@@ -153,6 +153,19 @@ pub(crate) fn prepare_rename(shared: &Shared, node: &NodeId, slot: Slot) -> Resu
     Ok(())
 }
 
+/// Writes a node's new address into its dead letters, which go by that once the log has forgotten their slot.
+pub(crate) fn readdress(shared: &Shared, letters: &[DeliveryKey], new: &NodeId) -> Result<(), LogError> {
+    for &key in letters {
+        let change_memory = |core: &mut Core, _: &StoredDeadLetter| {
+            if let Some(letter) = core.dead_letters.get_mut(&key) {
+                letter.node = new.clone();
+            }
+        };
+        rewrite(shared, key, |stored| stored.letter.node = new.clone(), change_memory)?;
+    }
+    Ok(())
+}
+
 /// Waits until all dead letters of a node are on disk.
 pub(crate) async fn wait_for_dead_letters(shared: &Shared, node: &NodeId) {
     while shared.core().has_unwritten_dead_letter(node) {

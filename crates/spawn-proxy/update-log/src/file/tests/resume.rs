@@ -179,6 +179,32 @@ fn a_queue_is_released_only_if_a_keeper_has_or_will_get_each_of_its_writes() {
 }
 
 #[test]
+fn the_next_node_at_the_old_address_of_an_absent_one_gets_none_of_its_history() {
+    let disk = MemDisk::default();
+    let log = start(&disk, 1 << 20);
+    let dead = write_to(&log, &["a"]);
+    let outcome = DeliveryOutcome::Dead { attempts: 1, status: 500, error: "no".into() };
+    log.record_outcome(&node("b"), &get(&log, "b", dead), outcome);
+    until("the dead letter is written", || pending_for(&log, "b").is_empty().then_some(()));
+    wait(log.suspend(&node("b"), false)).unwrap();
+    let missed = write_to(&log, &["a"]);
+
+    wait(log.rename(&node("b"), &node("c"))).unwrap();
+    wait(log.subscribe_late(&node("b"))).unwrap();
+
+    let crashed = open(&disk.killed()).unwrap();
+    for log in [log, crashed] {
+        let dead_letters = |name| wait(log.dead_letters(Some(&node(name)))).unwrap().len();
+        let newest_sent = |name| log.newest_sent(&node(name), Sequence::FIRST, &|_| true);
+        assert_eq!(["b", "c"].map(dead_letters), [0, 1]);
+        assert_eq!(["b", "c"].map(newest_sent), [None, Some(Sequence(dead))]);
+
+        wait(log.subscribe(&node("c"))).unwrap();
+        assert_eq!(pending_for(&log, "c"), [missed]);
+    }
+}
+
+#[test]
 fn it_is_still_awaited_after_a_return_that_the_disk_refused() {
     let disk = MemDisk::default();
     let log = start(&disk, 1 << 20);
