@@ -156,7 +156,7 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "nodes",
         Kind::Tables(NODE),
-        "A copy of your service, as [https://]HOST:PORT[,priority=N][,maintenance][,inactive]",
+        "A copy of your service, as [https://]HOST:PORT[,name=NAME][,priority=N][,maintenance][,inactive]",
     )
     .flag("node")
     .warn_if_removed("no node is configured any more")

@@ -6,6 +6,11 @@ pub(super) static NODE: &[Setting] = &[
     Setting::new("host", Kind::Host, "Host name or IP address of the node"),
     Setting::new("port", Kind::Integer { min: 1, max: 65535 }, "Port of the node"),
     Setting::new(
+        "name",
+        Kind::Text,
+        "Name that stands for the node's data, and stays when its address changes",
+    ),
+    Setting::new(
         "priority",
         Kind::Integer { min: i64::MIN, max: i64::MAX },
         "Rank for --by-priority and for choosing the primary: 1 is best, then 2, 3, ..., then 0, then -1, \
