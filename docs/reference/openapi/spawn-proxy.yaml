@@ -2677,6 +2677,9 @@ components:
         port:
           type: integer
           format: int64
+        name:
+          type: string
+          description: Stays when the address changes. Present if the node has one.
         priority:
           type: integer
           format: int64
@@ -2733,6 +2736,8 @@ components:
       properties:
         node:
           type: string
+        name:
+          type: string
         translations:
           type: integer
           format: int64
@@ -2773,6 +2778,9 @@ components:
         port:
           type: integer
           format: int64
+        name:
+          type: string
+          description: An empty string removes the name.
         priority:
           type: integer
           format: int64

@@ -17,6 +17,8 @@ use crate::upstream::dictionary;
 #[derive(Serialize)]
 struct AbsentNodeView {
     node: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name: Option<String>,
     /// The number of pairs in its table.
     translations: usize,
     first_missed: Option<u64>,
@@ -29,6 +31,7 @@ pub(super) async fn list(nodes: &Nodes) -> Reply {
     let views = threads::blocking(move || {
         let view = |node: &NodeId| AbsentNodeView {
             node: node.to_string(),
+            name: log.name(node).map(|name| name.to_string()),
             translations: dictionary::count_pairs(&log, node),
             first_missed: log.first_missed(node).map(|sequence| sequence.0),
             catches_up: log.would_catch_up(node),

@@ -20,6 +20,8 @@ pub(super) struct NodeView {
     /// IPv6 without brackets.
     host: String,
     port: u16,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name: Option<String>,
     priority: i64,
     active: bool,
     maintenance: bool,
@@ -122,6 +124,7 @@ impl From<&Node> for NodeView {
         Self {
             host: node.id.host().to_owned(),
             port: node.id.port(),
+            name: node.name.as_ref().map(ToString::to_string),
             priority: node.priority.0,
             active: node.active,
             maintenance: node.maintenance,

@@ -1,13 +1,20 @@
 //! Parses node patches from JSON. Every key is optional. Unknown keys are ignored, but misspelt ones are
 //! rejected.
 
-use common::node::NodeId;
+use common::node::{NodeId, NodeName};
 use serde_json::{Map, Value};
 
 use super::fault::Fault;
 
 /// The keys of a node.
-const KEYS: [&str; 6] = ["host", "port", "priority", "active", "maintenance", "tls"];
+const KEYS: [&str; 7] = ["host", "port", "name", "priority", "active", "maintenance", "tls"];
+
+/// What a patch does to the name of a node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum NameChange {
+    Set(NodeName),
+    Remove,
+}
 
 /// The changes to one node; `None` leaves a value as it is.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -16,6 +23,8 @@ pub(super) struct Patch {
     pub(super) host: Option<String>,
     /// The new port. 0 is accepted here and rejected later.
     pub(super) port: Option<u16>,
+    /// The change of its name.
+    pub(super) name: Option<NameChange>,
     /// The new priority.
     pub(super) priority: Option<i64>,
     /// Whether the node is active.
@@ -87,6 +96,12 @@ fn patch(map: &Map<String, Value>, place: &str) -> Result<Patch, Fault> {
             (_, Value::Null) => {}
             ("host", Value::String(host)) => patch.host = Some(host.clone()),
             ("host", _) => return Err(wrong("host", value, "a string")),
+            ("name", Value::String(name)) if name.is_empty() => patch.name = Some(NameChange::Remove),
+            ("name", Value::String(name)) => {
+                let name = name.parse().map_err(|error| Fault::body(format!("{place}{error}")))?;
+                patch.name = Some(NameChange::Set(name));
+            }
+            ("name", _) => return Err(wrong("name", value, "a string")),
             ("port", _) => {
                 let port = value.as_u64().and_then(|port| u16::try_from(port).ok());
                 patch.port = Some(port.ok_or_else(|| wrong("port", value, "a number from 1 to 65535"))?);
@@ -147,6 +162,7 @@ mod tests {
         let want = Patch {
             host: Some("h".into()),
             port: Some(0),
+            name: None,
             priority: Some(-3),
             active: Some(true),
             maintenance: Some(false),

@@ -5,7 +5,7 @@ use http::StatusCode;
 
 use super::call::NodeSelector;
 use super::fault::Fault;
-use super::patch::Patch;
+use super::patch::{NameChange, Patch};
 use crate::nodes::NodeChange;
 
 /// A planned change, and the response to send once it is applied.
@@ -24,8 +24,9 @@ pub(super) struct Plan {
 /// ignored.
 ///
 /// # Errors
-/// If the new address is invalid.
+/// If the new address is invalid, or the name conflicts with a listed node.
 pub(super) fn put(nodes: &[Node], id: &NodeId, patch: &Patch, discard: bool) -> Result<Plan, Fault> {
+    check_name(nodes, id, patch)?;
     let mut after = nodes.to_vec();
     let Some(place) = after.iter().position(|node| node.id == *id) else {
         let node = patched(&blank(id)?, patch);
@@ -56,10 +57,11 @@ pub(super) fn put(nodes: &[Node], id: &NodeId, patch: &Patch, discard: bool) -> 
 /// Adds or changes several nodes, as [`put`] would one after the other.
 ///
 /// # Errors
-/// If the address of a new node is invalid.
+/// If the address of a new node is invalid, or a name conflicts with a listed node.
 pub(super) fn put_all(nodes: &[Node], items: &[(NodeId, Patch)], discard: bool) -> Result<Plan, Fault> {
     let mut after = nodes.to_vec();
     for (id, patch) in items {
+        check_name(&after, id, patch)?;
         match after.iter_mut().find(|node| node.id == *id) {
             Some(node) => *node = patched(node, patch),
             None => after.push(patched(&blank(id)?, patch)),
@@ -97,6 +99,26 @@ pub(super) fn delete(nodes: &[Node], selector: &NodeSelector, discard: bool) -> 
     Ok(Plan { change, echo: Vec::new(), status: StatusCode::OK, ends_queue: true })
 }
 
+/// Refuses a name that would move or displace a listed node, which a call about one address hardly means to do.
+fn check_name(nodes: &[Node], id: &NodeId, patch: &Patch) -> Result<(), Fault> {
+    let Some(NameChange::Set(name)) = &patch.name else { return Ok(()) };
+    let conflict = |node: &Node| match &node.name {
+        Some(listed) if listed == name && node.id != *id => {
+            Some(format!("'{name}' is the name of {}: to move that node, change its host and port", node.id))
+        }
+        Some(listed) if listed != name && node.id == *id => Some(format!(
+            "{id} has the name '{listed}'. If another node is there now, remove this one first. If it is the same \
+             node, first remove its name with {{\"name\":\"\"}}"
+        )),
+        _ => None,
+    };
+
+    match nodes.iter().find_map(conflict) {
+        Some(info) => Err(Fault::new(StatusCode::CONFLICT, "The name conflicts with a listed node", info)),
+        None => Ok(()),
+    }
+}
+
 fn blank(id: &NodeId) -> Result<Node, Fault> {
     Ok(Node { active: false, ..Node::new(id.clone().checked().map_err(Fault::node)?) })
 }
@@ -104,6 +126,11 @@ fn blank(id: &NodeId) -> Result<Node, Fault> {
 fn patched(node: &Node, patch: &Patch) -> Node {
     Node {
         id: node.id.clone(),
+        name: match &patch.name {
+            Some(NameChange::Set(name)) => Some(name.clone()),
+            Some(NameChange::Remove) => None,
+            None => node.name.clone(),
+        },
         priority: patch.priority.map_or(node.priority, Priority),
         active: patch.active.unwrap_or(node.active),
         maintenance: patch.maintenance.unwrap_or(node.maintenance),
@@ -216,7 +243,7 @@ mod tests {
             |(port, priority, (active, maintenance))| {
                 let (host, port_named) = (Some("h".into()), Some(port));
                 let tls = active.filter(|_| port % 2 == 0);
-                (id(port), Patch { host, port: port_named, priority, active, maintenance, tls })
+                (id(port), Patch { host, port: port_named, name: None, priority, active, maintenance, tls })
             },
         )
     }

@@ -2,17 +2,17 @@
 
 mod health;
 mod moved_nodes;
+mod nodes;
 mod rules;
 mod verify;
 
-use std::collections::HashSet;
 use std::net::IpAddr;
 
 use argon2::Params;
 use common::Backoff;
-use common::node::{Node, NodeId, Priority};
+use common::node::NodeId;
 use daemon::http::{Limits, Token, origin_problem};
-use daemon::settings::{Address, Config as DaemonConfig, Problems, Row, Values, key};
+use daemon::settings::{Address, Config as DaemonConfig, Problems, Values, key};
 use update_log::{Durability, RedisOptions};
 
 use crate::auth::AuthConfig;
@@ -27,7 +27,7 @@ use crate::delivery::retry::FIRST_PAUSE;
 
 impl DaemonConfig for Config {
     fn from_values(values: &Values, problems: &mut Problems) -> Option<Self> {
-        let nodes = nodes(values, problems);
+        let nodes = nodes::nodes(values, problems);
         let moved_nodes = moved_nodes::moved_nodes(values, problems);
         let reloadable = reloadable(values, problems);
         let log_location = log_location(values, problems);
@@ -283,90 +283,6 @@ fn token(values: &Values, problems: &mut Problems) -> Option<Option<Token>> {
     Token::read(&path).map(Some).map_err(|error| problems.report(values, key!("api.token-file"), error)).ok()
 }
 
-fn nodes(values: &Values, problems: &mut Problems) -> Option<Vec<Node>> {
-    let mut ids = HashSet::new();
-    let mut nodes = Vec::new();
-    let mut good = true;
-    for row in values.tables(key!("nodes")) {
-        let parsed = match row {
-            Row::Table(values) => node_of_table(values, problems),
-            Row::Text(row) => node_of_text(row.text()).map_err(|error| problems.at(row.place(), error)).ok(),
-        };
-        match parsed {
-            Some(node) if ids.insert(node.id.clone()) => nodes.push(node),
-            // A service that was killed and restarted may be registered in service discovery twice for a
-            // while.
-            Some(node) if nodes.contains(&node) => {
-                problems.warn_at(
-                    &row.place(),
-                    format!("node {} is listed twice: ignoring the duplicate", node.id),
-                );
-            }
-            Some(node) => {
-                let message = format!("node {} is listed twice, with different settings: keep one", node.id);
-                problems.at(&row.place(), message);
-                good = false;
-            }
-            None => good = false,
-        }
-    }
-    good.then_some(nodes)
-}
-
-fn node_of_table(values: &Values, problems: &mut Problems) -> Option<Node> {
-    let (Some(host), Some(port)) = (values.opt_text(key!("host")), values.opt_integer::<u16>(key!("port")))
-    else {
-        for key in [key!("host"), key!("port")].into_iter().filter(|key| !values.is_set(*key)) {
-            problems.report(values, key, format!("a node needs a {key}"));
-        }
-        return None;
-    };
-    match NodeId::new(&host, port).and_then(NodeId::checked) {
-        Ok(id) => Some(Node {
-            id,
-            priority: Priority(values.integer(key!("priority"))),
-            active: values.opt_switch(key!("active")).unwrap_or(!values.is_json()),
-            maintenance: values.switch(key!("maintenance")),
-            tls: values.switch(key!("tls")),
-        }),
-        Err(error) => {
-            problems.report(values, key!("host"), error.to_string());
-            None
-        }
-    }
-}
-
-/// `[https://]HOST:PORT[,priority=N][,maintenance][,inactive]`
-fn node_of_text(text: &str) -> Result<Node, String> {
-    let mut parts = text.split(',').map(str::trim);
-    let address = parts.next().unwrap_or_default();
-    let (address, tls) = match (address.strip_prefix("https://"), address.strip_prefix("http://")) {
-        (Some(address), _) => (address, true),
-        (None, plain) => (plain.unwrap_or(address), false),
-    };
-    let address = address.strip_suffix('/').unwrap_or(address);
-    let id = address.parse().and_then(NodeId::checked).map_err(|error| error.to_string())?;
-    let mut node = Node { tls, ..Node::new(id) };
-    for part in parts {
-        match part.split_once('=') {
-            Some(("priority", number)) => {
-                let parsed = number
-                    .parse()
-                    .map_err(|_| format!("'{number}' is not a priority: use a whole number"))?;
-                node.priority = Priority(parsed);
-            }
-            None if part == "maintenance" => node.maintenance = true,
-            None if part == "inactive" => node.active = false,
-            _ => {
-                return Err(format!(
-                    "'{part}' is not a node option: use priority=N, maintenance or inactive"
-                ));
-            }
-        }
-    }
-    Ok(node)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -389,24 +305,6 @@ mod tests {
             ("web:7117", "0.0.0.0"),
         ] {
             assert!(!is_listener(node, host), "{node} {host}");
-        }
-    }
-
-    #[test]
-    fn node_flag_is_parsed() {
-        let node = node_of_text("[::1]:80,priority=-2,maintenance,inactive").unwrap();
-        assert_eq!(
-            (node.id.as_str(), node.priority.0, node.active, node.maintenance),
-            ("[::1]:80", -2, false, true)
-        );
-        let plain = node_of_text("h:1").unwrap();
-        assert!(plain.active && !plain.tls && plain == node_of_text("http://h:1").unwrap());
-        let secure = node_of_text("https://h:1/,inactive").unwrap();
-        assert!(secure.tls && !secure.active && secure.id == plain.id);
-        for bad in
-            ["h", "https://h", "https://h:1/x", "ftp://h:1", "h:1,priority=x", "h:1,prio=1", "h:1,,", "h:0"]
-        {
-            assert!(node_of_text(bad).is_err(), "{bad}");
         }
     }
 }

@@ -62,6 +62,8 @@ impl fmt::Display for WriteSettings {
 #[serde(default)]
 pub struct NodeView {
     pub(crate) id: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) name: Option<String>,
     pub(crate) priority: i64,
     pub(crate) active: bool,
     pub(crate) maintenance: bool,
@@ -147,7 +149,15 @@ impl NodeView {
     /// Its configuration; `None` if its id is invalid.
     pub fn node(&self) -> Option<Node> {
         let Self { active, maintenance, tls, .. } = *self;
-        Some(Node { id: self.id.parse().ok()?, priority: Priority(self.priority), active, maintenance, tls })
+        let name = self.name.as_ref().and_then(|name| name.parse().ok());
+        Some(Node {
+            id: self.id.parse().ok()?,
+            name,
+            priority: Priority(self.priority),
+            active,
+            maintenance,
+            tls,
+        })
     }
 
     /// Its queue, without the writes that it has finished out of order.

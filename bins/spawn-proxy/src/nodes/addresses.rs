@@ -1,5 +1,6 @@
 //! Nodes whose address changes. The log knows a node by its address, and only an operator can say that two addresses
-//! are the same node: a wrong guess would give clients the data of other ids.
+//! are the same node, with `moved-nodes` or with a name. A wrong guess would give clients the data of
+//! other ids.
 
 use common::node::{Node, NodeId};
 
@@ -95,7 +96,8 @@ impl Nodes {
         let active: Vec<NodeId> =
             nodes.iter().filter(|node| node.active).map(|node| node.id.clone()).collect();
         let is_known = |id: &NodeId| log.knows(id) || moves.iter().any(|(_, new)| new == id);
-        if active.is_empty() || active.iter().any(is_known) {
+        let has_known_name = || nodes.iter().any(|node| node.active && self.is_known_by_name(node));
+        if active.is_empty() || active.iter().any(is_known) || has_known_name() {
             return Ok(());
         }
 

@@ -178,7 +178,7 @@ impl Nodes {
             }
             Err(error) => Err(error),
             Ok(_) => {
-                self.resume_source(&clone).await;
+                self.resume_source(&*self.editor.lock().await, &clone);
                 self.notes.set(to, None);
                 tracing::info!(node = %to, from = clone.from.map(tracing::field::display), "clone finished");
                 Ok(())
@@ -194,22 +194,36 @@ impl Nodes {
     pub async fn give_up_clone(&self, to: &NodeId, why: &str) -> Result<Option<u64>, LogError> {
         let editor = self.editor.lock().await;
         let Some(clone) = self.clone_to(to) else { return Ok(None) };
-        let discarded = match self.shared.log.unsubscribe(to, true).await {
+        self.cancel_clone(&editor, &clone, why).await.map(Some)
+    }
+
+    /// Cancels the clones from and to nodes that are about to lose their addresses, which the copy goes by.
+    pub(super) async fn cancel_clones_of(&self, editor: &Editor, ids: &[NodeId]) -> Result<(), LogError> {
+        for clone in self.shared.log.clones() {
+            if clone.from.iter().chain([&clone.to]).any(|id| ids.contains(id)) {
+                self.cancel_clone(editor, &clone, "its source or its target has moved").await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn cancel_clone(&self, editor: &Editor, clone: &OngoingClone, why: &str) -> Result<u64, LogError> {
+        let discarded = match self.shared.log.unsubscribe(&clone.to, true).await {
             Ok(discarded) => discarded,
             Err(update_log::UnsubscribeError::Log(error)) => return Err(error),
             Err(update_log::UnsubscribeError::Pending(_)) => 0,
         };
-        drop(editor);
-        self.notes.set(to, Some(why.to_owned()));
-        self.resume_source(&clone).await;
-        tracing::error!(node = %to, why, "clone cancelled: the node stays inactive, and its data may be incomplete");
-        Ok(Some(discarded))
+
+        self.notes.set(&clone.to, Some(why.to_owned()));
+        self.resume_source(editor, clone);
+        tracing::error!(node = %clone.to, why, "clone cancelled: the node stays inactive, and its data may be incomplete");
+        Ok(discarded)
     }
 
     /// Resumes the deliveries to the source.
-    async fn resume_source(&self, clone: &OngoingClone) {
+    fn resume_source(&self, editor: &Editor, clone: &OngoingClone) {
         if let Some(from) = &clone.from {
-            self.editor.lock().await.tasks.refresh(from);
+            editor.tasks.refresh(from);
         }
         self.publish_queues();
     }

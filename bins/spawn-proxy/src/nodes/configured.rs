@@ -61,6 +61,7 @@ impl Nodes {
         let merged = addresses::after_moves(&editor.stored, &moves).merge(configured);
         // A crash may have left renames that are stored, and that the log has not made yet.
         let mut renamed = editor.stored.renamed.clone();
+        renamed.retain(|(old, _)| self.shared.log.knows(old));
         renamed.retain(|stored| !moves.contains(stored));
         renamed.extend(moves.iter().cloned());
         // A new leader loads the stored list without a configuration, and must always be able to.
@@ -68,19 +69,30 @@ impl Nodes {
             self.check_some_node_is_known(editor, &merged, &renamed)?;
         }
 
+        let moved_by_name = self.follow_names(editor, &merged, &renamed).await?;
+        let change = NodeChange { nodes: merged, renamed, filled: true, ..NodeChange::default() };
+        let applied = self.apply_draining(editor, change, configured, &moves).await;
+        if applied.is_err() {
+            self.undo_moves(editor, &moved_by_name).await;
+        }
+        applied
+    }
+
+    /// Applies a merged list, and drains the nodes that it lacks while they have pending writes.
+    async fn apply_draining(
+        &self,
+        editor: &mut Editor,
+        merged: NodeChange,
+        configured: &[Node],
+        moves: &[Move],
+    ) -> Result<(), ChangeError<std::convert::Infallible>> {
         // If the log was recreated, it may never reach the last write of a drain.
         let last = self.last();
         editor.stored.draining.iter_mut().for_each(|draining| draining.last = draining.last.min(last));
         // Removed nodes with pending writes. Clients keep writing, so each try may find another one.
         let mut waited_for: Vec<NodeId> = Vec::new();
         loop {
-            let mut change = NodeChange {
-                nodes: merged.clone(),
-                renamed: renamed.clone(),
-                undrained: editor.returning(configured, &moves),
-                filled: true,
-                ..NodeChange::default()
-            };
+            let mut change = NodeChange { undrained: editor.returning(configured, moves), ..merged.clone() };
             self.keep_clones_inactive(editor, &mut change.nodes);
             for id in &waited_for {
                 // A node that moves and becomes inactive at once keeps its queue too, at its new address.
@@ -98,7 +110,7 @@ impl Nodes {
                     waited_for.extend(waiting.into_iter().map(|(id, _)| id));
                 }
                 Ok(_) => {
-                    for (old, new) in &moves {
+                    for (old, new) in moves {
                         tracing::info!(node = %new, %old, "the node has moved, and keeps its queue and its translation table");
                     }
                     for id in &waited_for {

@@ -1,7 +1,7 @@
 //! Health checks. Each active node has a background task for them. A request waits for a check only if
 //! it has no node to go to.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +17,7 @@ use super::last_resort;
 use crate::config::HealthConfig;
 use crate::state::Shared;
 use crate::state::worker::Worker;
+use crate::upstream::address;
 use crate::upstream::health::Health;
 use crate::upstream::pool::{NodeRequest, Pool};
 use crate::upstream::state::NodeState;
@@ -170,9 +171,9 @@ async fn resolve(node_state: &NodeState) {
         return std::future::pending().await;
     }
     loop {
-        match tokio::net::lookup_host((node_state.id.host(), node_state.id.port())).await {
+        match address::resolve(&node_state.id).await {
             Ok(addresses) => {
-                node_state.addresses.store(Some(Arc::new(addresses.map(|address| address.ip()).collect())))
+                node_state.addresses.store(Some(Arc::new(addresses.iter().map(SocketAddr::ip).collect())))
             }
             Err(error) => tracing::debug!(node = %node_state.id, %error, "cannot resolve the node's name"),
         }

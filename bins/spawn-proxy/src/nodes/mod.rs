@@ -10,10 +10,12 @@ pub mod clone_command;
 mod configured;
 pub mod drain;
 pub mod health_check;
+mod identity;
 mod idle;
 pub mod jobs;
 mod last_resort;
 pub mod log_pressure;
+mod names;
 pub mod plan;
 mod steps;
 pub(crate) mod storage;
@@ -88,6 +90,19 @@ impl Editor {
         }
         (self.stored, self.has_list) = (stored, true);
         Ok(())
+    }
+
+    /// Stores that the log has made the renames. A named node may move to one of the old addresses, and a load must not
+    /// rename that node too.
+    async fn finish_renames(&mut self) {
+        if self.stored.renamed.is_empty() {
+            return;
+        }
+
+        let stored = StoredNodes { renamed: Vec::new(), ..self.stored.clone() };
+        if let Err(error) = self.publish(stored).await {
+            tracing::warn!(%error, "cannot store that the nodes are renamed, retrying at the next change");
+        }
     }
 }
 
@@ -195,8 +210,14 @@ impl Nodes {
         let mut editor = self.editor.lock().await;
         let change = plan(&self.shared.table.load().nodes()).map_err(ChangeError::Refused)?;
         self.check_no_table_is_replaced(&change.renamed)?;
+
+        let moved = self.follow_names(&mut editor, &change.nodes, &change.renamed).await?;
         let configured = editor.stored.configured.clone();
-        self.apply(&mut editor, change, configured).await
+        let applied = self.apply(&mut editor, change, configured).await;
+        if applied.is_err() {
+            self.undo_moves(&mut editor, &moved).await;
+        }
+        applied
     }
 
     /// Applies a change. The file is written before the log changes, so that a full disk prevents the whole
@@ -241,12 +262,14 @@ impl Nodes {
                 }
             }
         }
+        self.record_names(&change.nodes).await;
         self.remove_replaced(&renamed);
         self.install(editor, change.nodes, &change.renamed);
         // A renamed node may have replaced another one, whose queue its deliverer has read.
         change.renamed.iter().for_each(|(_, new)| editor.tasks.refresh(new));
 
         plan::leaving(&steps).for_each(|id| self.log_kept_table(id));
+        editor.finish_renames().await;
         self.forget_oldest(editor).await;
         Ok(changed)
     }
@@ -254,14 +277,10 @@ impl Nodes {
     /// Takes the nodes that a rename has replaced out of the table. The renamed nodes would otherwise inherit their
     /// standing and their translations.
     fn remove_replaced(&self, renamed: &[Move]) {
-        let before = self.shared.table.load_full();
-        let mut entries = before.entries().to_vec();
-        entries.retain(|entry| !renamed.iter().any(|(_, new)| *new == entry.node.id));
-
-        if entries.len() < before.entries().len() {
-            let table = Arc::new(NodeTable::new(entries));
+        let replaced: Vec<NodeId> = renamed.iter().map(|(_, new)| new.clone()).collect();
+        if let Some(table) = self.shared.table.load().without(&replaced) {
             self.shared.driver().set_nodes(&table);
-            self.shared.table.store(table);
+            self.shared.table.store(Arc::new(table));
         }
     }
 

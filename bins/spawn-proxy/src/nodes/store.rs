@@ -1,15 +1,15 @@
 //! Stores the nodes in the data directory, so that changes through the API survive a restart, and merges the
 //! configuration into them.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
-use common::node::{Node, NodeId, Priority};
+use common::node::{Node, NodeId, NodeName, Priority};
 use daemon::state_dir::StateDir;
 use serde::{Deserialize, Serialize};
 use update_log::Term;
 
 use super::drain::DrainingNode;
+use super::identity::{Relocation, counterpart};
 
 /// The name of the file in the data directory.
 pub const FILE: &str = "nodes.json";
@@ -40,6 +40,8 @@ struct NodeRecord {
     /// IPv6 without brackets.
     host: String,
     port: u16,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    name: Option<String>,
     priority: i64,
     active: bool,
     maintenance: bool,
@@ -52,6 +54,7 @@ impl From<&Node> for NodeRecord {
         Self {
             host: node.id.host().to_owned(),
             port: node.id.port(),
+            name: node.name.as_ref().map(NodeName::to_string),
             priority: node.priority.0,
             active: node.active,
             maintenance: node.maintenance,
@@ -62,8 +65,10 @@ impl From<&Node> for NodeRecord {
 
 impl NodeRecord {
     fn node(&self) -> Result<Node, String> {
+        let name = self.name.as_deref().map(str::parse::<NodeName>).transpose();
         Ok(Node {
             id: NodeId::new(&self.host, self.port).map_err(|error| error.to_string())?,
+            name: name.map_err(|error| error.to_string())?,
             priority: Priority(self.priority),
             active: self.active,
             maintenance: self.maintenance,
@@ -137,32 +142,65 @@ impl StoredNodes {
 
     /// The configured nodes that are not in use, because they were removed through the API.
     pub fn removed(&self) -> impl Iterator<Item = &NodeId> {
-        let in_force = |id: &NodeId| self.nodes.iter().any(|node| node.id == *id);
-        self.configured.iter().map(|node| &node.id).filter(move |id| !in_force(id))
+        let is_removed = |node: &&Node| counterpart(node, &self.configured, &self.nodes).is_none();
+        self.configured.iter().filter(is_removed).map(|node| &node.id)
     }
 
     /// The nodes after `configured` is loaded. Changes through the API win over the configuration, except
     /// where the configuration itself has changed since it was last loaded.
     pub fn merge(&self, configured: &[Node]) -> Vec<Node> {
-        let before: HashMap<&NodeId, &Node> = self.configured.iter().map(|node| (&node.id, node)).collect();
-        let after: HashMap<&NodeId, &Node> = configured.iter().map(|node| (&node.id, node)).collect();
-        let kept =
-            self.nodes.iter().filter_map(|current| match (before.get(&current.id), after.get(&current.id)) {
-                (Some(_), None) => None,
-                (None, None) => Some(current.clone()),
-                (None, Some(new)) => Some((*new).clone()),
-                (Some(old), Some(new)) => Some(apply_difference(old, new, current)),
-            });
-        let mut nodes: Vec<Node> = kept.collect();
-        let known = |id: &NodeId| before.contains_key(id) || self.nodes.iter().any(|node| node.id == *id);
-        nodes.extend(configured.iter().filter(|node| !known(&node.id)).cloned());
+        let mut nodes = Vec::new();
+        // The configuration has just given these addresses away.
+        let mut claimed = Vec::new();
+        for current in &self.nodes {
+            let Some(node) = self.updated(current, configured) else { continue };
+            if node.id != current.id {
+                claimed.push(node.clone());
+            }
+            nodes.push(node);
+        }
+
+        for added in configured.iter().filter(|node| self.is_added(node, configured)) {
+            claimed.push(added.clone());
+            nodes.push(added.clone());
+        }
+
+        nodes.retain(|node| claimed.iter().all(|owner| owner.id != node.id || owner == node));
         nodes
+    }
+
+    /// What `configured` makes of a node in use; `None` if it removes the node.
+    fn updated(&self, current: &Node, configured: &[Node]) -> Option<Node> {
+        let old = counterpart(current, &self.nodes, &self.configured);
+        let new = counterpart(current, &self.nodes, configured);
+        match (old, new) {
+            (Some(_), None) => None,
+            (None, None) => Some(current.clone()),
+            (None, Some(new)) => Some(new.clone()),
+            (Some(old), Some(new)) => Some(apply_difference(old, new, current)),
+        }
+    }
+
+    /// Whether a configured node is not in use, and was not configured at this address before.
+    fn is_added(&self, node: &Node, configured: &[Node]) -> bool {
+        counterpart(node, configured, &self.nodes).is_none()
+            && counterpart(node, configured, &self.configured).is_none_or(|old| old.id != node.id)
+    }
+
+    /// Gives a node another address, with all that is stored of it.
+    pub(super) fn relocate(&mut self, relocation: &Relocation) {
+        relocation.apply(&mut self.configured);
+        if relocation.apply(&mut self.nodes) {
+            let drains = self.draining.iter_mut().filter(|draining| draining.id == relocation.from);
+            drains.for_each(|draining| draining.id = relocation.to.clone());
+        }
     }
 }
 
 fn apply_difference(old: &Node, new: &Node, current: &Node) -> Node {
     Node {
-        id: current.id.clone(),
+        id: if old.id == new.id { current.id.clone() } else { new.id.clone() },
+        name: if old.name == new.name { current.name.clone() } else { new.name.clone() },
         priority: if old.priority == new.priority { current.priority } else { new.priority },
         active: if old.active == new.active { current.active } else { new.active },
         maintenance: if old.maintenance == new.maintenance { current.maintenance } else { new.maintenance },
@@ -173,6 +211,7 @@ fn apply_difference(old: &Node, new: &Node, current: &Node) -> Node {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::nodes::identity::tests::nodes;
 
     fn node(port: u16, priority: i64) -> Node {
         Node { priority: Priority(priority), ..Node::new(NodeId::new("h", port).unwrap()) }
@@ -200,6 +239,38 @@ mod tests {
         // 1 stays deleted, 2 gets the file's changes, 3 stays, 4 left the file, 5 is new in it.
         let changed = Node { maintenance: true, tls: true, ..node(2, 5) };
         assert_eq!(merged, vec![changed, node(3, 0), node(5, 0)]);
+    }
+
+    #[test]
+    fn names_decide_which_node_a_change_of_the_configuration_is_about() {
+        for (why, before, in_use, configured, expected) in [
+            ("a move", "a@x b@y", "a@x b@y", "a@z b@y", "a@z b@y"),
+            ("a swap", "a@x b@y", "a@x b@y", "a@y b@x", "a@y b@x"),
+            ("another proxy has made the swap", "a@x b@y", "a@y b@x", "a@y b@x", "a@y b@x"),
+            ("this proxy has yet to learn of the move", "a@x", "a@y", "a@x", "a@y"),
+            ("another proxy has removed it meanwhile", "a@x", "", "a@y", "a@y"),
+            ("a stranger", "a@x", "a@x", "b@x", "b@x"),
+            ("a first name", "@x", "@x", "a@x", "a@x"),
+            ("no more name", "a@x", "a@x", "@x", "@x"),
+            ("the address of a node from the API", "a@x", "a@x @y", "a@y", "a@y"),
+            ("a stranger at such an address", "", "a@x", "b@x", "b@x"),
+        ] {
+            let stored =
+                StoredNodes { configured: nodes(before), nodes: nodes(in_use), ..StoredNodes::default() };
+            assert_eq!(stored.merge(&nodes(configured)), nodes(expected), "{why}");
+        }
+    }
+
+    #[test]
+    fn a_list_of_release_0_5_opens_and_stays_the_same_without_names() {
+        let record = r#"{"host":"x","port":80,"priority":0,"active":true,"maintenance":false}"#;
+        let old = format!(r#"{{"configured":[{record}],"nodes":[{record}]}}"#);
+        let mut stored = StoredNodes::from_json(old.as_bytes()).unwrap();
+        assert_eq!(stored.nodes, nodes("@x"));
+        assert_eq!(String::from_utf8(stored.to_json()).unwrap().replace([' ', '\n'], ""), old);
+
+        stored.nodes = nodes("a@x");
+        assert_eq!(StoredNodes::from_json(&stored.to_json()).unwrap(), stored);
     }
 
     #[test]

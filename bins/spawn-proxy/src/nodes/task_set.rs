@@ -2,8 +2,10 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use common::node::NodeId;
+use futures_util::future::join_all;
 use tokio::sync::{mpsc, watch};
 
 use super::health_check;
@@ -118,6 +120,17 @@ impl TaskSet {
         for mode in current.into_iter().chain(self.ending.remove(id)) {
             mode.send_replace(DeliveryMode::Abandon);
             mode.closed().await;
+        }
+    }
+
+    /// Stops the deliveries to these nodes, and waits no longer than `limit` for the responses.
+    pub(super) async fn stop_or_abandon(&mut self, ids: &[NodeId], limit: Duration) {
+        let stopping = || ids.iter().filter_map(|id| self.tasks.get(id));
+        stopping().for_each(NodeTasks::end);
+        let _ = tokio::time::timeout(limit, join_all(stopping().map(|tasks| tasks.mode.closed()))).await;
+
+        for id in ids {
+            self.abandon(id).await;
         }
     }
 

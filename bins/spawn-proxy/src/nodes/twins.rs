@@ -12,6 +12,7 @@ use super::addresses::AddressError;
 use super::plan::{self, Step};
 use super::{ChangeError, Editor, NodeChange, Nodes};
 use crate::state::Shared;
+use crate::upstream::address;
 use crate::upstream::table::NodeEntry;
 
 /// How long a change of nodes waits for each search. A name that takes longer is left to [`listed`].
@@ -79,6 +80,8 @@ impl Nodes {
 
         let mut stand_ins = log.nodes();
         stand_ins.extend(log.absent_nodes().into_iter().filter(has_got_writes));
+        // Two names are two nodes, even if an IP address has passed from one to the other.
+        stand_ins.retain(|other| log.name(id).is_none() || log.name(other).is_none());
         let Some(twin) = find_twin(id, stand_ins).await else { return Ok(()) };
 
         tracing::warn!(node = %id, %twin, "the node was listed under another address meanwhile, so it gets no missed writes: use --moved-node OLD=NEW to change an address");
@@ -112,7 +115,7 @@ async fn find_twin(id: &NodeId, mut candidates: Vec<NodeId>) -> Option<NodeId> {
 }
 
 async fn resolve(id: NodeId) -> (NodeId, HashSet<IpAddr>) {
-    let found = tokio::net::lookup_host((id.host(), id.port())).await;
+    let found = address::resolve(&id).await;
     let addresses = found.into_iter().flatten().map(|address| address.ip().to_canonical()).collect();
     (id, addresses)
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use common::node::NodeId;
+use common::node::{Node, NodeId};
 use replication::{Access, Assignment};
 use tokio::sync::{Notify, watch};
 
@@ -142,7 +142,10 @@ impl Follower {
         {
             return None;
         }
-        state.active.retain(|id, _| view.node(id).is_some_and(|node| node.active));
+        // Under another name, an address may be that of another node, with other values and another position.
+        let is_same = |node: &Node| before.get(&node.id).is_some_and(|entry| entry.node.name == node.name);
+        let stays = |id: &NodeId| view.node(id).and_then(NodeView::node).filter(is_same);
+        state.active.retain(|id, _| stays(id).is_some_and(|node| node.active));
         let mut entries = Vec::new();
         for (node, draining) in nodes() {
             let known = state.active.get(&node.id).map(|own| own.node_state.clone());

@@ -55,6 +55,7 @@ fn node(shared: &Shared, NodeEntry { node, node_state, draining }: &NodeEntry) -
     };
     NodeView {
         id: node.id.to_string(),
+        name: node.name.as_ref().map(ToString::to_string),
         priority: node.priority.0,
         active: node.active,
         maintenance: node.maintenance,

@@ -1,5 +1,6 @@
 //! Sends requests to nodes: their observed state, header fields, bodies and connections.
 
+pub mod address;
 mod alarm;
 pub mod body;
 pub mod body_relay;

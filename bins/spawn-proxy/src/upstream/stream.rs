@@ -1,7 +1,7 @@
 //! Connects to a node over TCP, with TLS if the node uses it.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::{CertificateError, Error as TlsError};
 use tokio_util::either::Either;
 
+use super::address;
 use super::state::NodeState;
 use crate::config::tls::upstream::NodeTls;
 
@@ -79,10 +80,8 @@ pub async fn connect(node_state: &NodeState) -> io::Result<Connected> {
 }
 
 async fn connect_tcp(node: &NodeId) -> io::Result<TcpStream> {
-    let stream = match node.host().parse::<IpAddr>() {
-        Ok(ip) => TcpStream::connect(SocketAddr::new(ip, node.port())).await?,
-        Err(_) => TcpStream::connect((node.host(), node.port())).await?,
-    };
+    let addresses = address::resolve(node).await?;
+    let stream = TcpStream::connect(addresses.as_slice()).await?;
     stream.set_nodelay(true)?;
     // The node's kernel answers probes however slow the service is. TCP_USER_TIMEOUT stays unset, because it also
     // ends a connection whose peer is only slow to read a body.

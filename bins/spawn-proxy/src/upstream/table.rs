@@ -72,6 +72,14 @@ impl NodeTable {
         self.entries.iter().find(|entry| entry.node.id == *id)
     }
 
+    /// The table without these nodes; `None` if it has none of them.
+    pub fn without(&self, ids: &[NodeId]) -> Option<Self> {
+        let mut entries = self.entries.clone();
+        entries.retain(|entry| !ids.contains(&entry.node.id));
+
+        (entries.len() < self.entries.len()).then(|| Self::new(entries))
+    }
+
     /// For a request that has found no node: checks those that are down, because one may be back since its last
     /// check, as in a rolling restart. Returns whether one is. Nodes in `except` are left out.
     pub async fn has_node_returned(&self, except: &[NodeId]) -> bool {

@@ -10,6 +10,7 @@ mod harmless;
 mod healing;
 mod linearizable;
 mod list;
+mod names;
 mod primary;
 mod profiles;
 mod reads;

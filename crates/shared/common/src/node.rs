@@ -133,11 +133,52 @@ impl fmt::Display for NodeIdError {
 
 impl std::error::Error for NodeIdError {}
 
+/// A name that stands for the data of a node, and outlives its address. Any text of 1 to 512 bytes.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct NodeName(Arc<str>);
+
+impl NodeName {
+    const MAX_BYTES: usize = 512;
+
+    /// The name as it was written.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl FromStr for NodeName {
+    type Err = NodeNameError;
+
+    fn from_str(text: &str) -> Result<Self, NodeNameError> {
+        if (1..=Self::MAX_BYTES).contains(&text.len()) { Ok(Self(text.into())) } else { Err(NodeNameError) }
+    }
+}
+
+impl fmt::Display for NodeName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// A name is empty or too long.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct NodeNameError;
+
+impl fmt::Display for NodeNameError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the name of a node is empty or too long: use 1 to {} bytes", NodeName::MAX_BYTES)
+    }
+}
+
+impl std::error::Error for NodeNameError {}
+
 /// One instance of a service as an operator configures it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Node {
-    /// Address and identity.
+    /// Its address, which also identifies it unless it has a name.
     pub id: NodeId,
+    /// A name that stays when the address changes.
+    pub name: Option<NodeName>,
     /// Rank among the nodes; see [`Priority`].
     pub priority: Priority,
     /// Whether the node is in use: an inactive node gets neither reads nor writes.
@@ -149,9 +190,9 @@ pub struct Node {
 }
 
 impl Node {
-    /// An active node, not in maintenance, with priority 0 and without TLS.
+    /// An active node, not in maintenance, with priority 0 and without TLS or a name.
     pub fn new(id: NodeId) -> Self {
-        Self { id, priority: Priority(0), active: true, maintenance: false, tls: false }
+        Self { id, name: None, priority: Priority(0), active: true, maintenance: false, tls: false }
     }
 }
 

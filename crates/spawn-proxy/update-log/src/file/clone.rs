@@ -6,12 +6,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use common::node::NodeId;
 use common::queue::Sequence;
 
 use super::core::Core;
 use super::dead_letters;
 use super::inbox::{Departure, Droppable};
+use super::notes::NAME;
 use super::redelivery;
 use super::shared::{Shared, disk_error};
 use super::state::{Node, State};
@@ -86,6 +88,16 @@ impl Core {
         self.unwritten_records
             .iter()
             .any(|record| matches!(record, Record::Finished { slot, .. } if *slot == node))
+    }
+
+    /// Gives the target the notes of the source, which describe the data that it now has. It keeps its own name.
+    fn copy_notes(&mut self, CloneSlots { source, target }: CloneSlots) {
+        let name = self.notes.get(target, NAME).map(Bytes::copy_from_slice);
+        self.change_notes(target, NoteChange::CopyOf(source));
+
+        if self.notes.get(target, NAME) != name.as_deref() {
+            self.change_notes(target, NoteChange::of(NAME.into(), name));
+        }
     }
 
     fn clone_slots(&self, to: &NodeId) -> Result<CloneSlots, LogError> {
@@ -173,7 +185,7 @@ impl Writer {
         let is_copy_valid = core.state.stands_at(source, point);
         if is_copy_valid {
             // Queued now, so that it is durable no later than the record below.
-            core.change_notes(target, NoteChange::CopyOf(source));
+            core.copy_notes(CloneSlots { source, target });
         }
         drop(core);
 

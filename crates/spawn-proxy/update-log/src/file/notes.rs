@@ -11,6 +11,9 @@ use super::packed::PackedMap;
 use crate::codec::{Corrupt, Decoded};
 use crate::format::record::{NoteChange, Slot};
 
+/// The key of the note behind [`FileLog::name`](crate::FileLog::name).
+pub(super) const NAME: &[u8] = b"name";
+
 /// A note, or without a value its removal.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Entry {

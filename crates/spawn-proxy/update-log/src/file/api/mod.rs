@@ -7,4 +7,5 @@ mod deliveries;
 mod inspection;
 mod intake;
 mod judging;
+mod names;
 mod queues;
