@@ -186,6 +186,7 @@ async fn each_daemon_accepts_its_file_and_the_stand_in_writes_the_same() {
 
     assert_eq!(listed_ports(&real["services.toml"]), [8001, 8002, 8003, 8006]);
     assert_eq!(listed_ports(&real["spawn-proxy.toml"]), [8001, 8002, 8003, 8004, 8005, 8006]);
+    assert!(real["spawn-proxy.toml"].contains("name = \"n2/plain\""));
     assert!(real["reception-agent.toml"].contains("api = \"http://127.0.0.1:8009\""));
     assert!(real["cluster-node.toml"].contains("addr = \"tcp://[::1]:8010\""));
     assert!(real["standby-runner.toml"].contains("verify-rate = \"20MiB\""));
