@@ -10,6 +10,7 @@ use tokio::sync::mpsc;
 
 use crate::config::ReloadableConfig;
 use crate::state::{Log, Shared};
+use crate::upstream::keep_alive;
 use crate::upstream::pool::Pool;
 use crate::upstream::table::NodeTable;
 
@@ -153,6 +154,7 @@ async fn serve<L>(shared: Arc<Shared<L>>, mut jobs: mpsc::UnboundedReceiver<Job<
     tokio::pin!(ended);
     ended.as_mut().enable();
     let mut sweep = tokio::time::interval(Duration::from_secs(15));
+    let mut suspensions = keep_alive::suspensions();
     loop {
         tokio::select! {
             () = &mut ended => return,
@@ -161,6 +163,7 @@ async fn serve<L>(shared: Arc<Shared<L>>, mut jobs: mpsc::UnboundedReceiver<Job<
                 None => return,
             },
             _ = sweep.tick() => worker.pool.sweep(),
+            Ok(()) = suspensions.changed() => worker.pool.sweep(),
         }
     }
 }

@@ -7,6 +7,7 @@ pub mod body_relay;
 pub mod dictionary;
 pub mod headers;
 pub mod health;
+pub mod keep_alive;
 pub mod pool;
 pub mod route;
 pub(crate) mod scratch;

@@ -31,6 +31,7 @@ use update_log::ReadCounter;
 use super::alarm::Alarm;
 use super::body::OutBody;
 use super::headers;
+use super::keep_alive::ServedConnection;
 use super::state::NodeState;
 use super::stream::{self, Connected, NodeStream, is_out_of_files};
 use crate::config::tls::upstream::NodeTls;
@@ -130,11 +131,14 @@ struct Upstream {
     logged_in: bool,
     idle_since: Instant,
     alarm: Alarm,
+    /// `None` until its first response.
+    served: Option<ServedConnection>,
 }
 
 impl Upstream {
     async fn connect(node_state: &NodeState) -> io::Result<Self> {
-        let Connected { stream, peer, tls } = stream::connect(node_state).await?;
+        let Connected { stream, peer, tls } =
+            node_state.keep_alive.unblock(stream::connect(node_state)).await?;
         Ok(Self {
             client: Client::new(stream),
             peer,
@@ -143,6 +147,7 @@ impl Upstream {
             logged_in: false,
             idle_since: Instant::now(),
             alarm: Alarm::default(),
+            served: None,
         })
     }
 
@@ -170,6 +175,10 @@ impl Upstream {
                 }
             }
         }
+    }
+
+    fn may_idle(&self) -> bool {
+        self.served.as_ref().is_some_and(ServedConnection::may_idle)
     }
 
     /// Whether the node's TLS settings and addresses are still those of this connection.
@@ -224,7 +233,11 @@ impl Idle {
     fn give_back(&self, mut upstream: Box<Upstream>) {
         let mut waiting = self.waiting.borrow_mut();
         // If the node has closed it, that is detected at its next use.
-        if upstream.client.is_whole() && !upstream.logged_in && waiting.len() < MAX_IDLE {
+        if upstream.client.is_whole()
+            && !upstream.logged_in
+            && upstream.may_idle()
+            && waiting.len() < MAX_IDLE
+        {
             upstream.client.release_buffers();
             upstream.idle_since = Instant::now();
             waiting.push(upstream);
@@ -274,12 +287,13 @@ impl Pool {
         }
     }
 
-    /// Closes connections that are broken, or have been idle for too long.
+    /// Closes connections that are broken, have been idle for too long, or [may block others](super::keep_alive).
     pub fn sweep(&self) {
         self.0.idle.borrow_mut().retain(|_, idle| {
             let mut waiting = idle.waiting.borrow_mut();
-            waiting
-                .retain_mut(|upstream| upstream.idle_since.elapsed() < IDLE_FOR && upstream.client.is_free());
+            waiting.retain_mut(|upstream| {
+                upstream.idle_since.elapsed() < IDLE_FOR && upstream.may_idle() && upstream.client.is_free()
+            });
             // A connection that is in use will return to this list.
             !waiting.is_empty() || Rc::strong_count(idle) > 1
         });
@@ -357,7 +371,10 @@ impl Pool {
             let can_resend = upstream.reused && copy.is_some();
             let body = copy.unwrap_or_else(|| std::mem::replace(&mut request.body, OutBody::empty()));
             upstream.client.begin(&request.method, &request.target, &request.fields, body);
-            let head = poll_fn(|context| upstream.poll_head(context, &request.early, deadline)).await;
+            let is_reused = upstream.reused;
+            let head = poll_fn(|context| upstream.poll_head(context, &request.early, deadline));
+            let head =
+                if is_reused { head.await } else { Box::pin(node_state.keep_alive.unblock(head)).await };
             match head.ok_or_else(|| timed_out(false))? {
                 Ok(head) if head.status == StatusCode::SWITCHING_PROTOCOLS && !upgrade => {
                     let (node, reason) =
@@ -365,6 +382,8 @@ impl Pool {
                     return Err(ExchangeError::Broken { node, reason, status: None, is_malformed: true });
                 }
                 Ok(head) => {
+                    let new = || ServedConnection::new(&node_state.keep_alive);
+                    upstream.served.get_or_insert_with(new).note_response(now);
                     let goes_on = self.0.of_one_client && head.status == StatusCode::UNAUTHORIZED;
                     upstream.logged_in = logs_in && !goes_on;
                     if connecting.is_some() {

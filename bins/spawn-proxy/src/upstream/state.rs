@@ -15,6 +15,7 @@ use update_log::ReadCounter;
 
 use super::dictionary::Dictionary;
 use super::health::{Health, SharedHealth};
+use super::keep_alive::KeepAlive;
 use crate::config::tls::upstream::NodeTls;
 
 /// Request counts by kind, as the legacy program counted them: `set` is POST, PUT, PATCH and so on.
@@ -95,6 +96,7 @@ pub struct NodeState {
     /// The addresses of the name when it was last resolved; `None` if not known, or if the node has an
     /// address and no name.
     pub addresses: ArcSwapOption<Vec<IpAddr>>,
+    pub(super) keep_alive: Arc<KeepAlive>,
     epoch: Instant,
     health: SharedHealth,
     /// The first write that it lacked when it last became healthy.
@@ -139,6 +141,7 @@ impl NodeState {
     pub fn new(id: NodeId, epoch: Instant) -> Self {
         let header = HeaderValue::from_str(id.as_str()).unwrap_or_else(|_| HeaderValue::from_static("-"));
         Self {
+            keep_alive: KeepAlive::of(&id),
             id,
             header,
             role: Arc::default(),
@@ -259,6 +262,10 @@ impl NodeState {
     pub fn checked(&self, health: Health, error: Option<String>) -> Health {
         if health == Health::Healthy && !self.is_healthy() {
             self.recovered_before.store(self.applied_before(), Relaxed);
+        }
+
+        if health == Health::Down {
+            self.keep_alive.forget_concurrency();
         }
 
         let before = self.health.replace(health);

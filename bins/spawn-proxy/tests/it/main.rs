@@ -15,6 +15,7 @@ mod fidelity;
 mod harness;
 mod health;
 mod histories;
+mod keep_alive;
 mod last_resort;
 mod legacy_flags;
 mod lifecycle;
