@@ -5,7 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use http::Method;
 use replication::{Answer, Decision, Event, Exchange, Fingerprint, Probe, Turn};
-use update_log::{DeliveryOutcome, Report, WriteBody, WriteResponse};
+use update_log::{DeliveryOutcome, Report, Write, WriteBody, WriteResponse};
 
 use super::answers;
 use super::attempt::{Attempt, AttemptResult, RECORD_RETRY_DELAY, is_lasting};
@@ -28,6 +28,7 @@ impl Attempt {
         }
         self.overtake().await;
         self.report(receiver, streamed).await;
+
         let dead_letters = self.refused.iter().map(|(write, _)| write.sequence).collect();
         let overtaken = std::mem::take(&mut self.overtakes);
         AttemptResult { overtaken, dead_letters, ..self.result(AttemptOutcome::Finished, 0, String::new()) }
@@ -60,10 +61,12 @@ impl Attempt {
     }
 
     async fn report(&self, receiver: &mut Receiver, streamed: Option<WriteResponse>) {
-        let (driver, has_primary) = (self.shared().driver(), self.config.mode == Mode::Primary);
-        let (broken, status) = (receiver.ending == Ending::BrokeOff, receiver.status.as_u16());
+        let has_primary = self.config.mode == Mode::Primary;
+        let broken = receiver.ending == Ending::BrokeOff;
+        let status = receiver.status.as_u16();
         let leads =
             has_primary && (broken && self.node_state.role.is_primary() || self.leads_in_the_end().await);
+
         // A former primary may have answered the client and then left the list. Its ids remain the public ones.
         let sets_public_ids = leads && !self.shared().log.is_answered_by_absent_node(self.write.sequence);
         if has_primary && !sets_public_ids && status < 400 {
@@ -73,47 +76,58 @@ impl Attempt {
         if sets_public_ids && status < 400 && !broken {
             self.keep_reference(&answer.headers, body.as_deref());
         }
+
         let is_for_client =
             if has_primary { leads } else { self.is_streamed().unwrap_or_else(|| self.may_answer_client()) };
-        let received = UNIX_EPOCH + Duration::from_millis(self.write.received_ms);
+        let is_endless = receiver.ending == Ending::Endless;
         let answered = Answer {
             method: self.write.method.as_str(),
             path: path(&self.write.target),
             status,
-            fingerprint: self
-                .fingerprint(&answer, body.as_deref())
-                .with_endless(receiver.ending == Ending::Endless),
+            fingerprint: self.fingerprint(&answer, body.as_deref()).with_endless(is_endless),
             made: self.made(&answer, body.as_deref()),
             broken,
-            age: self
-                .write
-                .appended
-                .map_or_else(|| received.elapsed().unwrap_or_default(), |appended| appended.elapsed()),
+            age: self.age(),
             is_for_client,
         };
+
         if broken {
             self.node_state.ask_for_check();
         }
-        self.shared().metrics.rejected.inc_by((leads && status >= 500).into());
-        driver.send_from(&self.node_state, Event::Answered(self.delivery(), answered), |decision| {
-            self.record(
-                streamed.unwrap_or(answer),
-                decision == Some(Decision::Deliver { is_for_client: true }),
-            );
+        if leads && status >= 500 {
+            self.shared().metrics.rejected.inc();
+        }
+
+        let event = Event::Answered(self.delivery(), answered);
+        self.shared().driver().send_from(&self.node_state, event, |decision| {
+            let is_for_client = decision == Some(Decision::Deliver { is_for_client: true });
+            self.record(streamed.unwrap_or(answer), is_for_client);
         });
     }
 
+    /// The time since the write was received. For one from before the last start, only the wall clock tells.
+    fn age(&self) -> Duration {
+        if let Some(appended) = self.write.appended {
+            return appended.elapsed();
+        }
+
+        let received = UNIX_EPOCH + Duration::from_millis(self.write.received_ms);
+        received.elapsed().unwrap_or_default()
+    }
+
     fn fingerprint(&self, answer: &WriteResponse, body: Option<&[u8]>) -> Fingerprint {
-        let (write, config) = (&self.write, &self.config);
-        let own = Fingerprint::of(answer.headers.get("location"), body, &config.compared);
-        let own = own.of_write(self.is_idempotent(), write.method == Method::DELETE);
-        let strict = config
-            .compared_bodies
-            .iter()
-            .find(|(rule, _)| rule.matches(&write.method, &write.target, Class::Write));
-        strict.zip(body).map_or(own, |((_, pattern), body)| {
-            own.with_strict(pattern.find_iter(body).map(|part| part.as_bytes()))
-        })
+        let Write { method, target, .. } = &*self.write;
+        let fingerprint = Fingerprint::of(answer.headers.get("location"), body, &self.config.compared)
+            .of_write(self.is_idempotent(), method == Method::DELETE);
+
+        let mut compared_bodies = self.config.compared_bodies.iter();
+        let strict = compared_bodies.find(|(rule, _)| rule.matches(method, target, Class::Write));
+        match strict.zip(body) {
+            Some(((_, pattern), body)) => {
+                fingerprint.with_strict(pattern.find_iter(body).map(|part| part.as_bytes()))
+            }
+            None => fingerprint,
+        }
     }
 
     /// The resource that the write has made.
@@ -128,6 +142,7 @@ impl Attempt {
             answer: body,
         };
         let probe = Probe::made_by(write.sequence.0, exchange)?;
+
         // Only the first answer adds the probe.
         let is_known = write.appended.is_some() && write.sequence.0 <= self.shared().floor.sequence();
         probes::is_allowed(&self.config, probe.kind, &probe.target)
@@ -156,9 +171,11 @@ impl Attempt {
         } else {
             0
         };
+
         if self.number > 1 && answer.status.is_client_error() {
             self.shared().metrics.maybe_duplicates.inc();
         }
+
         let finished =
             DeliveryOutcome::Delivered { attempt: self.number, answer: Arc::new(answer), digest, caught_up };
         self.shared().log.record_outcome(&self.node_state.id, &self.write, finished);

@@ -10,7 +10,7 @@ use common::queue::Sequence;
 use replication::{Delivery, Fingerprint, Turn};
 use tokio::sync::OwnedMutexGuard;
 use tracing::Instrument;
-use update_log::{DeliveryOutcome, DeliveryState, LogError, Report, Write, WriteResponse};
+use update_log::{DeliveryOutcome, DeliveryState, LogError, Report, Tracker, Write, WriteResponse};
 
 use super::answers;
 use super::dead_letters::SequenceList;
@@ -89,29 +89,31 @@ impl Attempt {
     }
 
     pub(super) fn result(self, outcome: AttemptOutcome, status: u16, error: String) -> AttemptResult {
-        let (overtaken, dead_letters) = Default::default();
         AttemptResult {
             sequence: self.write.sequence,
             outcome,
             status,
             error,
-            overtaken,
-            dead_letters,
+            overtaken: SequenceList::default(),
+            dead_letters: SequenceList::default(),
             gives_up: false,
         }
     }
 
     async fn make(self) -> AttemptResult {
-        let (sequence, log) = (self.write.sequence, &self.worker.shared.log);
+        let sequence = self.write.sequence;
+        let log = &self.worker.shared.log;
         if !log.begin_attempt(&self.node_state.id, sequence).await {
             return self.result(AttemptOutcome::Finished, 0, String::new());
         }
+
         self.take_baton().await;
         // A primary that has left the list since may have decided the write's conditions already.
         let leads = self.config.mode == Mode::Primary
             && self.turn() == Turn::Leads
             && !log.is_answered_by_absent_node(sequence);
         let sent_before = self.announce().await;
+
         let sent = Instant::now();
         let exchanged = tokio::select! {
             biased;
@@ -119,6 +121,7 @@ impl Attempt {
             never = self.limit_turn() => match never {},
         };
         self.lockstep.answered_after(sent.elapsed());
+
         let (mut receiver, large_refusal) = match exchanged {
             Ok(answer) => answer,
             Err(error) => {
@@ -126,35 +129,58 @@ impl Attempt {
                 return self.unanswered(&error, sent_before).await;
             }
         };
-        let (status, kind) = (receiver.status, RequestKind::of_write(&self.write.method));
-        let (shared, node_state) = (self.shared().clone(), self.node_state.clone());
-        let result = if self.is_refusal(status, leads) {
-            tracing::debug!(status = status.as_u16(), "refused");
-            self.pass_baton();
-            if is_final(status) {
-                node_state.answered(kind)
-            } else {
-                node_state.failed(kind)
-            }
-            if self.refusal_stands(status, leads).await {
-                self.accepted(&mut receiver, large_refusal).await
-            } else {
-                self.refused(large_refusal.unwrap_or_else(|| receiver.take_answer().0), sent_before).await
-            }
-        } else if receiver.ending == Ending::BrokeOff && self.is_worth_repeating() {
-            let (node, reason) = (node_state.id.clone(), format!("its response ({status}) broke off"));
-            self.unanswered(
-                &ExchangeError::Broken { node, reason, status: None, is_malformed: false },
-                sent_before,
-            )
-            .await
+
+        let shared = self.shared().clone();
+        let node_state = self.node_state.clone();
+        let result = if self.is_refusal(receiver.status, leads) {
+            self.end_with_refusal(&mut receiver, large_refusal, leads, sent_before).await
         } else {
-            tracing::debug!(status = status.as_u16(), "delivered");
-            node_state.answered(kind);
-            self.accepted(&mut receiver, None).await
+            self.end_with_response(&mut receiver, sent_before).await
         };
         receiver.release(&shared, &node_state);
         result
+    }
+
+    async fn end_with_refusal(
+        self,
+        receiver: &mut Receiver,
+        large_refusal: Option<WriteResponse>,
+        leads: bool,
+        sent_before: u64,
+    ) -> AttemptResult {
+        let status = receiver.status;
+        tracing::debug!(status = status.as_u16(), "refused");
+        self.pass_baton();
+
+        let kind = RequestKind::of_write(&self.write.method);
+        if is_final(status) {
+            self.node_state.answered(kind);
+        } else {
+            self.node_state.failed(kind);
+        }
+
+        if self.refusal_stands(status, leads).await {
+            return self.accepted(receiver, large_refusal).await;
+        }
+        let refusal = large_refusal.unwrap_or_else(|| receiver.take_answer().0);
+        self.refused(refusal, sent_before).await
+    }
+
+    async fn end_with_response(self, receiver: &mut Receiver, sent_before: u64) -> AttemptResult {
+        let status = receiver.status;
+        if receiver.ending == Ending::BrokeOff && self.is_worth_repeating() {
+            let error = ExchangeError::Broken {
+                node: self.node_state.id.clone(),
+                reason: format!("its response ({status}) broke off"),
+                status: None,
+                is_malformed: false,
+            };
+            return self.unanswered(&error, sent_before).await;
+        }
+
+        tracing::debug!(status = status.as_u16(), "delivered");
+        self.node_state.answered(RequestKind::of_write(&self.write.method));
+        self.accepted(receiver, None).await
     }
 
     fn is_refusal(&self, status: http::StatusCode, leads: bool) -> bool {
@@ -189,14 +215,17 @@ impl Attempt {
     async fn announce(&self) -> u64 {
         let log = &self.shared().log;
         log.announce_attempt(&self.node_state.id, self.write.sequence);
+
         // Before the record is written, so that other proxies learn of it with the same commit.
         let is_one_order = self.config.writes.ordering_rules.is_one_order();
-        let sent_before =
-            self.node_state.role.sent.fetch_max(if is_one_order { self.write.sequence.0 } else { 0 }, SeqCst);
+        let newest_sent = if is_one_order { self.write.sequence.0 } else { 0 };
+        let sent_before = self.node_state.role.sent.fetch_max(newest_sent, SeqCst);
         let written = log.write_records();
+
         // A node that waits for its turn would let the commit that it has reserved wait in vain.
-        self.lockstep
-            .announced(self.shared().term.as_deref().filter(|_| is_one_order && !self.takes_turns()));
+        let term = self.shared().term.as_deref().filter(|_| is_one_order && !self.takes_turns());
+        self.lockstep.announced(term);
+
         // A full disk must not stop deliveries: they are what lets the log free space.
         if let Err(error) = written.await {
             self.shared().hints.once("unrecorded deliveries", || {
@@ -213,45 +242,46 @@ impl Attempt {
     /// Sends the write and reads the answer. A refusal that is too large to keep comes back as a stream.
     async fn exchange(&self, leads: bool) -> Result<(Receiver, Option<WriteResponse>), ExchangeError> {
         let mut receiver = self.send(leads).await?;
-        let (status, is_primary_mode) = (receiver.status, self.config.mode == Mode::Primary);
+        let status = receiver.status;
         let is_refusal = self.is_refusal(status, leads);
+
         let mut large_refusal = None;
         let offer = |answer| {
-            let tracker = self.write.tracker.as_ref().filter(|tracker| tracker.is_awaited(true));
-            let Some(tracker) = tracker.filter(|_| !is_primary_mode || leads && self.turn() != Turn::Follows)
-            else {
-                return false;
-            };
+            let Some(tracker) = self.tracker_of_waiting_client(leads) else { return false };
             if is_refusal {
                 large_refusal = Some(answer);
-                return true;
+            } else {
+                tracker.report(self.beginning_of(answer, status.as_u16(), leads));
             }
-            let (node, attempt, answer) = (self.node_state.id.clone(), self.number, Some(Arc::new(answer)));
-            let caught_up = self.node_state.role.is_trusted() && (leads || self.may_answer_client());
-            tracker.report(Report {
-                node,
-                attempt,
-                status: status.as_u16(),
-                finished: true,
-                begun: true,
-                caught_up,
-                rejected: false,
-                digest: 0,
-                answer,
-            });
             true
         };
+
         let is_abandoned = |has_reader| self.is_abandoned(has_reader);
-        receiver
-            .read(
-                self.shared(),
-                self.config.writes.timeout,
-                is_primary_mode || is_refusal,
-                offer,
-                is_abandoned,
-            )
-            .await;
+        let holds_answer = self.config.mode == Mode::Primary || is_refusal;
+        receiver.read(self.shared(), self.config.writes.timeout, holds_answer, offer, is_abandoned).await;
         Ok((receiver, large_refusal))
+    }
+
+    /// `None` unless a client waits for the write, and may get this node's answer.
+    fn tracker_of_waiting_client(&self, leads: bool) -> Option<&Tracker> {
+        let tracker = self.write.tracker.as_deref().filter(|tracker| tracker.is_awaited(true))?;
+        let may_answer = self.config.mode != Mode::Primary || leads && self.turn() != Turn::Follows;
+        may_answer.then_some(tracker)
+    }
+
+    /// The report of an answer that goes on as a stream.
+    fn beginning_of(&self, answer: WriteResponse, status: u16, leads: bool) -> Report {
+        Report {
+            node: self.node_state.id.clone(),
+            attempt: self.number,
+            status,
+            finished: true,
+            begun: true,
+            caught_up: self.node_state.role.is_trusted() && (leads || self.may_answer_client()),
+            rejected: false,
+            digest: 0,
+            answer: Some(Arc::new(answer)),
+        }
     }
 
     pub(super) fn may_answer_client(&self) -> bool {
@@ -262,12 +292,15 @@ impl Attempt {
     fn is_abandoned(&self, has_reader: bool) -> bool {
         let mut was_endless = None;
         self.shared().log.outcomes(self.write.sequence, &mut |own| {
-            let is_endless = Fingerprint(own.progress.evidence.fingerprint).is_endless();
-            was_endless =
-                was_endless.max(Some(is_endless).filter(|_| own.progress.state == DeliveryState::Delivered));
+            if own.progress.state == DeliveryState::Delivered {
+                let is_endless = Fingerprint(own.progress.evidence.fingerprint).is_endless();
+                was_endless = was_endless.max(Some(is_endless));
+            }
         });
-        was_endless.unwrap_or_else(|| {
-            self.is_streamed().map_or_else(|| !self.client_still_waits(), |ours| ours && !has_reader)
+
+        was_endless.unwrap_or_else(|| match self.is_streamed() {
+            Some(is_ours) => is_ours && !has_reader,
+            None => !self.client_still_waits(),
         })
     }
 }

@@ -36,18 +36,19 @@ impl Attempt {
 
     pub(super) async fn refused(self, answer: WriteResponse, sent_before: u64) -> AttemptResult {
         self.take_back(sent_before);
+
         let backoff = self.config.writes.delivery.backoff;
         let retry_after = retry::retry_after(&answer.headers, SystemTime::now(), self.ordering, backoff);
-        let (status, answer) = (answer.status, Arc::new(answer));
+        let status = answer.status;
+        let answer = Arc::new(answer);
         let error = format!("{} responded with {status}", self.node_state.id);
         let decision = self.record_failure(status.as_u16(), error.clone(), Some(answer.clone())).await;
-        let outcome = if decision == Some(Decision::Reject)
-            && self
-                .shared()
-                .driver()
-                .reject(self.write.sequence, answer, self.config.mode == Mode::Primary)
-                .await
-        {
+
+        let overrules = self.config.mode == Mode::Primary;
+        let is_rejected = decision == Some(Decision::Reject)
+            && self.shared().driver().reject(self.write.sequence, answer, overrules).await;
+
+        let outcome = if is_rejected {
             AttemptOutcome::Finished
         } else if status == StatusCode::TOO_MANY_REQUESTS {
             AttemptOutcome::Throttled { retry_after }
@@ -61,27 +62,32 @@ impl Attempt {
         if !retry::was_sent(error) {
             return self.unsent(error, sent_before).await;
         }
+
         tracing::debug!(%error, "failed");
         self.node_state.failed(RequestKind::of_write(&self.write.method));
         if matches!(error, ExchangeError::Broken { is_malformed: false, .. }) {
             // It may have crashed, and be back before any check notices.
             self.node_state.role.went_away();
         }
+
         self.shared().driver().send_from(&self.node_state, Event::Unanswered(self.delivery()), drop);
-        let gives_up = self.record_failure(0, error.to_string(), None).await == Some(Decision::GiveUp);
+        let decision = self.record_failure(0, error.to_string(), None).await;
+
         // A forwarded port drops every connection while its service is down, which must not count against the write.
         self.node_state.check(self.config.health.timeout * 2).await;
-        AttemptResult {
-            gives_up,
-            ..self.result(AttemptOutcome::Failed { retry_after: None }, 0, error.to_string())
-        }
+
+        let failed = self.result(AttemptOutcome::Failed { retry_after: None }, 0, error.to_string());
+        AttemptResult { gives_up: decision == Some(Decision::GiveUp), ..failed }
     }
 
     async fn unsent(self, error: &ExchangeError, sent_before: u64) -> AttemptResult {
-        let (shared, node_state) = (self.shared(), &self.node_state);
+        let shared = self.shared();
+        let node_state = &self.node_state;
+
         self.take_back(sent_before);
         node_state.set_queue_error(Some(error.to_string()));
         shared.log.end_attempt(&node_state.id, self.write.sequence);
+
         if matches!(error, ExchangeError::Body(_)) {
             // That does not count as a failure of the node.
             tracing::error!(node = %node_state.id, %error, "cannot read the body of the stored write, retrying");
@@ -118,11 +124,10 @@ impl Attempt {
             }
             tokio::time::sleep(RECORD_RETRY_DELAY).await;
         }
-        self.shared().driver().send_from(
-            &self.node_state,
-            Event::Failed { delivery: self.delivery(), client_waits: self.client_wants_refusal(status) },
-            identity,
-        )
+
+        let event =
+            Event::Failed { delivery: self.delivery(), client_waits: self.client_wants_refusal(status) };
+        self.shared().driver().send_from(&self.node_state, event, identity)
     }
 
     /// Whether the write may be rejected for the sake of its client. In broadcast mode it rather waits for a node

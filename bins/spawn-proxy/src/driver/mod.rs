@@ -12,7 +12,7 @@ use arc_swap::ArcSwap;
 use common::node::NodeId;
 use common::queue::Sequence;
 use replication::{
-    Decision, Delivery, Effect, Event, Floor, Group, Observation, Policy, Probe, StatePage, Turn,
+    Decision, Delivery, Effect, Event, Floor, Group, Observation, Policy, Probe, Role, StatePage, Turn,
 };
 use smallvec::SmallVec;
 use tokio::sync::{mpsc, watch};
@@ -49,9 +49,30 @@ pub struct Driver {
     signals: Arc<Signals>,
     metrics: Metrics,
     jobs: mpsc::UnboundedSender<Job>,
-    /// One moment on the monotonic clock, and since the Unix epoch.
-    epoch: (Instant, Duration),
+    clock: Clock,
     state: Mutex<State>,
+}
+
+/// The state machine's time, which counts from the Unix epoch and never goes back.
+struct Clock {
+    started: Instant,
+    started_since_epoch: Duration,
+}
+
+impl Clock {
+    fn start() -> Self {
+        let started_since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        Self { started: Instant::now(), started_since_epoch }
+    }
+
+    fn now(&self) -> Duration {
+        self.started_since_epoch + self.started.elapsed()
+    }
+
+    /// `None` for a time that never comes.
+    fn instant(&self, time: Duration) -> Option<Instant> {
+        self.started.checked_add(time - self.started_since_epoch)
+    }
 }
 
 #[derive(Default)]
@@ -71,6 +92,10 @@ impl State {
         self.members.iter().any(|entry| std::ptr::eq(&*entry.node_state, node_state))
     }
 
+    fn serves_clients(&self, role: &Arc<Role>) -> bool {
+        self.members.iter().any(|entry| Arc::ptr_eq(&entry.node_state.role, role) && entry.serves_clients())
+    }
+
     fn node(&self, id: &NodeId) -> &Arc<NodeState> {
         &self.members.iter().find(|entry| entry.node.id == *id).expect("effects name only members").node_state
     }
@@ -86,9 +111,10 @@ impl Driver {
         metrics: Metrics,
     ) -> Self {
         let (jobs, receiver) = mpsc::unbounded_channel();
-        let epoch = (Instant::now(), SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
         let state = Mutex::new(State { jobs: Some(receiver), ..State::default() });
-        Self { log, resumed: watch::Sender::new(()), config, floor, signals, metrics, jobs, epoch, state }
+        let resumed = watch::Sender::new(());
+
+        Self { log, resumed, config, floor, signals, metrics, jobs, clock: Clock::start(), state }
     }
 
     /// The jobs, for the one task that runs them.
@@ -101,16 +127,18 @@ impl Driver {
         let mut state = self.refreshed();
         let by_priority = table.by_priority().iter().map(|at| &table.entries()[*at]);
         let members: Vec<_> = by_priority.filter(|entry| entry.node.active).cloned().collect();
+
         for new in members.iter().filter(|entry| !state.has(&entry.node_state)) {
             new.node_state.dictionary.load(&self.log.notes(&new.node.id));
         }
-        for old in
-            std::mem::replace(&mut state.members, members).iter().filter(|old| !state.has(&old.node_state))
-        {
-            self.floor.forget(&old.node_state.role);
+
+        let before = std::mem::replace(&mut state.members, members);
+        for gone in before.iter().filter(|entry| !state.has(&entry.node_state)) {
+            self.floor.forget(&gone.node_state.role);
         }
-        state.observed =
-            state.members.iter().map(|entry| (entry.node.id.clone(), Observation::default())).collect();
+
+        let unobserved = |entry: &NodeEntry| (entry.node.id.clone(), Observation::default());
+        state.observed = state.members.iter().map(unobserved).collect();
         self.observe(&mut state, true);
     }
 
@@ -159,32 +187,30 @@ impl Driver {
 
     /// See [`Group::turn`].
     pub fn turn(&self, delivery: Delivery<'_>) -> Turn {
-        self.inspect(|group| group.turn(self.now(), delivery, &LogLedger(&self.log)))
+        self.inspect(|group| group.turn(self.clock.now(), delivery, &LogLedger(&self.log)))
     }
 
     /// See [`Group::may_send`].
     pub fn may_send(&self, delivery: Delivery<'_>) -> bool {
-        self.inspect(|group| group.may_send(self.now(), delivery, &LogLedger(&self.log)))
+        self.inspect(|group| group.may_send(self.clock.now(), delivery, &LogLedger(&self.log)))
     }
 
     /// Rejects a write. With `overrules` also if a node may yet apply it, which is then in doubt.
     pub async fn reject(&self, sequence: Sequence, refusal: Arc<WriteResponse>, overrules: bool) -> bool {
         let members = self.lock().members.clone();
         let despite = members.iter().filter(|_| overrules).map(|entry| entry.node.id.clone()).collect();
-        let is_rejected = self.log.reject_despite(sequence, refusal, despite).await;
-        if is_rejected {
-            self.metrics.rejected.inc();
-            self.send(Event::Rejected(sequence.0));
-            // Their deliverers may be in a long back-off.
-            if overrules && self.config.load().mode == Mode::Broadcast {
-                members.iter().for_each(|entry| entry.node_state.refresh());
-            }
+        if !self.log.reject_despite(sequence, refusal, despite).await {
+            return false;
         }
-        is_rejected
-    }
 
-    fn now(&self) -> Duration {
-        self.epoch.1 + self.epoch.0.elapsed()
+        self.metrics.rejected.inc();
+        self.send(Event::Rejected(sequence.0));
+
+        // Their deliverers may be in a long back-off.
+        if overrules && self.config.load().mode == Mode::Broadcast {
+            members.iter().for_each(|entry| entry.node_state.refresh());
+        }
+        true
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -193,33 +219,30 @@ impl Driver {
 
     /// Locks the state for an event, which must not overtake the news of an absence on another thread.
     fn refreshed(&self) -> MutexGuard<'_, State> {
-        let (mut state, config) = (self.lock(), self.config.load());
+        let mut state = self.lock();
+
+        let config = self.config.load();
         if state.config.as_ref().is_none_or(|known| !Arc::ptr_eq(known, &config)) {
             state.config = Some(config.clone());
             self.step(&mut state, Event::Configured(policy(&config)));
         }
+
         self.observe(&mut state, false);
         state
     }
 
-    fn observe(&self, state: &mut State, mut has_changed: bool) {
-        let (mut observed, max_lag) = (std::mem::take(&mut state.observed), self.config.load().max_lag);
-        for ((_, known), NodeEntry { node, node_state, draining }) in observed.iter_mut().zip(&state.members)
-        {
-            let copied_at = node_state.copied_at.load(SeqCst);
-            let now = Observation {
-                is_up: node_state.is_usable() && !node_state.is_parked(),
-                in_maintenance: node.maintenance,
-                absences: node_state.role.absences(),
-                is_draining: *draining,
-                is_copied: copied_at != u64::MAX,
-                last: node_state.last().min(copied_at),
-                applied_before: node_state.applied_before(),
-                is_behind: node_state.lag() > max_lag,
-                has_dead_letters: node_state.has_dead_letters(),
-            };
-            has_changed |= std::mem::replace(known, now) != now;
+    /// Tells the group of the nodes if any has changed, or if they `are_new_members`.
+    fn observe(&self, state: &mut State, are_new_members: bool) {
+        let max_lag = self.config.load().max_lag;
+        let mut observed = std::mem::take(&mut state.observed);
+
+        let mut has_changed = are_new_members;
+        for ((_, known), entry) in observed.iter_mut().zip(&state.members) {
+            let current = observation(entry, max_lag);
+            has_changed |= *known != current;
+            *known = current;
         }
+
         if has_changed {
             self.step(state, Event::Nodes(&observed));
         }
@@ -227,50 +250,82 @@ impl Driver {
     }
 
     fn step(&self, state: &mut State, event: Event<'_>) -> Option<Decision> {
-        let (ledger, mut jobs, mut decision) = (LogLedger(&self.log), SmallVec::<[Job; 1]>::new(), None);
-        for effect in state.group.step(self.now(), event, &ledger) {
+        let effects = state.group.step(self.clock.now(), event, &LogLedger(&self.log));
+
+        // Jobs begin only when all other effects of the step are carried out.
+        let mut jobs = SmallVec::<[Job; 1]>::new();
+        let mut decision = None;
+        for effect in effects {
             match effect {
-                Effect::Evidence { node, sequence, evidence } => {
-                    self.log.set_evidence(&node, Sequence(sequence), evidence)
-                }
-                Effect::Record(node, record) => {
-                    ledger.set_record(&node, &record);
-                    jobs.push(Job::Sync);
-                }
-                Effect::Sample(probes) => {
-                    state.members.iter().for_each(|entry| ledger.set_probes(&entry.node.id, &probes));
-                    jobs.push(Job::Sync);
-                }
-                Effect::RaiseFloor(sequence) => self.floor.raise(sequence),
-                Effect::AddToFloor { sequence, lacking } => {
-                    self.floor.add(sequence, lacking.iter().map(|id| &state.node(id).role))
-                }
-                Effect::AddNodeToFloor { node, sequence } => self.floor.add_node(&state.node(&node).role, sequence),
-                Effect::Publish(node, assignment) => {
-                    state.node(&node).role.set(assignment);
-                    self.signals.nodes_changed();
-                }
-                Effect::Probe { node, round, probes } => {
-                    jobs.push(Job::Probe(state.node(&node).clone(), round, probes))
-                }
-                Effect::Heal { from, to } => jobs.push(Job::Heal(from, to)),
-                Effect::WakeAt(time) => jobs.push(Job::WakeAt(self.epoch.0.checked_add(time - self.epoch.1))),
-                Effect::Conflict => drop(self.metrics.conflicts.inc()),
-                Effect::Doubt => drop(self.metrics.doubts.inc()),
-                Effect::Resume => self.resumed.send_replace(()),
                 Effect::Reply(reply) => decision = Some(reply),
+                effect => jobs.extend(self.carry_out(state, effect)),
             }
         }
-        // There is no receiver once the workers have stopped.
-        jobs.into_iter().for_each(|job| drop(self.jobs.send(job)));
-        self.floor.review(|role| {
-            state
-                .members
-                .iter()
-                .any(|entry| Arc::ptr_eq(&entry.node_state.role, role) && entry.serves_clients())
-        });
+        for job in jobs {
+            // There is no receiver once the workers have stopped.
+            let _ = self.jobs.send(job);
+        }
+
+        self.floor.review(|role| state.serves_clients(role));
         self.signals.progressed();
         decision
+    }
+
+    /// Returns the part of the effect that takes time, if it has one.
+    fn carry_out(&self, state: &State, effect: Effect) -> Option<Job> {
+        let ledger = LogLedger(&self.log);
+        match effect {
+            Effect::Record(node, record) => {
+                ledger.set_record(&node, &record);
+                return Some(Job::Sync);
+            }
+            Effect::Sample(probes) => {
+                state.members.iter().for_each(|entry| ledger.set_probes(&entry.node.id, &probes));
+                return Some(Job::Sync);
+            }
+            Effect::Probe { node, round, probes } => {
+                return Some(Job::Probe(state.node(&node).clone(), round, probes));
+            }
+            Effect::Heal { from, to } => return Some(Job::Heal(from, to)),
+            Effect::WakeAt(time) => return Some(Job::WakeAt(self.clock.instant(time))),
+
+            Effect::Evidence { node, sequence, evidence } => {
+                self.log.set_evidence(&node, Sequence(sequence), evidence);
+            }
+            Effect::RaiseFloor(sequence) => self.floor.raise(sequence),
+            Effect::AddToFloor { sequence, lacking } => {
+                self.floor.add(sequence, lacking.iter().map(|id| &state.node(id).role));
+            }
+            Effect::AddNodeToFloor { node, sequence } => {
+                self.floor.add_node(&state.node(&node).role, sequence)
+            }
+            Effect::Publish(node, assignment) => {
+                state.node(&node).role.set(assignment);
+                self.signals.nodes_changed();
+            }
+            Effect::Conflict => _ = self.metrics.conflicts.inc(),
+            Effect::Doubt => _ = self.metrics.doubts.inc(),
+            Effect::Resume => self.resumed.send_replace(()),
+            Effect::Reply(_) => {}
+        }
+        None
+    }
+}
+
+fn observation(entry: &NodeEntry, max_lag: Duration) -> Observation {
+    let NodeEntry { node, node_state, draining } = entry;
+    let copied_at = node_state.copied_at.load(SeqCst);
+
+    Observation {
+        is_up: node_state.is_usable() && !node_state.is_parked(),
+        in_maintenance: node.maintenance,
+        absences: node_state.role.absences(),
+        is_draining: *draining,
+        is_copied: copied_at != u64::MAX,
+        last: node_state.last().min(copied_at),
+        applied_before: node_state.applied_before(),
+        is_behind: node_state.lag() > max_lag,
+        has_dead_letters: node_state.has_dead_letters(),
     }
 }
 
