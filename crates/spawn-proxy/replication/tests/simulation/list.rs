@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use common::delivery::{Arrival, DeliveryState, Progress};
+use common::delivery::{Arrival, DeliveryState};
 use rand::RngExt;
 use replication::Ledger;
 
@@ -78,30 +78,37 @@ impl World {
         }
     }
 
-    /// Ends the queues of the nodes that have left the list, once they have their writes.
+    /// Ends the queues of the nodes that have left the list, once they have their writes or cannot take them.
     pub(crate) fn finish_drains(&mut self) {
         for node in 0..self.machines.len() {
             let is_cloned = self.log.clone.is_some_and(|(from, to, _)| node == from || node == to);
             let is_at_work = !self.proxy.links[node].attempts.is_empty();
-            let queue = &self.log.queues[node];
-            if !matches!(queue.listing, Listing::Leaving { .. }) || is_at_work || is_cloned {
+            if !self.is_leaving(node) || is_at_work || is_cloned {
                 continue;
             }
 
             let first_lacking = self.log.first_pending(node);
-            let is_touched = |own: &Progress| own.evidence.in_doubt || own.state == DeliveryState::Delivered;
-            let touched = queue.writes.range(first_lacking..).rfind(|(_, own)| is_touched(own));
-            if let Some((&touched, _)) = touched {
-                let last = self.log.last_for(node).min(self.log.newest).max(touched);
-                self.log.queues[node].listing = Listing::Leaving { last };
-            } else if first_lacking > self.log.last_for(node).min(self.log.newest) {
+            let is_drained = first_lacking > self.log.last_for(node).min(self.log.newest);
+            if self.log.pending(node).any(|sequence| !self.survives_without(node, sequence)) {
+                self.log.queues[node].listing = Listing::Leaving { last: self.log.newest };
+            } else if is_drained || !self.is_usable(node) {
                 self.trace(format_args!("the queue of {} ends before write {first_lacking}", IDS[node]));
-                let queue = &mut self.log.queues[node];
-                queue.listing = Listing::Absent { first_lacking };
-                queue.writes.split_off(&first_lacking);
+                self.log.queues[node].listing = Listing::Absent { first_lacking };
                 self.proxy.floor.forget(&self.proxy.links[node].role);
             }
         }
+    }
+
+    /// Whether a node in sync that stays has the write or will get it, or one that has left had stored it.
+    fn survives_without(&self, node: usize, sequence: u64) -> bool {
+        let is_keeper = |other: usize| {
+            let queue = &self.log.queues[other];
+            let stays = queue.listing == Listing::Listed && !queue.is_inactive;
+            stays && !self.proxy.links[other].role.is_out_of_sync() && queue.writes.contains_key(&sequence)
+        };
+
+        (0..self.machines.len()).any(|other| other != node && is_keeper(other))
+            || self.log.response_of_absent_node(sequence).is_some()
     }
 
     pub(crate) fn list(&mut self, node: usize) {
@@ -136,9 +143,10 @@ impl World {
 
     fn resume(&mut self, node: usize, first_lacking: u64) {
         for sequence in first_lacking..self.log.tail() {
-            let is_rejected = self.log.rejected.contains(&sequence);
-            let state = if is_rejected { DeliveryState::Rejected } else { DeliveryState::Pending };
-            self.log.queues[node].writes.insert(sequence, Progress { state, ..Progress::default() });
+            let progress = self.log.queues[node].writes.entry(sequence).or_default();
+            if self.log.rejected.contains(&sequence) && progress.state == DeliveryState::Pending {
+                progress.state = DeliveryState::Rejected;
+            }
         }
 
         let queue = &mut self.log.queues[node];

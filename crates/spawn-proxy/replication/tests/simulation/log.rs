@@ -118,10 +118,11 @@ impl Log {
         }
     }
 
-    /// The progress of a write at the nodes whose queue has ended.
+    /// The nodes that had finished a write when their queue ended, and how.
     pub(crate) fn at_absent_nodes(&self, sequence: u64) -> impl Iterator<Item = (&NodeId, &Progress)> {
         let absent = self.named_queues().filter(|(_, queue)| !queue.is_subscribed());
-        absent.filter_map(move |(node, queue)| Some((node, queue.writes.get(&sequence)?)))
+        let progress = absent.filter_map(move |(node, queue)| Some((node, queue.writes.get(&sequence)?)));
+        progress.filter(|(_, own)| own.state != DeliveryState::Pending)
     }
 
     /// After a crash, the attempts in flight are in doubt.
