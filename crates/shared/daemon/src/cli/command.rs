@@ -49,6 +49,16 @@ fn tree(program: &'static Program, purpose: Purpose) -> Command {
     };
 
     let own = |known| inherit(own_subcommand(program, known), Callee::Own(known), &program_args);
+    let members = |group| program.subcommands.iter().filter(move |known| known.group() == group);
+    let group = |&(word, about): &(&'static str, &'static str)| {
+        let group = Command::new(word).about(about).disable_help_subcommand(true).subcommand_required(true);
+        let group = group.subcommands(members(Some(word)).map(own));
+
+        // A flag may also stand between the two words.
+        let first = members(Some(word)).next().expect("a group has a subcommand");
+        inherit(group, Callee::Own(first), &program_args)
+    };
+
     let service = service::subcommand(program).mut_subcommands(|verb| built_in(verb, &unit_args));
     let mut root = Command::new(program.name)
         .about(program.about)
@@ -61,7 +71,8 @@ fn tree(program: &'static Program, purpose: Purpose) -> Command {
         .disable_help_flag(true)
         .disable_version_flag(true)
         .disable_help_subcommand(true)
-        .subcommands(program.subcommands.iter().map(own))
+        .subcommands(members(None).map(own))
+        .subcommands(program.subcommand_groups.iter().map(group))
         .subcommand(inherit(service.clone(), Callee::Install, &unit_args))
         .subcommands(plain_subcommands().map(|command| built_in(command, &program_args)));
 
@@ -138,7 +149,7 @@ fn inherited(program: &Program, callee: Callee, arg: &Arg, purpose: Purpose) -> 
 
 /// A subcommand without the program-wide flags.
 pub(super) fn own_subcommand(program: &Program, known: &'static Subcommand) -> Command {
-    let mut command = Command::new(known.name).about(known.about);
+    let mut command = Command::new(known.last_word()).about(known.about);
     command = command.args(known.settings.iter().filter_map(|setting| setting_arg(program, setting)));
     for argument in known.arguments {
         let mut arg = Arg::new(argument.name).help(argument.help).required(argument.required);
@@ -269,13 +280,14 @@ pub fn parse(
     };
     let is_for_unit =
         program.bare_service_words && matches!(inner.try_get_one::<String>("root"), Ok(Some(_)));
-    let own = program.subcommands.iter().find(|known| known.name == word && !is_for_unit);
+    let words: Vec<&str> = levels(&matches).filter_map(ArgMatches::subcommand_name).collect();
+    let name = words.join(" ");
+    let own = program.subcommands.iter().find(|known| known.name == name && !is_for_unit);
     let mut call = collect(program, own, &matches);
 
-    let words: Vec<&str> = levels(&matches).filter_map(ArgMatches::subcommand_name).collect();
     let callee = own.map_or(Callee::built_in(inner.subcommand_name().unwrap_or(word)), Callee::Own);
     let given = given_flags(program, &call, &matches);
-    call.unused.note(&given, program, callee, &words.join(" "));
+    call.unused.note(&given, program, callee, &name);
 
     if own.is_none() {
         call.action = match word {

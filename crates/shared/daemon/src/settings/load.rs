@@ -144,6 +144,16 @@ impl Loaded {
         &self.values
     }
 
+    /// What the caller has given for the setting with this flag, on the command line or in its variable. A secret has no
+    /// flag, so it is never returned.
+    pub fn given_for_flag(&self, flag: &str) -> Option<&str> {
+        let setting = self.values.settings.iter().find(|setting| setting.flag == Some(flag))?;
+        let by_flag = self.flags.texts.get(setting.key).and_then(|texts| texts.last());
+        let by_variable = self.environment.get(&setting.env_name(self.program.name));
+
+        by_flag.or(by_variable.filter(|text| !text.is_empty())).map(String::as_str)
+    }
+
     /// Warnings for the user.
     pub fn warnings(&self) -> &[String] {
         &self.warnings

@@ -33,6 +33,8 @@ pub struct Program {
     pub profiles: &'static [(&'static str, &'static str)],
     /// Subcommands in addition to the common ones.
     pub subcommands: &'static [Subcommand],
+    /// The first words of the subcommands that have two, each with one sentence for the help.
+    pub subcommand_groups: &'static [(&'static str, &'static str)],
     /// Whether running the program without a subcommand is an error.
     pub subcommand_required: bool,
     /// The settings that locate the admin routes, for `healthcheck`.
@@ -64,6 +66,7 @@ impl Program {
             shared: &[],
             profiles: &[],
             subcommands: &[],
+            subcommand_groups: &[],
             subcommand_required: false,
             api: Api::None,
             routes: &[],
@@ -152,7 +155,7 @@ pub enum Api {
 /// A daemon's own subcommand.
 #[derive(Debug, Clone, Copy)]
 pub struct Subcommand {
-    /// The word on the command line.
+    /// The word on the command line, or that of its [group](Program::subcommand_groups), a space and its own.
     pub name: &'static str,
     /// One sentence for the help.
     pub about: &'static str,
@@ -162,6 +165,17 @@ pub struct Subcommand {
     pub settings: &'static [Setting],
     /// Its positional arguments, in order.
     pub arguments: &'static [Argument],
+}
+
+impl Subcommand {
+    /// The first word of its name, if that has two.
+    pub(crate) fn group(&self) -> Option<&'static str> {
+        self.name.split_once(' ').map(|(group, _)| group)
+    }
+
+    pub(crate) fn last_word(&self) -> &'static str {
+        self.name.split_once(' ').map_or(self.name, |(_, word)| word)
+    }
 }
 
 /// A positional argument of a subcommand.
