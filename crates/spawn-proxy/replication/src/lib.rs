@@ -40,6 +40,7 @@ mod holdings;
 mod lineage;
 mod probe;
 mod record;
+mod repair;
 mod replica;
 mod role;
 mod row;
@@ -54,7 +55,8 @@ pub use event::{
 pub use finding::{Finding, OutOfSync, Reason};
 pub use fingerprint::{ComparedFields, Fingerprint};
 pub use floor::{Floor, Level};
-pub use group::{Group, NodeReport, Status, api_path, is_denial};
+pub use group::{Group, NodeReport, Status, is_denial};
 pub use probe::{Exchange, Probe, ProbeKind, Seen, may_show_loss};
 pub use record::Record;
+pub use repair::{Advice, Repair, api_path};
 pub use role::{Access, Assignment, Role};

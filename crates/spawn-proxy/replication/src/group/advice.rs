@@ -1,145 +1,229 @@
-//! What operators can do about a node that is out of sync or inactive. What the log knows comes first, and then the
-//! calls of the API, with the likeliest first.
+//! What operators can do about a node that is out of sync, unchecked, parked or inactive. What the log knows comes first,
+//! and then the choices, with the likeliest first.
 
 use common::node::NodeId;
 
-use super::Group;
+use super::{Group, Status};
 use crate::event::Ledger;
 use crate::finding::{Finding, Reason};
 use crate::grounds::Obstacle;
+use crate::repair::{Advice, Repair};
 use crate::replica::Replica;
 
 impl Group {
-    /// Both sides of a difference, and the calls that decide for each. Empty unless the node is out of sync.
-    pub fn next_step(&self, id: &NodeId, ledger: &dyn Ledger) -> String {
-        let Some(replica) = self.find(id).map(|node| &self.replicas[node]) else { return String::new() };
-        let Some(finding) = replica.record.out_of_sync.as_ref().map(|known| &known.finding) else {
-            return String::new();
-        };
+    /// What to know and to do about a node in the list. Empty if it needs no person.
+    pub fn advice(&self, id: &NodeId, ledger: &dyn Ledger) -> Vec<Advice> {
+        let Some(node) = self.find(id) else { return self.advice_for_inactive(id, ledger) };
+        let replica = &self.replicas[node];
 
-        let mut sentences = Vec::new();
-        sentences.extend(self.why_healing_waits(id));
-        sentences.extend(self.first_step(replica, finding, ledger));
-        sentences.extend(self.choices(replica, finding));
-
-        if replica.is_newcomer() && finding.reason == Reason::Missed {
-            sentences.push(format!(
-                "If it is a known node under a new address, remove that address, DELETE /absent-nodes/{id}, and add it again with --moved-node OLD={id}"
-            ));
+        match &replica.record.out_of_sync {
+            Some(known) => self.advice_for_out_of_sync(replica, &known.finding, ledger),
+            None if self.may_lack_data(id) => self.advice_for_unchecked(replica),
+            None => Vec::new(),
         }
+    }
+
+    /// The same for a node whose queue was dropped because it filled the log.
+    pub fn advice_for_parked(&self, id: &NodeId) -> Vec<Advice> {
+        let refill = self.find(id).and_then(|node| self.refill(&self.replicas[node]));
+        Vec::from_iter(refill)
+    }
+
+    /// The advice for a node that is out of sync, as one text with the calls of the API. Empty for any other node.
+    pub fn next_step(&self, id: &NodeId, ledger: &dyn Ledger) -> String {
+        if !self.find(id).is_some_and(|node| self.replicas[node].is_out_of_sync()) {
+            return String::new();
+        }
+
+        let sentences: Vec<String> = self.advice(id, ledger).iter().map(Advice::with_api_calls).collect();
         sentences.join(". ")
     }
 
-    /// The same for an inactive node, which may be the target of a clone that has failed.
+    /// The same for an inactive node.
     pub fn next_step_for_inactive(&self, id: &NodeId, ledger: &dyn Ledger) -> String {
-        let path = api_path(id);
-        let mut sentences = Vec::new();
-        sentences.extend(self.why_healing_waits(id));
+        let sentences: Vec<String> = self.advice(id, ledger).iter().map(Advice::with_api_calls).collect();
+        sentences.join(". ")
+    }
+
+    /// Whether a node that is out of sync has been sent writes again, and no difference has shown since.
+    pub fn is_resending_to(&self, id: &NodeId) -> bool {
+        let out_of_sync = self.find(id).and_then(|node| self.replicas[node].record.out_of_sync.as_ref());
+        out_of_sync.is_some_and(|known| known.retried_before.is_some())
+    }
+
+    fn advice_for_out_of_sync(
+        &self,
+        replica: &Replica,
+        finding: &Finding,
+        ledger: &dyn Ledger,
+    ) -> Vec<Advice> {
+        let id = &replica.id;
+        let mut advice = Vec::from_iter(self.why_healing_waits(id));
+        advice.extend(self.first_step(replica, finding, ledger));
+        advice.extend(self.choices(replica, finding));
+
+        if replica.is_newcomer() && finding.reason == Reason::Missed {
+            advice.push(Advice::note(format!(
+                "If it is a known node under a new address, remove that address from the list, forget it as an absent node, and add it again with --moved-node OLD={id}"
+            )));
+        }
+        advice
+    }
+
+    /// An inactive node may be the target of a clone that has failed.
+    fn advice_for_inactive(&self, id: &NodeId, ledger: &dyn Ledger) -> Vec<Advice> {
+        let mut advice = Vec::from_iter(self.why_healing_waits(id));
         if self.healing.will_try_again(id) {
-            sentences.push("Healing will try again".to_owned());
+            advice.push(Advice::note("Healing will try again"));
         }
 
         let stored = ledger.stored(id);
-        if let Some(sync) = stored.first_missed.and_then(|first| sync_call(id, first, ledger)) {
-            sentences.push(format!(
-                r#"If nobody has changed its data, bring it back with the writes that it has missed: PUT {path} {{"active":true,"maintenance":true}}, {sync}, PUT {path} {{"maintenance":false}}"#
+        if let Some(from) = stored.first_missed.filter(|first| can_resend(id, *first, ledger)) {
+            advice.push(Advice::choice(
+                "If nobody has changed its data, bring it back with the writes that it has missed",
+                Repair::Resend { node: id.clone(), from, needs_activation: true },
             ));
         }
 
         let has_as_much = |source: &&Replica| source.record.holdings.cover(&stored.record.holdings);
         let in_sync = self.in_sync_by_fitness();
-        let source = in_sync.iter().copied().find(has_as_much);
-        match (source, in_sync.first()) {
-            (Some(source), _) => sentences.push(overwrite_call(id, &source.id)),
-            (None, Some(other)) => sentences.push(what_it_lacks(other)),
-            (None, None) => {}
+        if let Some(source) = in_sync.iter().copied().find(has_as_much) {
+            advice.push(overwrite(id, source, false));
+        } else if let Some(fittest) = in_sync.first() {
+            advice.push(what_it_lacks(fittest));
         }
 
+        let would_be_out_of_sync = stored.first_missed.is_some() || stored.record.out_of_sync.is_some();
         if self.healing.obstacle(id).is_some() {
-            let advice = "Compare their data first: if this node's is better, follow \"When healing waits\" in the manual";
-            sentences.push(advice.to_owned());
-        } else {
-            sentences
-                .push(format!(r#"To activate it with the data that it has: PUT {path} {{"active":true}}"#));
+            advice.push(Advice::note(
+                "Compare their data first: if this node's is better, follow \"When healing waits\" in the manual",
+            ));
+        } else if !would_be_out_of_sync {
+            advice.push(Advice::choice(
+                "To activate it with the data that it has",
+                Repair::Activate(id.clone()),
+            ));
+        } else if in_sync.is_empty() || !self.may_lack_table(stored.first_missed) {
+            advice.push(Advice::choice(
+                "If you know that it has all data, for example because you have copied it",
+                Repair::DeclareInSync { node: id.clone(), needs_activation: true },
+            ));
         }
-        sentences.join(". ")
+        advice
     }
 
-    fn why_healing_waits(&self, id: &NodeId) -> Option<String> {
+    /// A newcomer probably lacks data. Any other node probably has it, although no probe can show that.
+    fn advice_for_unchecked(&self, replica: &Replica) -> Vec<Advice> {
+        let mut advice = vec![declare_in_sync("If you have compared it, and it has all data", &replica.id)];
+        advice.extend(self.refill(replica));
+
+        if replica.is_newcomer() {
+            advice.reverse();
+        }
+        advice
+    }
+
+    /// A node that is unchecked only for the bodies of its responses needs no repair, since it may be in an upgrade.
+    fn may_lack_data(&self, id: &NodeId) -> bool {
+        self.report(id).is_some_and(|report| {
+            report.status == Status::Unchecked
+                && (report.may_have_lost_data || report.newcomer_since.is_some())
+        })
+    }
+
+    /// Without its table of ids, even a node with the right data must not serve.
+    fn may_lack_table(&self, first_missed: Option<u64>) -> bool {
+        self.policy.has_primary && first_missed == Some(1)
+    }
+
+    /// A clone from a node against which nothing speaks, if there is one.
+    fn refill(&self, replica: &Replica) -> Option<Advice> {
+        let can_fill_it = |source: &&Replica| {
+            source.id != replica.id
+                && source.may_be_source()
+                && source.record.holdings.cover(&replica.record.holdings)
+        };
+        let source = self.in_sync_by_fitness().into_iter().find(can_fill_it)?;
+
+        Some(overwrite(&replica.id, source, !replica.is_out_of_sync()))
+    }
+
+    fn why_healing_waits(&self, id: &NodeId) -> Option<Advice> {
         let obstacle = self.healing.obstacle(id)?;
-        Some(format!("Healing waits for a person, because {}", obstacle.explanation()))
+        Some(Advice::note(format!("Healing waits for a person, because {}", obstacle.explanation())))
     }
 
     /// What to know or to do before a clone, or instead of it.
-    fn first_step(&self, replica: &Replica, finding: &Finding, ledger: &dyn Ledger) -> Option<String> {
+    fn first_step(&self, replica: &Replica, finding: &Finding, ledger: &dyn Ledger) -> Option<Advice> {
         if replica.is_newcomer() && finding.reason != Reason::TableFull {
-            let first = replica.record.holdings.first_write();
-            let caution = if replica.record.holdings.may_have_sole_writes() {
-                ", but back it up first: it may have accepted a write that the older nodes have refused"
-            } else {
-                ""
-            };
-            return Some(format!(
-                "It is new, and was sent none of the writes before write {first}. Fill it with a clone{caution}"
-            ));
+            return Some(what_a_newcomer_lacks(replica));
         }
 
+        let id = &replica.id;
         Some(match finding.reason {
-            Reason::DeadLetter => "Repair the node and retry its dead letters, or clone it".to_owned(),
+            Reason::DeadLetter => Advice::choice(
+                "Once you have fixed what made it refuse the write, retry its dead letters",
+                Repair::RetryDeadLetters(id.clone()),
+            ),
             // No setting translates a counter.
             Reason::Ids if finding.is_counter_lower.is_some() => return None,
-            Reason::Ids if self.policy.has_primary => {
-                "If the service generates these ids, set a translate.min-length that covers them".to_owned()
-            }
-            Reason::Ids => {
-                "If the service generates these ids, use --mode primary, with a translate.min-length that covers them".to_owned()
-            }
-            Reason::TableFull => "Raise translate.max-ids first".to_owned(),
+            Reason::Ids if self.policy.has_primary => Advice::note(
+                "If the service generates these ids, set a translate.min-length that covers them",
+            ),
+            Reason::Ids => Advice::note(
+                "If the service generates these ids, use --mode primary, with a translate.min-length that covers them",
+            ),
+            Reason::TableFull => Advice::note("Raise translate.max-ids first"),
             Reason::Missed => {
-                format!("If nobody has changed its data, send it the writes that it has missed: {}", sync_call(&replica.id, finding.sequence?, ledger)?)
+                let from = finding.sequence.filter(|first| can_resend(id, *first, ledger))?;
+                Advice::choice(
+                    "If nobody has changed its data, send it the writes that it has missed",
+                    Repair::Resend { node: id.clone(), from, needs_activation: false },
+                )
             }
             _ => return None,
         })
     }
 
-    fn choices(&self, replica: &Replica, finding: &Finding) -> Vec<String> {
+    /// Both sides of a difference, and the repairs that decide for each.
+    fn choices(&self, replica: &Replica, finding: &Finding) -> Vec<Advice> {
         let id = &replica.id;
-        let declare = format!("POST {}/in-sync", api_path(id));
         let in_sync = self.in_sync_by_fitness();
         let Some(fittest) = in_sync.first() else {
-            return vec![format!("No active node is in sync. If this one has the right data: {declare}")];
+            return vec![declare_in_sync("No active node is in sync. If this one has the right data", id)];
         };
 
         let out_of_sync: Vec<&Replica> =
             self.replicas.iter().filter(|other| other.is_out_of_sync()).collect();
-        let mut sentences =
-            vec![format!("In sync: {}; out of sync: {}", names(&in_sync), names(&out_of_sync))];
+        let sides = format!("In sync: {}; out of sync: {}", names(&in_sync), names(&out_of_sync));
+        let mut advice = vec![Advice::note(sides)];
 
         let has_as_much = |source: &&&Replica| source.record.holdings.cover(&replica.record.holdings);
         let Some(source) = in_sync.iter().find(has_as_much) else {
-            let overwrite = overwrite_call(id, &fittest.id);
-            let replace = replace_calls(&in_sync, id);
             let has_higher_ids = finding.is_counter_lower == Some(false);
             let seems_fuller = has_higher_ids || fittest.is_newcomer() && finding.reason != Reason::Data;
+            let mut directions = [overwrite(id, fittest, false), overrule(&in_sync, id)];
+            if seems_fuller {
+                directions.reverse();
+            }
 
-            sentences.push(what_it_lacks(fittest));
-            sentences.extend(if seems_fuller { [replace, overwrite] } else { [overwrite, replace] });
-            return sentences;
+            advice.push(what_it_lacks(fittest));
+            advice.extend(directions);
+            return advice;
         };
-        sentences.push(overwrite_call(id, &source.id));
+        advice.push(overwrite(id, source, false));
 
-        // Without its table of ids, even a node with the right data must not serve.
-        let may_lack_table = finding.reason == Reason::Missed && finding.sequence == Some(1);
-        if may_lack_table && self.policy.has_primary {
-            return sentences;
+        if finding.reason == Reason::Missed && self.may_lack_table(finding.sequence) {
+            return advice;
         }
+
         let may_be_the_right_one =
             in_sync.len() == 1 || self.healing.obstacle(id).is_some_and(Obstacle::speaks_against_source);
         if may_be_the_right_one && !replica.is_newcomer() {
-            sentences.push(replace_calls(&in_sync, id));
+            advice.push(overrule(&in_sync, id));
         }
-        sentences.push(format!("If the difference does not matter: {declare}"));
-        sentences
+        advice.push(declare_in_sync("If the difference does not matter", id));
+        advice
     }
 
     /// The nodes in sync, with the best source for a clone first.
@@ -152,54 +236,52 @@ impl Group {
     }
 }
 
-/// The call that sends a node its missed writes, if it would get each once and in order. It is refused once that has
-/// changed. A node that may have missed write 1 may as well have all writes.
-fn sync_call(id: &NodeId, first_missed: u64, ledger: &dyn Ledger) -> Option<String> {
-    let is_safe = first_missed > 1 && ledger.can_send_once(id, first_missed);
-    is_safe.then(|| format!("POST {}/sync?from={first_missed}&repeat=false", api_path(id)))
+/// Whether a node would get each of its missed writes once and in order. One that may have missed write 1 may as well
+/// have all writes.
+fn can_resend(id: &NodeId, first_missed: u64, ledger: &dyn Ledger) -> bool {
+    first_missed > 1 && ledger.can_send_once(id, first_missed)
 }
 
-fn clone_call(to: &NodeId, from: &NodeId) -> String {
-    format!("POST {}/clone?from={from}", api_path(to))
+fn overwrite(id: &NodeId, source: &Replica, needs_deactivation: bool) -> Advice {
+    let repair = Repair::Replace { node: id.clone(), source: source.id.clone(), needs_deactivation };
+    Advice::choice(format!("To overwrite this node with {}", source.id), repair)
 }
 
-fn overwrite_call(id: &NodeId, source: &NodeId) -> String {
-    format!("To overwrite this node with {source}: {}", clone_call(id, source))
+fn overrule(in_sync: &[&Replica], id: &NodeId) -> Advice {
+    let nodes = in_sync.iter().map(|replica| replica.id.clone()).collect();
+    let repair = Repair::Overrule { nodes, source: id.clone() };
+    Advice::choice(format!("To overwrite {} with this node", names(in_sync)), repair)
 }
 
-/// The others are deactivated first, because their responses would take this node out again.
-fn replace_calls(others: &[&Replica], id: &NodeId) -> String {
-    let deactivate =
-        |other: &&Replica| format!(r#"PUT {}?discard=true {{"active":false}}"#, api_path(&other.id));
-    let declare = format!("POST {}/in-sync", api_path(id));
-    let clones = others.iter().map(|other| clone_call(&other.id, id));
-    let calls: Vec<String> = others.iter().map(deactivate).chain([declare]).chain(clones).collect();
+fn declare_in_sync(condition: &str, id: &NodeId) -> Advice {
+    Advice::choice(condition, Repair::DeclareInSync { node: id.clone(), needs_activation: false })
+}
 
-    let pause = if others.len() == 1 {
-        "between the first two calls"
+fn what_a_newcomer_lacks(newcomer: &Replica) -> Advice {
+    let holdings = &newcomer.record.holdings;
+    let caution = if holdings.may_have_sole_writes() {
+        ", but back it up first: it may have accepted a write that the older nodes have refused"
     } else {
-        "until in-sync, and each clone must end before the next"
+        ""
     };
-    format!("To overwrite {} with this node (no node serves {pause}): {}", names(others), calls.join(", "))
+    Advice::note(format!(
+        "It is new, and was sent none of the writes before write {}. Fill it with a clone{caution}",
+        holdings.first_write()
+    ))
 }
 
 /// Why a node in sync is no source for an older one.
-fn what_it_lacks(source: &Replica) -> String {
+fn what_it_lacks(source: &Replica) -> Advice {
     let holdings = &source.record.holdings;
     let lacked = match (holdings.first_skipped(), holdings.first_write()) {
         (Some(first), _) => format!("has skipped write {first}"),
         (None, 1) => "joined later than this node".to_owned(),
         (None, first) => format!("joined later than this node, at write {first}"),
     };
-    format!(
+    Advice::note(format!(
         "{} {lacked}, so each of the two may have data that the other lacks: back both up, and compare them",
         source.id
-    )
-}
-
-/// The path of a node in spawn-proxy's API.
-pub fn api_path(id: &NodeId) -> String {
-    format!("/nodes/{}/{}", id.host(), id.port())
+    ))
 }
 
 fn names(replicas: &[&Replica]) -> String {

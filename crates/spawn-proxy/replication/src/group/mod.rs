@@ -33,7 +33,6 @@ use crate::finding::{Finding, Reason};
 use crate::replica::Replica;
 use crate::sample::Sample;
 use crate::stay::Harm;
-pub use advice::api_path;
 pub use denials::is_denial;
 use outcome::{Outcome, Outcomes};
 pub use report::{NodeReport, Status};
