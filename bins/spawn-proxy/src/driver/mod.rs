@@ -185,6 +185,11 @@ impl Driver {
         self.inspect(|group| group.next_step_for_inactive(id, &LogLedger(&self.log)))
     }
 
+    /// See [`Group::advice`].
+    pub fn advice(&self, id: &NodeId) -> Vec<replication::Advice> {
+        self.inspect(|group| group.advice(id, &LogLedger(&self.log)))
+    }
+
     /// See [`Group::turn`].
     pub fn turn(&self, delivery: Delivery<'_>) -> Turn {
         self.inspect(|group| group.turn(self.clock.now(), delivery, &LogLedger(&self.log)))
