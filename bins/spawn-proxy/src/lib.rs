@@ -26,5 +26,6 @@ pub mod settings;
 mod shared_log;
 pub mod state;
 mod status;
+mod status_report;
 pub mod upstream;
 pub mod verify;

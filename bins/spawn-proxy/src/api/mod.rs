@@ -33,7 +33,6 @@ mod roles;
 mod routes;
 mod secrets;
 mod status;
-mod status_of_clones;
 mod timestamps;
 mod translations;
 mod verify;

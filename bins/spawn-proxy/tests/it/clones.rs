@@ -91,7 +91,10 @@ async fn a_new_node_is_filled_while_clients_write_and_read() {
     assert_eq!(states, ["flowing", "cloning", "cloning"]);
     let (of_source, of_target) = (proxy.status_detail(b.addr()).await, proxy.status_detail(new.addr()).await);
     assert!(of_source.contains(&format!("source of the clone to {}", new.addr())), "{of_source}");
-    assert!(of_target.contains(&format!("Then POST {}/clone/done", path(new.addr()))), "{of_target}");
+    assert!(
+        of_target.contains(&format!("copied the data: POST {}/clone/done", path(new.addr()))),
+        "{of_target}"
+    );
 
     assert_eq!(done(&proxy, new).await.status, 202);
     let before = new.applied();

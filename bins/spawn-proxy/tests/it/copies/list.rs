@@ -247,7 +247,11 @@ async fn status_ends_with_the_clone_that_waits_for_a_person() {
     assert_eq!(proxy.act(copies[2].addr, &format!("clone?from={}", copies[0].addr)).await.status, 202);
 
     let advice = proxy.api("/status").await["data"]["advice"].to_string();
-    assert!(advice.contains(&format!("{}/clone/done", route(copies[2].addr))), "{advice}");
+    let copy = format!("for you to copy the data of {} to {}", copies[0].addr, copies[2].addr);
+    assert!(advice.contains(&copy), "{advice}");
+
+    let detail = proxy.status_detail(copies[2].addr).await;
+    assert!(detail.contains(&format!("{}/clone/done", route(copies[2].addr))), "{detail}");
 }
 
 #[tokio::test]

@@ -1,22 +1,31 @@
 //! What `/status` says of a node that is part of a clone, or is inactive, as a failed clone leaves it.
 
 use common::node::{Node, NodeId};
-use replication::api_path;
+use replication::{Advice, Repair};
 use update_log::OngoingClone;
 
 use crate::nodes::Nodes;
 
-/// What the node waits for, and what an operator can do; `None` if it is active and part of no clone.
-pub(super) fn detail(nodes: &Nodes, node: &Node) -> Option<String> {
+/// What a node waits for, and what an operator can do.
+#[derive(Default)]
+pub(super) struct Explanation {
+    pub(super) summary: String,
+    pub(super) advice: Vec<Advice>,
+}
+
+/// `None` if the node is active and part of no clone.
+pub(super) fn explain(nodes: &Nodes, node: &Node) -> Option<Explanation> {
     let id = &node.id;
     let clones = nodes.shared.log.clones();
 
     if let Some(clone) = clones.iter().find(|clone| clone.to == *id) {
-        target_detail(nodes, clone)
+        explain_target(nodes, clone)
     } else if let Some(clone) = clones.iter().find(|clone| clone.from.as_ref() == Some(id)) {
-        Some(format!("It is the source of the clone to {}, and serves no clients until that ends", clone.to))
+        let summary =
+            format!("It is the source of the clone to {}, and serves no clients until that ends", clone.to);
+        Some(Explanation { summary, advice: Vec::new() })
     } else {
-        (!node.active).then(|| inactive_detail(nodes, id))
+        (!node.active).then(|| explain_inactive(nodes, id))
     }
 }
 
@@ -29,36 +38,37 @@ pub(super) fn waiting_for_person(nodes: &Nodes) -> Option<String> {
     let clone = nodes.shared.log.clones().into_iter().find(|clone| clone.ready)?;
     let source = clone.from?;
     let seconds = clone.elapsed.as_secs();
-    let path = api_path(&clone.to);
     Some(format!(
-        "a clone has waited {seconds} s for you to copy the data of {source} to {}, and neither serves clients until you POST {path}/clone/done",
+        "a clone has waited {seconds} s for you to copy the data of {source} to {}, and neither serves clients until you finish or cancel it",
         clone.to
     ))
 }
 
-fn target_detail(nodes: &Nodes, clone: &OngoingClone) -> Option<String> {
+fn explain_target(nodes: &Nodes, clone: &OngoingClone) -> Option<Explanation> {
     let source = clone.from.as_ref()?;
-    let path = api_path(&clone.to);
     let has_command = nodes.shared.config.load().clone.command.is_some();
 
-    let step = if !clone.ready {
+    let mut advice = Vec::new();
+    let summary = if !clone.ready {
         format!("It waits until {source} has finished the writes from before the clone")
     } else if has_command {
         format!("The clone-command copies the data of {source} to it")
     } else {
-        format!("It waits for you to copy the data of {source} to it. Then POST {path}/clone/done")
+        advice.push(Advice::choice("Once you have copied the data", Repair::FinishClone(clone.to.clone())));
+        format!("It waits for you to copy the data of {source} to it")
     };
-    Some(format!("{step}. To cancel: DELETE {path}/clone"))
+    advice.push(Advice::choice("To cancel", Repair::CancelClone(clone.to.clone())));
+
+    Some(Explanation { summary, advice })
 }
 
-fn inactive_detail(nodes: &Nodes, id: &NodeId) -> String {
-    let cause = match nodes.clone_note(id) {
+fn explain_inactive(nodes: &Nodes, id: &NodeId) -> Explanation {
+    let summary = match nodes.clone_note(id) {
         Some(why) => format!("Its last clone did not finish, so its data may be incomplete: {why}"),
         None if !nodes.shared.log.knows(id) => "It has not been active yet".to_owned(),
         // The note does not outlast a restart.
         None => "It was deactivated, or a clone to it did not finish".to_owned(),
     };
-    let next_step = nodes.shared.driver().next_step_for_inactive(id);
 
-    format!("{cause}. {next_step}")
+    Explanation { summary, advice: nodes.shared.driver().advice(id) }
 }
