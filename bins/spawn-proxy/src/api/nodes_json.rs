@@ -61,11 +61,6 @@ struct FindingView {
 }
 
 impl SyncView {
-    /// What to do, if a person has to act.
-    pub(super) fn next_step(&self) -> Option<&str> {
-        self.finding.as_ref().map(|finding| finding.next.as_str())
-    }
-
     /// `None` for a node that is in sync, or of which its queue says all that is known.
     pub(super) fn of<L>(shared: &Shared<L>, entry: &NodeEntry) -> Option<Self> {
         let id = &entry.node.id;

@@ -180,11 +180,6 @@ impl Driver {
         self.inspect(|group| group.next_step(id, &LogLedger(&self.log)))
     }
 
-    /// See [`Group::next_step_for_inactive`].
-    pub fn next_step_for_inactive(&self, id: &NodeId) -> String {
-        self.inspect(|group| group.next_step_for_inactive(id, &LogLedger(&self.log)))
-    }
-
     /// See [`Group::advice`].
     pub fn advice(&self, id: &NodeId) -> Vec<replication::Advice> {
         self.inspect(|group| group.advice(id, &LogLedger(&self.log)))

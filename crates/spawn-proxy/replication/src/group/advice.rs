@@ -39,12 +39,6 @@ impl Group {
         sentences.join(". ")
     }
 
-    /// The same for an inactive node.
-    pub fn next_step_for_inactive(&self, id: &NodeId, ledger: &dyn Ledger) -> String {
-        let sentences: Vec<String> = self.advice(id, ledger).iter().map(Advice::with_api_calls).collect();
-        sentences.join(". ")
-    }
-
     /// Whether a node that is out of sync has been sent writes again, and no difference has shown since.
     pub fn is_resending_to(&self, id: &NodeId) -> bool {
         let out_of_sync = self.find(id).and_then(|node| self.replicas[node].record.out_of_sync.as_ref());
