@@ -5,8 +5,10 @@ use std::time::Duration;
 use daemon::http::LISTENER_SETTINGS;
 use daemon::settings::{Api, Argument, BareUnit, Kind, Program, Setting, Subcommand, Unit, Uses};
 
+pub(crate) use self::commands::API_CLIENT_FLAGS;
 use self::rows::{MATCH, NODE};
 
+mod commands;
 mod logins;
 pub mod profiles;
 mod rows;
@@ -20,17 +22,19 @@ pub static PROGRAM: Program = Program {
                spawn-proxy --config /etc/spawn.toml --check-config\n\
                spawn-proxy --config /etc/spawn.toml --print-config\n\
                spawn-proxy --config /etc/spawn.toml status\n\
+               spawn-proxy node replace 10.0.0.3:8080 --with 10.0.0.1:8080\n\
                spawn-proxy passwd alice >> users.toml",
     settings: SETTINGS,
     subcommands: &[
-        Subcommand {
-            name: "status",
-            about: "Show the state of the nodes, the proxies and Redis. Exits with 0 only if any one \
-                    machine can be lost now",
-            uses: Uses::only(&[API_CLIENT_FLAGS]),
-            settings: &[],
-            arguments: &[],
-        },
+        commands::STATUS,
+        commands::REPLACE,
+        commands::RESEND,
+        commands::RETRY,
+        commands::IN_SYNC,
+        commands::ACTIVATE,
+        commands::FINISH_CLONE,
+        commands::CANCEL_CLONE,
+        commands::FORGET,
         Subcommand {
             name: "passwd",
             about: "Print a user's entry for auth.file. Asks for the password, or reads it from stdin",
@@ -64,6 +68,7 @@ pub static PROGRAM: Program = Program {
             )],
         },
     ],
+    subcommand_groups: commands::GROUPS,
     profiles: profiles::FILES,
     shared: &[writes::SETTINGS, sameness::SETTINGS, LISTENER_SETTINGS, logins::SETTINGS],
     api: Api::HostPort { host: "api.host", port: "api.port", certificates: &["tls.api-cert", "tls.cert"] },
@@ -86,9 +91,6 @@ pub static PROGRAM: Program = Program {
     )
 };
 
-/// A certificate is accepted only with its key.
-const API_CLIENT_FLAGS: &[&str] =
-    &["api-host", "api-port", "api-token-file", "api-tls-cert", "api-tls-key", "tls-cert", "tls-key"];
 const LOG_FLAGS: &[&str] = &["data-dir", "log"];
 
 const LISTENING: &str = "Listening";

@@ -23,6 +23,7 @@ use update_log::{FileLog, RedisOptions};
 use crate::api::{self, Api, Backend, Executor, panel};
 use crate::auth::{Auth, passwd};
 use crate::backup;
+use crate::commands::{node, status};
 use crate::config::tls::ActiveTls;
 use crate::config::{Config, LogLocation, ReloadableConfig};
 use crate::leader_client::LeaderClient;
@@ -33,7 +34,6 @@ use crate::settings::profiles;
 use crate::shared_log::SharedLog;
 use crate::state::Shared;
 use crate::state::worker::{Spawner, Workers};
-use crate::status;
 
 /// Timeout for API requests in flight, after deliveries have stopped.
 const API_DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
@@ -55,6 +55,10 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
     if start.subcommand == Some("status") {
         start.one_shot();
         return status::print(&start.loaded, &mut std::io::stdout().lock());
+    }
+    if let Some(action) = start.subcommand.and_then(|name| name.strip_prefix("node ")) {
+        start.one_shot();
+        return Ok(node::run(action, &start.arguments, &start.loaded)?);
     }
     if let Some(command @ ("backup" | "restore")) = start.subcommand {
         start.one_shot();

@@ -1,0 +1,7 @@
+//! The subcommands that operate a running proxy through its API: [`status`], and the repairs of [`node`].
+
+mod client;
+pub(crate) mod node;
+mod rows;
+mod shell;
+pub(crate) mod status;

@@ -1,0 +1,82 @@
+//! The subcommands that operate a running proxy: `status`, and the repairs under `node`.
+
+use daemon::settings::{Argument, Kind, Setting, Subcommand, Uses};
+
+/// The flags that locate the API. A certificate is accepted only with its key.
+pub(crate) const API_CLIENT_FLAGS: &[&str] =
+    &["api-host", "api-port", "api-token-file", "api-tls-cert", "api-tls-key", "tls-cert", "tls-key"];
+
+const YES: Setting = option("yes", Kind::Switch, "Do not ask for confirmation");
+/// The default outlasts that of `clone-timeout`, so that the command reports how a slow clone has ended.
+const WAIT: Setting =
+    option("wait", Kind::WAIT, "How long to wait for each step of the repair").default("2h");
+
+pub(super) const STATUS: Subcommand = Subcommand {
+    name: "status",
+    about: "Show the state of the nodes, the proxies and Redis. Exits with 0 only if any one machine can be lost now",
+    uses: Uses::only(&[API_CLIENT_FLAGS]),
+    settings: &[option("json", Kind::Switch, "Print JSON")],
+    arguments: &[],
+};
+
+pub(super) const GROUPS: &[(&str, &str)] = &[("node", "Repair a node, as `status` advises")];
+
+pub(super) const REPLACE: Subcommand = Subcommand {
+    settings: &[
+        option("with", Kind::Text, "The node whose data is copied (required)").value_name("NODE"),
+        YES,
+        WAIT,
+    ],
+    arguments: &[Argument {
+        many: true,
+        ..Argument::required("node", "The nodes to overwrite, each as HOST:PORT or by its name")
+    }],
+    ..repair("node replace", "Overwrite nodes with the data of another. Shows what is lost, and asks")
+};
+
+pub(super) const RESEND: Subcommand =
+    repair("node resend", "Send a node the writes that it has missed, each once and in order");
+
+pub(super) const RETRY: Subcommand = Subcommand {
+    settings: &[
+        option(
+            "reorder",
+            Kind::Switch,
+            "Retry a dead letter even if the node has got a write that must follow it",
+        ),
+        WAIT,
+    ],
+    ..repair("node retry", "Send a node its dead letters again")
+};
+
+pub(super) const IN_SYNC: Subcommand =
+    repair("node in-sync", "Declare that a node has the right data, so that it serves clients");
+
+pub(super) const ACTIVATE: Subcommand = repair("node activate", "Activate a node that has missed no writes");
+
+pub(super) const FINISH_CLONE: Subcommand =
+    repair("node finish-clone", "End the clone to a node, once you have copied the data yourself");
+
+pub(super) const CANCEL_CLONE: Subcommand = Subcommand {
+    settings: &[],
+    ..repair("node cancel-clone", "Cancel the clone to a node, which then stays inactive")
+};
+
+pub(super) const FORGET: Subcommand = Subcommand {
+    settings: &[YES],
+    ..repair(
+        "node forget",
+        "Remove what the proxy keeps of an absent node, including its translations. Asks first",
+    )
+};
+
+/// A subcommand that takes one node, and waits for it.
+const fn repair(name: &'static str, about: &'static str) -> Subcommand {
+    const ONE_NODE: &[Argument] = &[Argument::required("node", "The node, as HOST:PORT or by its name")];
+    Subcommand { name, about, uses: STATUS.uses, settings: &[WAIT], arguments: ONE_NODE }
+}
+
+/// A flag for one call, which has no place in the file.
+const fn option(name: &'static str, kind: Kind, help: &'static str) -> Setting {
+    Setting::new(name, kind, help).flag(name).flag_only()
+}
