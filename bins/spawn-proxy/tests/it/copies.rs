@@ -1,7 +1,9 @@
 //! Three copies of an ordinary service behave as one: reads, nodes that differ, doubt, and primary mode.
 
 mod absent;
+mod advice;
 mod backup;
+mod commands;
 mod differing;
 mod doubt;
 mod equal;
@@ -11,6 +13,7 @@ mod healing;
 mod linearizable;
 mod list;
 mod names;
+mod operator;
 mod primary;
 mod profiles;
 mod reads;

@@ -108,6 +108,11 @@ impl Service {
         self.state().faults.push_back(fault);
     }
 
+    /// Drops the faults that no write has got yet.
+    pub(super) fn stop_failing(&self) {
+        self.state().faults.clear();
+    }
+
     pub(super) fn slow_down(&self, delay: Duration) {
         self.state().delay = delay;
     }
