@@ -22,7 +22,6 @@ use super::dead_letters::DeadLetterIndex;
 use super::lockstep::Lockstep;
 use super::schedule::Schedule;
 use super::window::{Window, WindowEntry};
-use crate::config::DeliveryPolicy;
 use crate::config::ordering::OrderingRules;
 use crate::state::worker::Worker;
 use crate::upstream::state::{CheckResult, NodeState};
@@ -104,11 +103,6 @@ pub struct Deliverer {
     generation: u64,
 }
 
-fn bounds(worker: &Worker) -> (DeliveryPolicy, Arc<OrderingRules>) {
-    let config = worker.shared.config.load();
-    (config.writes.delivery, config.writes.ordering_rules.clone())
-}
-
 impl Deliverer {
     /// A deliverer for a node that has a queue in the log.
     pub fn new(
@@ -117,7 +111,8 @@ impl Deliverer {
         mode: watch::Receiver<DeliveryMode>,
         jobs: mpsc::Receiver<IdleJob>,
     ) -> Self {
-        let (policy, ordering_rules) = bounds(&worker);
+        let config = worker.shared.config.load_full();
+
         Self {
             mode,
             jobs,
@@ -130,7 +125,7 @@ impl Deliverer {
             is_held: false,
             has_records: false,
             lockstep: Rc::default(),
-            schedule: Schedule::new(policy),
+            schedule: Schedule::new(config.writes.delivery),
             window: Window::default(),
             attempts: FuturesUnordered::new(),
             read_from: Sequence::FIRST,
@@ -138,7 +133,7 @@ impl Deliverer {
             epoch: Instant::now(),
             // The window has to be read from the log first, as after a pause.
             state: State::Paused { since: Instant::now() },
-            ordering_rules,
+            ordering_rules: config.writes.ordering_rules.clone(),
             generation: node_state.generation(),
             worker,
             node_state,
@@ -152,7 +147,8 @@ impl Deliverer {
             let mode = *self.mode.borrow_and_update();
             self.follow_config();
             self.run_job(mode).await;
-            let readable = match mode {
+
+            let is_log_readable = match mode {
                 DeliveryMode::Run => self.load().await,
                 DeliveryMode::Pause | DeliveryMode::Stop => {
                     self.pause();
@@ -163,12 +159,16 @@ impl Deliverer {
             if mode == DeliveryMode::Stop && self.attempts.is_empty() {
                 return self.write_records();
             }
+
             self.is_held = false;
-            let wake = if mode == DeliveryMode::Run && self.job.is_none() { self.send_due() } else { None };
+            let may_send = mode == DeliveryMode::Run && self.job.is_none();
+            let mut wake = if may_send { self.send_due() } else { None };
+            if !is_log_readable {
+                wake = Some(wake.unwrap_or(READ_RETRY_DELAY).min(READ_RETRY_DELAY));
+            }
+
             self.publish(mode);
             self.write_records();
-            let wake =
-                if readable { wake } else { Some(wake.unwrap_or(READ_RETRY_DELAY).min(READ_RETRY_DELAY)) };
             self.wait(wake).await;
         }
     }
@@ -187,6 +187,7 @@ impl Deliverer {
         if self.take_finished() {
             return;
         }
+
         tokio::select! {
             biased;
             Some(finished) = self.attempts.next(), if !self.attempts.is_empty() => {
@@ -204,11 +205,12 @@ impl Deliverer {
 
     /// Applies a reloaded configuration. If the ordering or the queue has changed, the window is read again.
     fn follow_config(&mut self) {
-        let (policy, ordering_rules) = bounds(&self.worker);
-        self.schedule.set_policy(policy);
+        let config = self.worker.shared.config.load();
+        self.schedule.set_policy(config.writes.delivery);
+
         let generation = self.node_state.generation();
-        if ordering_rules != self.ordering_rules || generation != self.generation {
-            self.ordering_rules = ordering_rules;
+        if config.writes.ordering_rules != self.ordering_rules || generation != self.generation {
+            self.ordering_rules = config.writes.ordering_rules.clone();
             self.generation = generation;
             self.pause();
         }
@@ -222,18 +224,26 @@ impl Deliverer {
             self.job = Some(job);
             return;
         }
+
         job.await;
+        self.notice_rewind(mode);
+    }
+
+    /// A job may have made older writes pending again. The node then counts as behind until the window is read again.
+    /// A node in maintenance stays behind until its maintenance ends.
+    fn notice_rewind(&mut self, mode: DeliveryMode) {
         let tail = *self.tail.borrow();
-        let low = self.worker.shared.log.queue(&self.node_state.id).map_or(tail, |queue| queue.cursor.low());
-        if low < tail {
-            // The job may have made older writes pending again. The node counts as behind until the window is
-            // read again. A node in maintenance stays behind until its maintenance ends.
-            self.read_from = low;
-            let behind = self.behind_since(Duration::ZERO);
-            self.state =
-                State::Paused { since: self.state.waiting_since().map_or(behind, |since| since.min(behind)) };
-            self.publish(mode);
+        let queue = self.worker.shared.log.queue(&self.node_state.id);
+        let first_pending = queue.map_or(tail, |queue| queue.cursor.low());
+        if first_pending >= tail {
+            return;
         }
+
+        let behind = self.behind_since(Duration::ZERO);
+        let since = self.state.waiting_since().map_or(behind, |since| since.min(behind));
+        self.read_from = first_pending;
+        self.state = State::Paused { since };
+        self.publish(mode);
     }
 
     fn now(&self) -> Duration {
@@ -248,8 +258,9 @@ impl Deliverer {
             }
             self.pause();
         }
-        let since = self.state.waiting_since();
-        if since.is_some() {
+
+        let paused_since = self.state.waiting_since();
+        if paused_since.is_some() {
             // Pending writes may have been discarded or rejected during the pause: read all of them again.
             if !self.attempts.is_empty() {
                 return true;
@@ -257,42 +268,58 @@ impl Deliverer {
             if !self.load_dead_letters().await {
                 return false;
             }
-            self.state = State::Flowing;
-            self.schedule = Schedule::new(bounds(&self.worker).0);
-            self.window = Window::default();
-            self.retried.clear();
-            self.read_from = Sequence::FIRST;
+            self.restart_window();
         }
+
+        self.read_ahead(paused_since).await
+    }
+
+    fn restart_window(&mut self) {
+        self.state = State::Flowing;
+        self.schedule = Schedule::new(self.worker.shared.config.load().writes.delivery);
+        self.window = Window::default();
+        self.retried.clear();
+        self.read_from = Sequence::FIRST;
+    }
+
+    /// Reads pending writes while the window has use for more; false if the log could not be read.
+    async fn read_ahead(&mut self, paused_since: Option<Instant>) -> bool {
         while !self.has_enough() && self.has_capacity() && self.end() > self.read_from {
-            let tail = self.end();
-            let read = self
+            let end = self.end();
+            let capacity = WINDOW - self.schedule.len();
+            let mut pending = match self
                 .worker
                 .shared
                 .log
-                .read(&self.node_state.id, self.read_from, WINDOW - self.schedule.len())
-                .await;
-            let before_tail = |mut pending: Vec<PendingWrite>| {
-                pending.retain(|one| one.write.sequence < tail);
-                pending
-            };
-            match read.map(before_tail) {
-                Ok(pending) if pending.is_empty() => {
-                    let held = self.held_from();
-                    self.read_from = held.unwrap_or(tail);
-                    if held.is_some() && self.first().is_none() {
-                        // The rest counts as pending. Retried dead letters are still sent.
-                        self.state = State::Held { since: since.unwrap_or_else(Instant::now) };
-                    }
-                    return true;
-                }
-                Ok(pending) => pending.into_iter().for_each(|one| self.insert(one)),
+                .read(&self.node_state.id, self.read_from, capacity)
+                .await
+            {
+                Ok(pending) => pending,
                 Err(error) => {
                     tracing::error!(node = %self.node_state.id, %error, "cannot read the update log, retrying");
                     return false;
                 }
+            };
+
+            pending.retain(|pending| pending.write.sequence < end);
+            if pending.is_empty() {
+                self.reach_end(end, paused_since);
+                break;
             }
+            pending.into_iter().for_each(|pending| self.insert(pending));
         }
         true
+    }
+
+    /// The log has no more writes for the node before `end`, or holds them back for a clone.
+    fn reach_end(&mut self, end: Sequence, paused_since: Option<Instant>) {
+        let held_from = self.held_from();
+        self.read_from = held_from.unwrap_or(end);
+
+        if held_from.is_some() && self.first().is_none() {
+            // The rest counts as pending. Retried dead letters are still sent.
+            self.state = State::Held { since: paused_since.unwrap_or_else(Instant::now) };
+        }
     }
 
     /// The first write that the node must not get yet, because it is the source of a clone.
@@ -308,34 +335,41 @@ impl Deliverer {
 
     /// Reads the dead letters of the node; false if the log could not be read.
     async fn load_dead_letters(&mut self) -> bool {
-        match self.worker.shared.log.dead_letters(Some(&self.node_state.id)).await {
-            Ok(letters) => {
-                self.dead_letters = DeadLetterIndex::default();
-                self.node_state.set_missing(letters.iter().map(|letter| letter.sequence.0));
-                for letter in letters.iter().filter(|letter| letter.overtaken.is_none()) {
-                    let key = self.ordering_rules.key_of(&letter.target, Unanswered::NONE);
-                    self.dead_letters.insert(key, letter.sequence);
-                }
-                true
-            }
+        let letters = match self.worker.shared.log.dead_letters(Some(&self.node_state.id)).await {
+            Ok(letters) => letters,
             Err(error) => {
                 tracing::error!(node = %self.node_state.id, %error, "cannot read the dead letters, retrying");
-                false
+                return false;
             }
+        };
+
+        self.node_state.set_missing(letters.iter().map(|letter| letter.sequence.0));
+
+        self.dead_letters = DeadLetterIndex::default();
+        for letter in letters.iter().filter(|letter| letter.overtaken.is_none()) {
+            let key = self.ordering_rules.key_of(&letter.target, Unanswered::NONE);
+            self.dead_letters.insert(key, letter.sequence);
         }
+        true
     }
 
     fn insert(&mut self, PendingWrite { write, progress }: PendingWrite) {
         let sequence = write.sequence;
-        let key = self.ordering_rules.key(&write);
         if progress.state == DeliveryState::Dead {
             self.retried.insert(sequence);
             self.node_state.add_missing(sequence.0);
         }
+
+        let key = self.ordering_rules.key(&write);
         self.schedule.insert(sequence, key, progress.attempts, progress.failures, self.now());
+
         let received = self.received(&write);
-        let (last_status, last_error) = (progress.status, String::new());
-        self.window.insert(WindowEntry { write, received, last_status, last_error });
+        self.window.insert(WindowEntry {
+            write,
+            received,
+            last_status: progress.status,
+            last_error: String::new(),
+        });
         self.read_from = sequence.next();
     }
 
@@ -372,7 +406,7 @@ impl Deliverer {
     }
 
     fn oldest(&self) -> Option<Instant> {
-        self.window.get(self.first()?).map(|one| one.received)
+        self.window.get(self.first()?).map(|entry| entry.received)
     }
 
     /// The first pending write, not counting retried dead letters.
@@ -390,29 +424,39 @@ impl Deliverer {
             State::Held { since } => since,
             State::Flowing => self.oldest().unwrap_or_else(Instant::now),
         };
+
         self.state = State::Paused { since };
         self.read_from = self.first().unwrap_or(self.read_from);
+
         let kept = self.schedule.forget_waiting();
         self.window.retain(&kept);
     }
 
+    /// Tells reads, the state machine and the API how far the node has come.
     fn publish(&self, mode: DeliveryMode) {
-        let oldest = match self.state.waiting_since() {
-            None => self.oldest(),
-            // A node that is being removed does not count as behind; one that another proxy takes over may be
-            // behind.
-            Some(since) => ((mode != DeliveryMode::Stop || self.worker.shared.term.is_some())
-                && *self.tail.borrow() > self.read_from)
-                .then_some(since),
-        };
+        let shared = &self.worker.shared;
+        let oldest = self.oldest_waiting(mode);
         let applied_before = self.first().unwrap_or(self.read_from);
         self.node_state.set_position(oldest, applied_before.0);
-        let has = |sequence| sequence < self.read_from.0 && self.schedule.key(Sequence(sequence)).is_none();
-        self.worker.shared.floor.advance(&self.node_state.role, has);
-        self.worker.shared.signals.progressed();
-        self.worker.shared.driver().refresh();
-        let pending = !self.schedule.is_empty();
+
+        let is_finished =
+            |sequence| sequence < self.read_from.0 && self.schedule.key(Sequence(sequence)).is_none();
+        shared.floor.advance(&self.node_state.role, is_finished);
+        shared.signals.progressed();
+        shared.driver().refresh();
+
+        let has_pending = !self.schedule.is_empty();
         self.node_state.set_limited_by_order(self.schedule.is_limited_by_order());
-        self.node_state.set_waiting(pending && (!self.node_state.is_usable() || self.schedule.is_probing()));
+        self.node_state
+            .set_waiting(has_pending && (!self.node_state.is_usable() || self.schedule.is_probing()));
+    }
+
+    /// The time from which the node's lag is measured; `None` if no write waits for it.
+    fn oldest_waiting(&self, mode: DeliveryMode) -> Option<Instant> {
+        let Some(since) = self.state.waiting_since() else { return self.oldest() };
+
+        // A node that is being removed does not count as behind; one that another proxy takes over may be behind.
+        let may_be_behind = mode != DeliveryMode::Stop || self.worker.shared.term.is_some();
+        (may_be_behind && *self.tail.borrow() > self.read_from).then_some(since)
     }
 }

@@ -83,10 +83,12 @@ pub(super) fn retry_after(
         Ok(seconds) => Duration::from_secs(seconds),
         Err(_) => httpdate::parse_http_date(value).ok()?.duration_since(now).unwrap_or_default(),
     };
-    Some(requested.min(match ordering {
+
+    let longest = match ordering {
         Ordering::Path => LONGEST_RETRY_AFTER,
         Ordering::Global | Ordering::Causal => backoff.longest(),
-    }))
+    };
+    Some(requested.min(longest))
 }
 
 /// The attempts to deliver one write to one node.
@@ -128,14 +130,17 @@ impl Attempts {
         // A `Retry-After` shorter than the first pause is ignored.
         let honoured = retry_after.filter(|wait| *wait >= backoff.first());
         self.not_before = honoured.map(|wait| now + wait).unwrap_or_default();
+
         node.in_a_row = node.in_a_row.saturating_add(1);
-        let pause = backoff.pause(node.in_a_row.saturating_sub(PROBE_AFTER), rng.random());
-        node.probe_at = self.not_before.max(now + pause);
+        let pause_of_node = backoff.pause(node.in_a_row.saturating_sub(PROBE_AFTER), rng.random());
+        node.probe_at = self.not_before.max(now + pause_of_node);
+
         let pause = backoff.pause(self.in_a_row, rng.random());
         self.in_a_row = self.in_a_row.saturating_add(1);
         if let Some(suspected) = &mut self.suspected {
             suspected.failures += 1;
         }
+
         if honoured.is_some() { self.not_before } else { now + pause }
     }
 
@@ -182,7 +187,8 @@ impl Attempts {
             match suspected.verdict(outcome_counts) {
                 Verdict::Unknown if !(only && counted >= max_attempts) => {}
                 Verdict::Unknown | Verdict::NodeWasHealthy => {
-                    (self.failures, self.suspected) = (counted, None);
+                    self.failures = counted;
+                    self.suspected = None;
                 }
                 Verdict::NodeWasFailing => self.suspected = None,
             }

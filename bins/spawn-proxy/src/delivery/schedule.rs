@@ -100,6 +100,7 @@ impl Schedule {
             // A write that was added twice would wait for itself.
             return;
         }
+
         let mut blockers = usize::from(self.groups.insert(sequence, &key));
         let entries = &mut self.entries;
         if let Some(path) = &key.path {
@@ -110,6 +111,7 @@ impl Schedule {
                 }
             });
         }
+
         let state = if blockers > 0 {
             WritePhase::Blocked(blockers)
         } else {
@@ -195,6 +197,7 @@ impl Schedule {
             // The earlier writes must not be sent at the same time.
             return NextAction::Wait(None);
         }
+
         if let Some(sequence) = self.failed.take().and_then(|failed| self.second_opinion(failed))
             && may_go(sequence)
             && let Some(entry) = self.entries.get_mut(&sequence)
@@ -204,10 +207,12 @@ impl Schedule {
             self.under_way += 1;
             return NextAction::Instead(sequence, entry.attempts.sent);
         }
+
         let limit = if self.is_probing() { 1 } else { self.policy.concurrency };
         if self.under_way >= limit {
             return NextAction::Wait(None);
         }
+
         let Some(&(due, sequence)) = self.due.iter().find(|(_, sequence)| may_go(*sequence)) else {
             return NextAction::Wait(None);
         };
@@ -215,6 +220,7 @@ impl Schedule {
         if at > now {
             return NextAction::Wait(Some(at));
         }
+
         self.due.remove(&(due, sequence));
         let Some(entry) = self.entries.get_mut(&sequence) else { return NextAction::Wait(None) };
         entry.state = WritePhase::Sent;
@@ -231,10 +237,11 @@ impl Schedule {
     /// skipped, except for one in flight, which the node may still accept.
     fn second_opinion(&self, failed: Sequence) -> Option<Sequence> {
         let refused = |entry: &ScheduledWrite| entry.attempts.are_suspect(self.policy.max_attempts);
-        let (first, entry) = self.entries.first_key_value()?;
-        if *first != failed || !refused(entry) || self.is_node_failing {
+        let is_first = self.first() == Some(failed);
+        if !is_first || !refused(self.entries.get(&failed)?) || self.is_node_failing {
             return None;
         }
+
         let passed_over = |entry: &ScheduledWrite| refused(entry) && entry.state != WritePhase::Sent;
         let (next, entry) = self.entries.iter().find(|(_, entry)| !passed_over(entry))?;
         matches!(entry.state, WritePhase::Blocked(_)).then_some(*next)
@@ -255,6 +262,7 @@ impl Schedule {
             }
             return;
         }
+
         match outcome {
             AttemptOutcome::Finished => {
                 self.node_failures.answered();
@@ -267,8 +275,13 @@ impl Schedule {
             }
             AttemptOutcome::Failed { retry_after } | AttemptOutcome::Throttled { retry_after } => {
                 let Some(entry) = self.entries.get_mut(&sequence) else { return };
-                let (node, backoff) = (&mut self.node_failures, self.policy.backoff);
-                let due = entry.attempts.failed(node, retry_after, now, backoff, rng);
+                let due = entry.attempts.failed(
+                    &mut self.node_failures,
+                    retry_after,
+                    now,
+                    self.policy.backoff,
+                    rng,
+                );
                 match outcome {
                     AttemptOutcome::Throttled { .. } => entry.attempts.throttled(),
                     _ => self.failed = Some(sequence),
@@ -338,12 +351,14 @@ impl Schedule {
     /// Removes a write that is finished in any way, and unblocks the writes that waited for it.
     pub fn finish(&mut self, sequence: Sequence, now: Duration) {
         let Some(entry) = self.entries.remove(&sequence) else { return };
+
         if let WritePhase::Due(due) = entry.state {
             self.due.remove(&(due, sequence));
         }
         if let Some(path) = &entry.key.path {
             self.index.remove(path, sequence);
         }
+
         for blocked in entry.blocks {
             self.unblock(blocked, now);
         }

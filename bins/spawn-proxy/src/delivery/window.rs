@@ -37,15 +37,15 @@ pub(super) struct Window {
 }
 
 impl Window {
-    pub(super) fn insert(&mut self, one: WindowEntry) {
-        self.bytes += one.bytes();
-        self.writes.insert(one.write.sequence, one);
+    pub(super) fn insert(&mut self, entry: WindowEntry) {
+        self.bytes += entry.bytes();
+        self.writes.insert(entry.write.sequence, entry);
     }
 
     pub(super) fn remove(&mut self, sequence: Sequence) -> Option<WindowEntry> {
-        let one = self.writes.remove(&sequence)?;
-        self.bytes -= one.bytes();
-        Some(one)
+        let entry = self.writes.remove(&sequence)?;
+        self.bytes -= entry.bytes();
+        Some(entry)
     }
 
     pub(super) fn get(&self, sequence: Sequence) -> Option<&WindowEntry> {
@@ -65,8 +65,9 @@ impl Window {
 
     /// Stores why an attempt failed.
     pub(super) fn failed(&mut self, sequence: Sequence, status: u16, error: String) {
-        if let Some(one) = self.writes.get_mut(&sequence) {
-            (one.last_status, one.last_error) = (status, error);
+        if let Some(entry) = self.writes.get_mut(&sequence) {
+            entry.last_status = status;
+            entry.last_error = error;
         }
     }
 
@@ -77,9 +78,7 @@ impl Window {
         attempts: u32,
     ) -> Option<(Arc<Write>, DeliveryOutcome)> {
         let WindowEntry { write, last_status, last_error, .. } = self.get(sequence)?;
-        Some((
-            write.clone(),
-            DeliveryOutcome::Dead { attempts, status: *last_status, error: last_error.clone() },
-        ))
+        let dead = DeliveryOutcome::Dead { attempts, status: *last_status, error: last_error.clone() };
+        Some((write.clone(), dead))
     }
 }

@@ -20,8 +20,10 @@ use crate::state::worker::Worker;
 impl Deliverer {
     /// Sends the writes that are due. Returns the time until the next one is due.
     pub(super) fn send_due(&mut self) -> Option<Duration> {
-        let (worker, node_state) = (self.worker.clone(), self.node_state.clone());
+        let worker = self.worker.clone();
+        let node_state = self.node_state.clone();
         self.resumed.mark_unchanged();
+
         // The proxy may have started, or the node been listed, while the service still loads its data.
         if worker.config().health.is_configured() && !node_state.has_been_checked() {
             return None;
@@ -29,22 +31,20 @@ impl Deliverer {
 
         let producers = self.producers();
         let may_send = |write: &Write| {
-            // It may contain a value that the node has yet to learn, whatever the ordering says.
-            let mut earlier = producers.iter().take_while(|producer| **producer < write.sequence);
-            earlier.all(|producer| write.unanswered.contains(*producer))
+            let delivery = Delivery { node: &node_state.id, sequence: write.sequence.0 };
+            !may_need_unlearnt_value(write, &producers)
                 && (node_state.is_healthy() || may_go_to_last_resort(&worker, write))
-                && worker
-                    .shared
-                    .driver()
-                    .may_send(Delivery { node: &node_state.id, sequence: write.sequence.0 })
+                && worker.shared.driver().may_send(delivery)
         };
+
         while node_state.is_usable() {
             let now = self.now();
             let may_go = |sequence| {
-                let passes = self.window.get(sequence).is_none_or(|one| may_send(&one.write));
+                let passes = self.window.get(sequence).is_none_or(|entry| may_send(&entry.write));
                 self.is_held |= !passes;
                 passes
             };
+
             match self.schedule.next(now, node_state.outcome_counts(), may_go) {
                 NextAction::Send(sequence, number) => self.send(sequence, number, Vec::new()),
                 NextAction::Instead(sequence, number) => {
@@ -63,6 +63,7 @@ impl Deliverer {
         if self.ordering_rules.is_one_order() || self.worker.config().mode == Mode::Broadcast {
             return Vec::new();
         }
+
         let driver = self.worker.shared.driver();
         let newest = driver.inspect(|group| group.newest_tried());
         let answered = self.schedule.unfinished().take_while(|sequence| sequence.0 <= newest);
@@ -76,8 +77,10 @@ impl Deliverer {
             return;
         };
         let Some(key) = self.schedule.key(sequence) else { return };
+
         let mut overtakes = self.dead_letters.overtaken_by(key, sequence);
         overtakes.extend(refused.iter().map(|(write, _)| write.sequence));
+
         let attempt = Attempt {
             overtakes,
             refused,
@@ -95,17 +98,18 @@ impl Deliverer {
         self.attempts.push(Box::pin(attempt::run(attempt)));
     }
 
-    pub(super) fn finished(
-        &mut self,
-        AttemptResult { sequence, outcome, status, error, overtaken, dead_letters, gives_up }: AttemptResult,
-    ) {
+    /// Acts on the result of an attempt.
+    pub(super) fn finished(&mut self, result: AttemptResult) {
+        let AttemptResult { sequence, outcome, status, error, overtaken, dead_letters, gives_up } = result;
         self.has_records = true;
         if !error.is_empty() {
             self.window.failed(sequence, status, error);
         }
+
         let now = self.now();
         let outcome = if status == 0 { self.after_no_response(sequence, outcome) } else { outcome };
         self.schedule.done(sequence, outcome, now, &mut self.rng);
+
         if outcome == AttemptOutcome::Finished {
             self.take_out(sequence);
             dead_letters.into_iter().for_each(|refused| self.give_up(refused));
@@ -150,6 +154,7 @@ impl Deliverer {
             self.schedule.node_failed_check(self.node_state.outcome_counts());
             return;
         }
+
         for sequence in self.schedule.node_passed_check(self.now(), self.node_state.outcome_counts()) {
             self.record_dead_letter(sequence);
         }
@@ -175,14 +180,26 @@ impl Deliverer {
 
     /// Moves past a write that the log has recorded as a dead letter.
     fn give_up(&mut self, sequence: Sequence) {
-        let (attempts, key) = (self.schedule.attempts(sequence), self.schedule.key(sequence).cloned());
+        let attempts = self.schedule.attempts(sequence);
+        let key = self.schedule.key(sequence).cloned();
         self.schedule.finish(sequence, self.now());
-        let Some(one) = self.take_out(sequence) else { return };
+        let Some(entry) = self.take_out(sequence) else { return };
+
         self.node_state.add_missing(sequence.0);
-        key.into_iter().for_each(|key| self.dead_letters.insert(key, sequence));
-        tracing::error!(node = %self.node_state.id, %sequence, attempts, error = %one.last_error,
+        if let Some(key) = key {
+            self.dead_letters.insert(key, sequence);
+        }
+
+        tracing::error!(node = %self.node_state.id, %sequence, attempts, error = %entry.last_error,
             "giving up on a write: it is now a dead letter");
     }
+}
+
+/// Whether the write's client may have had the response to one of the `producers`. The write may then contain a value
+/// that the node has yet to learn, whatever the ordering says.
+fn may_need_unlearnt_value(write: &Write, producers: &[Sequence]) -> bool {
+    let mut earlier = producers.iter().take_while(|producer| **producer < write.sequence);
+    earlier.any(|producer| !write.unanswered.contains(*producer))
 }
 
 /// Whether a write may be sent to a node that fails its health check.
