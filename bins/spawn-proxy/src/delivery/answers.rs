@@ -9,10 +9,10 @@ use crate::upstream::table::{NodeEntry, NodeTable};
 
 /// Whether the client may get this node's answer: not while the node is behind and another one is not.
 pub fn may_answer_client(table: &NodeTable, node: &NodeId, max_lag: Duration) -> bool {
-    let behind = |entry: &&NodeEntry| entry.node_state.lag() > max_lag;
-    let speaker = table.get(node);
-    speaker.is_none_or(|entry| !behind(&entry))
-        || table.entries().iter().filter(|entry| entry.serves_clients()).all(|entry| behind(&entry))
+    let is_behind = |entry: &NodeEntry| entry.node_state.lag() > max_lag;
+    let mut serving = table.entries().iter().filter(|entry| entry.serves_clients());
+
+    !table.get(node).is_some_and(is_behind) || serving.all(is_behind)
 }
 
 /// The node whose answer is streamed to the client. Several may begin one before the client picks.
@@ -24,10 +24,12 @@ pub fn streaming_node(reports: &[Report]) -> Option<&NodeId> {
 /// `Location`, `ETag` and the body. 0 if the answer cannot be compared.
 pub fn digest(answer: &WriteResponse) -> u64 {
     let ResponseBody::Whole(body) = &answer.body else { return 0 };
+
     let mut head = crc32c::crc32c(&[u8::try_from(answer.status.as_u16() / 100).unwrap_or_default()]);
     if !answer.status.is_success() {
         return u64::from(head) << 32 | 1;
     }
+
     for name in ["location", "etag"] {
         let value = answer.headers.get(name).unwrap_or_default();
         head = crc32c::crc32c_append(crc32c::crc32c_append(head, value), b"\0");

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use super::attempt::Attempt;
 use crate::config::Mode;
 
-/// So many nodes take turns: one may be lost, one in doubt, and the third serves.
+/// The number of nodes that take turns: one may be lost, one in doubt, and the third serves.
 const NODES: usize = 3;
 /// A slower write no longer holds up the other nodes.
 const LONGEST_TURN: Duration = Duration::from_secs(5);
@@ -36,18 +36,22 @@ impl Attempt {
             && self.config.mode == Mode::Primary
             && self.config.writes.ordering_rules.is_one_order()
             && !self.is_idempotent();
-        may_be_doubled && {
-            let table = self.shared().table.load();
-            let by_priority = table.by_priority().iter().map(|at| &table.entries()[*at]);
-            let mut serving = by_priority.filter(|entry| entry.serves_clients()).take(NODES);
-            serving.any(|entry| Arc::ptr_eq(&entry.node_state, &self.node_state))
-        }
+        may_be_doubled && self.is_among_best_nodes()
+    }
+
+    fn is_among_best_nodes(&self) -> bool {
+        let table = self.shared().table.load();
+        let by_priority = table.by_priority().iter().map(|at| &table.entries()[*at]);
+
+        let mut best = by_priority.filter(|entry| entry.serves_clients()).take(NODES);
+        best.any(|entry| Arc::ptr_eq(&entry.node_state, &self.node_state))
     }
 
     /// Runs beside the attempt, so that a node that is slow or gone does not stop the others.
     pub(super) async fn limit_turn(&self) -> Infallible {
         if let Some(held) = self.baton.take() {
             self.baton.set(Some(held));
+
             let began = Instant::now();
             while self.node_state.is_usable() && began.elapsed() < LONGEST_TURN {
                 sleep(LOOK_EVERY).await;

@@ -30,6 +30,7 @@ impl Attempt {
                  generate any, write in smaller batches, or"
             });
         }
+
         Answer { headers: headers.iter().collect(), body: body.unwrap_or_default() }
     }
 
@@ -55,31 +56,33 @@ impl Attempt {
         if let WriteBody::Memory(body) = &self.write.body {
             request.push(body);
         }
-        translate::learn(
-            &self.node_state.dictionary.table(),
-            public,
-            own,
-            &request,
-            &self.config.translate.selection,
-            now(),
-        )
+
+        let table = self.node_state.dictionary.table();
+        translate::learn(&table, public, own, &request, &self.config.translate.selection, now())
     }
 
     /// Adds the pairs that the node's answer shows, and warns of what differs and cannot be paired.
     pub(super) fn learn(&self, answer: &Receiver) {
         self.renew_cookies();
+
         let Some(reference) = self.shared().log.reference(self.write.sequence) else { return };
         // After an attempt in doubt, a new id may be that of a second copy.
         if !self.is_idempotent() && self.is_in_doubt() {
             return;
         }
-        let (public, own) = (Values::decode(&reference), self.readable(&answer.headers, answer.own_body()));
+
+        let public = Values::decode(&reference);
+        let own = self.readable(&answer.headers, answer.own_body());
         let comparison = self.compare(&public, &own);
         self.add_pairs(&comparison.pairs);
+
         let differs =
             comparison.has_unmatched || comparison.has_unselectable || !comparison.unlisted.is_empty();
         if differs && answer.own_body().is_some() && self.node_state.role.is_trusted() {
-            self.warn_of(if comparison.pairs.is_empty() { comparison } else { self.compare(&public, &own) });
+            // The new pairs may explain the difference.
+            let unexplained =
+                if comparison.pairs.is_empty() { comparison } else { self.compare(&public, &own) };
+            self.warn_of(unexplained);
         }
     }
 
@@ -91,29 +94,36 @@ impl Attempt {
     }
 
     fn add_pairs(&self, pairs: &[Pair]) {
-        let (shared, node, limits) = (self.shared(), &self.node_state.id, self.config.translate.limits);
-        for pair in pairs {
-            match self
-                .node_state
-                .dictionary
-                .add(pair, limits, |key, value| self.shared().log.set_note(node, key, value))
-            {
-                Ok(0) => {}
-                Ok(forgotten) => {
-                    shared.metrics.forgotten.inc_by(forgotten as u64);
-                    shared.hints.once("forgotten pairs", || {
-                        tracing::warn!(%node, "old cookies or validators are no longer translated: see translate.max-cookies and translate.cookie-age");
-                    });
-                }
-                Err(_) => {
-                    shared.driver().send_from(&self.node_state, Event::TableFull(self.delivery()), drop)
-                }
+        pairs.iter().for_each(|pair| self.add_pair(pair));
+
+        if !pairs.is_empty() && self.is_table_filling() {
+            self.shared().hints.once("filling table", || {
+                tracing::warn!(node = %self.node_state.id, "the node's table of ids is over 80 % full: raise translate.max-ids");
+            });
+        }
+    }
+
+    fn add_pair(&self, pair: &Pair) {
+        let shared = self.shared();
+        let node = &self.node_state.id;
+        let store = |key, value| shared.log.set_note(node, key, value);
+
+        match self.node_state.dictionary.add(pair, self.config.translate.limits, store) {
+            Ok(0) => {}
+            Ok(forgotten) => {
+                shared.metrics.forgotten.inc_by(forgotten as u64);
+                shared.hints.once("forgotten pairs", || {
+                    tracing::warn!(%node, "old cookies or validators are no longer translated: see translate.max-cookies and translate.cookie-age");
+                });
             }
+            Err(_) => shared.driver().send_from(&self.node_state, Event::TableFull(self.delivery()), drop),
         }
-        let is_filling = |(kind, count): (Kind, usize)| kind == Kind::Id && count > limits.ids / 5 * 4;
-        if !pairs.is_empty() && self.node_state.dictionary.table().counts().into_iter().any(is_filling) {
-            shared.hints.once("filling table", || tracing::warn!(%node, "the node's table of ids is over 80 % full: raise translate.max-ids"));
-        }
+    }
+
+    fn is_table_filling(&self) -> bool {
+        let threshold = self.config.translate.limits.ids / 5 * 4;
+        let counts = self.node_state.dictionary.table().counts();
+        counts.into_iter().any(|(kind, count)| kind == Kind::Id && count > threshold)
     }
 
     fn warn_of(&self, comparison: Comparison) {
@@ -124,12 +134,14 @@ impl Attempt {
                  write, or",
             );
         }
+
         if comparison.has_unselectable {
             self.warn_once(
                 "each node generates its own value in a response, and no setting can translate it: if \
                  clients send it back,",
             );
         }
+
         for field in comparison.unlisted {
             self.shared().hints.once(&format!("field {field}"), || {
                 tracing::warn!(field, "each node generates its own value for this field: if clients send it back, add it to translate.fields");

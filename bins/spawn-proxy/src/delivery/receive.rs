@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout_at};
 use translate::Direction;
 use update_log::{ResponseBody, WriteResponse};
 
-use super::relay::Relay;
+use super::relay::{Part, Relay};
 use crate::state::Shared;
 use crate::upstream::headers::{self, SPAWN_NODE, SPAWN_REASON, SPAWN_TRAILER};
 use crate::upstream::pool::{NodeAnswer, NodeBody, is_malformed};
@@ -75,6 +75,33 @@ struct Stream {
     last: Bytes,
 }
 
+/// The times and limits by which a read of an answer ends.
+struct ReadClock {
+    began: Instant,
+    last_data: Instant,
+    /// How long an answer may keep coming.
+    longest: Duration,
+    /// The media type is that of a subscription.
+    is_stream: bool,
+}
+
+impl ReadClock {
+    /// Time between two decisions on whether to read on.
+    fn interval(&self) -> Duration {
+        if self.is_stream { self.longest.min(ABANDONED_AFTER) } else { self.longest }
+    }
+
+    fn is_endless(&self) -> bool {
+        // A node that has fallen silent may still be working, as one that has sent no status may.
+        let keeps_coming = self.is_stream || self.last_data.elapsed() < self.longest / 2;
+        keeps_coming && self.began.elapsed() >= self.longest
+    }
+
+    fn is_overdue(&self) -> bool {
+        self.began.elapsed() >= self.longest * TIMEOUTS_UNTIL_CUT
+    }
+}
+
 impl Receiver {
     pub(super) fn new(answer: NodeAnswer, node_state: &NodeState, translation: Option<Translation>) -> Self {
         let NodeAnswer { mut head, body } = answer;
@@ -85,11 +112,11 @@ impl Receiver {
             head.fields.push(SPAWN_REASON, &**reason);
         }
         head.fields.set(SPAWN_NODE, &node_state.header);
-        let held = Some(BytesMut::new());
+
         Self {
             headers: head.fields,
             body: Some(body),
-            held,
+            held: Some(BytesMut::new()),
             translation,
             ..Self::of_status(node_state, head.status, Ending::Endless)
         }
@@ -97,18 +124,17 @@ impl Receiver {
 
     /// An answer of which only the status could be read.
     pub(super) fn of_status(node_state: &NodeState, status: StatusCode, ending: Ending) -> Self {
-        let (headers, body, held, trailers, error, translation, client) = Default::default();
         Self {
             node: node_state.id.clone(),
             status,
-            headers,
+            headers: Fields::default(),
             ending,
-            body,
-            held,
-            trailers,
-            error,
-            translation,
-            client,
+            body: None,
+            held: None,
+            trailers: None,
+            error: None,
+            translation: None,
+            client: None,
         }
     }
 
@@ -126,10 +152,13 @@ impl Receiver {
         let kind = self.headers.text("content-type").filter(|_| !self.headers.has(framing::LENGTH));
         let is_events = kind.is_some_and(|kind| kind.starts_with("text/event-stream"));
         let is_stream = kind.is_some_and(|kind| STREAM_TYPES.iter().any(|part| kind.contains(part)));
-        let limit = if self.translation.is_some() { MAX_LEARNT_FROM } else { MAX_KEPT };
-        let (mut offer, mut last_heard) = (Some(offer), Instant::now());
-        let (began, interval) = (last_heard, if is_stream { longest.min(ABANDONED_AFTER) } else { longest });
-        let mut deadline = began + interval;
+        let max_held = if self.translation.is_some() { MAX_LEARNT_FROM } else { MAX_KEPT };
+
+        let began = Instant::now();
+        let mut clock = ReadClock { began, last_data: began, longest, is_stream };
+        let mut deadline = began + clock.interval();
+        let mut offer = Some(offer);
+
         while self.body.is_some() {
             let mut next = self.next().now_or_never();
             if next.is_none() {
@@ -138,30 +167,29 @@ impl Receiver {
                 }
                 next = timeout_at(deadline, self.next()).await.ok();
             }
+
             if let Some(Some(data)) = next {
-                last_heard = Instant::now();
-                self.held.iter_mut().for_each(|held| held.extend_from_slice(&data));
+                clock.last_data = Instant::now();
+                if let Some(held) = &mut self.held {
+                    held.extend_from_slice(&data);
+                }
                 self.pass_on(data, shared).await;
+
                 if let Some(offer) = offer.take_if(|_| self.kept().is_none()) {
                     self.begin_stream(offer, shared).await;
                 }
-                self.held.take_if(|held| held.len() > limit);
+                self.held.take_if(|held| held.len() > max_held);
             }
+
             if self.body.is_some() && Instant::now() >= deadline {
                 let has_reader = self.client.as_ref().is_some_and(|client| client.relay.has_reader());
-                // A node that has fallen silent may still be working, as one that has sent no status may.
-                let keeps_coming = is_stream || last_heard.elapsed() < longest / 2;
-                if keeps_coming && began.elapsed() >= longest || is_stream && is_abandoned(has_reader) {
-                    return shared.hints.once("endless answer", || {
-                        tracing::warn!(
-                            "the response to a write did not end, and later writes had to wait for it: if \
-                             the request only subscribes to something, add it to reads.match"
-                        );
-                    });
-                } else if began.elapsed() >= longest * TIMEOUTS_UNTIL_CUT {
+                if clock.is_endless() || is_stream && is_abandoned(has_reader) {
+                    return warn_of_endless_answer(shared);
+                }
+                if clock.is_overdue() {
                     self.cut_off(shared);
                 }
-                deadline += interval;
+                deadline += clock.interval();
             }
         }
     }
@@ -173,7 +201,10 @@ impl Receiver {
             "the response to a write does not end, and is cut off: if the node was still working, raise \
              updates.timeout"
         );
-        (self.body, self.ending, self.error) = (None, Ending::BrokeOff, Some(io::ErrorKind::TimedOut.into()));
+
+        self.body = None;
+        self.ending = Ending::BrokeOff;
+        self.error = Some(io::ErrorKind::TimedOut.into());
     }
 
     /// The next data; `None` at the end.
@@ -181,7 +212,8 @@ impl Receiver {
         match self.body.as_mut()?.frame().await.map(|frame| frame.map(Frame::into_data)) {
             Some(Ok(Ok(data))) => return Some(data),
             Some(Ok(Err(last))) => {
-                (self.ending, self.trailers) = (Ending::Complete, last.into_trailers().ok())
+                self.ending = Ending::Complete;
+                self.trailers = last.into_trailers().ok();
             }
             None => self.ending = Ending::Complete,
             Some(Err(error)) => {
@@ -200,15 +232,15 @@ impl Receiver {
     async fn begin_stream(&mut self, offer: impl FnOnce(WriteResponse) -> bool, shared: &Shared) {
         let translator =
             self.translation.as_ref().and_then(|own| own.translator(Direction::ToClient, &self.headers));
-        let ((relay, parts), mut headers) = (Relay::new(), self.public_headers());
+        let mut headers = self.public_headers();
         if translator.is_some() {
             headers.remove(framing::LENGTH);
         }
-        if offer(WriteResponse {
-            status: self.status,
-            headers,
-            body: ResponseBody::Streamed(Mutex::new(Some(parts))),
-        }) {
+
+        let (relay, parts) = Relay::new();
+        let body = ResponseBody::Streamed(Mutex::new(Some(parts)));
+        let is_wanted = offer(WriteResponse { status: self.status, headers, body });
+        if is_wanted {
             self.client = Some(Stream { relay, translator, last: Bytes::new() });
             self.pass_on(self.held.clone().unwrap_or_default().freeze(), shared).await;
         }
@@ -217,6 +249,7 @@ impl Receiver {
     async fn pass_on(&mut self, data: Bytes, shared: &Shared) {
         let Some(Stream { relay, mut translator, last }) = self.client.take() else { return };
         let data = translator.as_mut().map_or(data.clone(), |translator| translator.next(Some(&data)));
+
         self.client = if self.body.as_ref().is_none_or(Body::is_end_stream) {
             Some(Stream { relay, translator, last: data })
         } else if data.is_empty() {
@@ -243,13 +276,16 @@ impl Receiver {
     /// The answer with public values, and the body by which to compare it. The answer lacks a body that is
     /// incomplete or large.
     pub(super) fn take_answer(&mut self) -> (WriteResponse, Option<Bytes>) {
-        let (is_kept, is_readable) = (self.kept().is_some(), self.own_body().is_some());
+        let is_kept = self.kept().is_some();
+        let is_readable = self.own_body().is_some();
         let mut whole = self.held.take().filter(|_| self.ending == Ending::Complete).map(BytesMut::freeze);
         let mut headers = std::mem::take(&mut self.headers);
+
         if let Some(translation) = &self.translation {
             whole = whole.map(|body| translation.body(Direction::ToClient, &headers, &body));
             headers = translation.fields(Direction::ToClient, &headers);
         }
+
         let mut body = ResponseBody::Streamed(Mutex::new(None));
         if let Some(whole) = whole.clone().filter(|_| is_kept) {
             headers.remove(framing::LENGTH);
@@ -267,8 +303,11 @@ impl Receiver {
     }
 
     async fn read_rest(mut self, shared: Arc<Shared>, node_state: Arc<NodeState>) {
-        let (timeout, overdue) = (shared.config.load().writes.timeout, node_state.overdue.clone());
+        let timeout = shared.config.load().writes.timeout;
         let cut_at = Instant::now() + timeout * (TIMEOUTS_UNTIL_CUT - 1);
+
+        // While this reference lives, the node counts as working on a write.
+        let overdue = node_state.overdue.clone();
         while self.body.is_some() {
             let deadline = if self.client.is_some() { Instant::now() + timeout } else { cut_at };
             match timeout_at(deadline, self.next()).await.ok().filter(|_| Instant::now() < deadline) {
@@ -278,16 +317,33 @@ impl Receiver {
             }
         }
         drop(overdue);
-        let Some(Stream { relay, translator, last }) = self.client else { return };
-        let mut relay = Some(relay);
-        for data in [last, translator.map(|mut translator| translator.next(None)).unwrap_or_default()] {
-            if let Some(open) = relay.take_if(|_| !data.is_empty()) {
-                relay = open.send(data, &shared).await;
-            }
-        }
-        let end = self.error.map_or(Ok(Piece::Trailers(self.trailers.unwrap_or_default())), Err);
-        if let Some(relay) = relay {
-            relay.end(end).await;
+
+        if let Some(client) = self.client {
+            let end = self.error.map_or(Ok(Piece::Trailers(self.trailers.unwrap_or_default())), Err);
+            client.finish(end, &shared).await;
         }
     }
+}
+
+impl Stream {
+    /// Sends what has been held back, and then the trailers or an error.
+    async fn finish(self, end: Part, shared: &Shared) {
+        let Self { mut relay, translator, last } = self;
+        let rest_of_translation = translator.map(|mut translator| translator.next(None)).unwrap_or_default();
+
+        for data in [last, rest_of_translation].into_iter().filter(|data| !data.is_empty()) {
+            let Some(open) = relay.send(data, shared).await else { return };
+            relay = open;
+        }
+        relay.end(end).await;
+    }
+}
+
+fn warn_of_endless_answer(shared: &Shared) {
+    shared.hints.once("endless answer", || {
+        tracing::warn!(
+            "the response to a write did not end, and later writes had to wait for it: if the request only \
+             subscribes to something, add it to reads.match"
+        );
+    });
 }

@@ -21,7 +21,7 @@ use crate::upstream::scratch;
 /// Parts that wait in memory.
 const AHEAD: usize = 32;
 /// How long, in all, a client may hold the node up before the rest goes through a file.
-const PATIENCE: Duration = Duration::from_millis(250);
+const MAX_STALL: Duration = Duration::from_millis(250);
 const FILE_CHUNK: u64 = 64 * 1024;
 
 pub(super) type Part = io::Result<Piece>;
@@ -29,7 +29,7 @@ pub(super) type Part = io::Result<Piece>;
 /// The sending end of one answer.
 pub(super) struct Relay {
     client: mpsc::Sender<Part>,
-    patience: Duration,
+    stall_left: Duration,
     spool: Option<Spool>,
 }
 
@@ -40,10 +40,22 @@ struct Spool {
     reserved: Reserved,
 }
 
+impl Spool {
+    /// An empty file, and the task that sends it to the client.
+    async fn new(client: mpsc::Sender<Part>, shared: &Shared) -> io::Result<Self> {
+        let dir = shared.data_dir.clone();
+        let file = Arc::new(threads::blocking(move || scratch::file(&dir)).await?);
+
+        let (written, grown) = watch::channel(0);
+        let reader = tokio::task::spawn_local(read_back(file.clone(), grown, client));
+        Ok(Self { file, written, reader, reserved: shared.answer_spool.reserve() })
+    }
+}
+
 impl Relay {
     pub(super) fn new() -> (Self, mpsc::Receiver<Part>) {
         let (client, parts) = mpsc::channel(AHEAD);
-        (Self { client, patience: PATIENCE, spool: None }, parts)
+        (Self { client, stall_left: MAX_STALL, spool: None }, parts)
     }
 
     pub(super) fn has_reader(&self) -> bool {
@@ -54,24 +66,31 @@ impl Relay {
     pub(super) async fn send(mut self, data: Bytes, shared: &Shared) -> Option<Self> {
         if self.spool.is_none() {
             let began = Instant::now();
-            match self.client.send_timeout(Ok(Piece::Data(data.clone())), self.patience).await {
+            match self.client.send_timeout(Ok(Piece::Data(data.clone())), self.stall_left).await {
                 Ok(()) => {
-                    return Some(Self { patience: self.patience.saturating_sub(began.elapsed()), ..self });
+                    return Some(Self {
+                        stall_left: self.stall_left.saturating_sub(began.elapsed()),
+                        ..self
+                    });
                 }
                 Err(SendTimeoutError::Closed(_)) => return None,
                 Err(SendTimeoutError::Timeout(_)) => {}
             }
         }
+
         let sent = if self.client.is_closed() {
             Err(io::ErrorKind::BrokenPipe.into())
         } else {
             self.append(data, shared).await
         };
         let Err(error) = sent else { return Some(self) };
+
         if !self.client.is_closed() {
             tracing::warn!(%error, "a client reads the response to its write too slowly, and is cut off");
         }
-        self.spool.take().inspect(|spool| spool.reader.abort());
+        if let Some(spool) = self.spool.take() {
+            spool.reader.abort();
+        }
         tokio::task::spawn_local(self.end(Err(error)));
         None
     }
@@ -79,19 +98,17 @@ impl Relay {
     async fn append(&mut self, data: Bytes, shared: &Shared) -> io::Result<()> {
         let spool = match &mut self.spool {
             Some(spool) => spool,
-            empty => {
-                let dir = shared.data_dir.clone();
-                let file = Arc::new(threads::blocking(move || scratch::file(&dir)).await?);
-                let (written, grown) = watch::channel(0);
-                let reader = tokio::task::spawn_local(read_back(file.clone(), grown, self.client.clone()));
-                empty.insert(Spool { file, written, reader, reserved: shared.answer_spool.reserve() })
-            }
+            empty => empty.insert(Spool::new(self.client.clone(), shared).await?),
         };
-        let (file, at, length) = (spool.file.clone(), *spool.written.borrow(), data.len() as u64);
+
+        let offset = *spool.written.borrow();
+        let length = data.len() as u64;
         let grown = spool.reserved.grow(length, shared.config.load().max_answer_spool);
         grown.map_err(|_| io::Error::other("max-answer-spool is used up"))?;
-        threads::blocking(move || file.write_all_at(&data, at)).await?;
-        spool.written.send_replace(at + length);
+
+        let file = spool.file.clone();
+        threads::blocking(move || file.write_all_at(&data, offset)).await?;
+        spool.written.send_replace(offset + length);
         Ok(())
     }
 
@@ -115,8 +132,10 @@ async fn read_back(
 ) -> io::Result<()> {
     let mut at = 0;
     while let Ok(end) = written.wait_for(|end| *end > at).await.map(|end| *end) {
-        let (file, mut data) = (file.clone(), vec![0; FILE_CHUNK.min(end - at) as usize]);
+        let file = file.clone();
+        let mut data = vec![0; FILE_CHUNK.min(end - at) as usize];
         let data = threads::blocking(move || file.read_exact_at(&mut data, at).map(|()| data)).await?;
+
         at += data.len() as u64;
         if client.send(Ok(Piece::Data(data.into()))).await.is_err() {
             break;

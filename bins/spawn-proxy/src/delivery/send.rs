@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use http::StatusCode;
+use http1::Fields;
 use http1::server::Early;
 use tokio::time::timeout;
 use translate::Direction;
@@ -26,27 +27,19 @@ const SLOW_PRIMARY: Duration = Duration::from_secs(1);
 
 impl Attempt {
     pub(super) async fn send(&self, leads: bool) -> Result<Receiver, ExchangeError> {
-        let (config, write) = (&self.config, &self.write);
-        let translation = (config.mode == Mode::Primary || self.node_state.dictionary.is_in_use())
-            .then(|| Translation::new(&self.node_state, &config.translate, &write.method, &write.target));
+        let translation = self.translation();
         let request = self.request(translation.as_ref(), leads).await?;
-        if let Some(tracker) = &self.write.tracker {
-            tracker.sent(&self.node_state.reads);
-            // A leader does not see the reads that may show the write.
-            if self.node_state.is_watched() || self.shared().term.is_some() {
-                tracker.mark_answered();
-            }
-        }
+        self.tell_tracker();
+
         let mut answer = self.head(request).await;
         if !leads && answer.as_ref().is_ok_and(|answer| self.is_failed_condition(answer.head.status)) {
             // The primary has decided that the condition holds.
             let mut request = self.request(translation.as_ref(), leads).await?;
-            let locks = request.fields.text("if").and_then(translate::without_validators);
-            CONDITIONS.iter().for_each(|name| request.fields.remove(name));
-            locks.into_iter().for_each(|locks| request.fields.push("if", locks));
+            remove_conditions(&mut request.fields);
             drop(answer);
             answer = self.head(request).await;
         }
+
         match answer {
             Ok(answer) => Ok(Receiver::new(answer, &self.node_state, translation)),
             // The status decides the outcome even if the rest of the answer cannot be read.
@@ -55,13 +48,28 @@ impl Attempt {
                     node = %self.node_state.id, sequence = %self.write.sequence, %status, reason,
                     "the rest of a response cannot be read"
                 );
-                Ok(Receiver::of_status(
-                    &self.node_state,
-                    status,
-                    if is_malformed { Ending::Malformed } else { Ending::BrokeOff },
-                ))
+                let ending = if is_malformed { Ending::Malformed } else { Ending::BrokeOff };
+                Ok(Receiver::of_status(&self.node_state, status, ending))
             }
             Err(error) => Err(error),
+        }
+    }
+
+    fn translation(&self) -> Option<Translation> {
+        let translates = self.config.mode == Mode::Primary || self.node_state.dictionary.is_in_use();
+        translates.then(|| {
+            Translation::new(&self.node_state, &self.config.translate, &self.write.method, &self.write.target)
+        })
+    }
+
+    /// From now on, a read at the node may show the write.
+    fn tell_tracker(&self) {
+        let Some(tracker) = &self.write.tracker else { return };
+        tracker.sent(&self.node_state.reads);
+
+        // A leader does not see the reads that may show the write.
+        if self.node_state.is_watched() || self.shared().term.is_some() {
+            tracker.mark_answered();
         }
     }
 
@@ -79,74 +87,113 @@ impl Attempt {
         translation: Option<&Translation>,
         leads: bool,
     ) -> Result<NodeRequest, ExchangeError> {
-        let write = &self.write;
-        let body = match (
-            &write.body,
-            translation.and_then(|own| own.translator(Direction::ToNode, &write.headers)),
-        ) {
-            (WriteBody::Spooled(spooled), Some(translator)) => {
-                translator.file(spooled.path.clone(), self.shared().data_dir.clone()).await
-            }
-            _ => OutBody::of_write(&write.body).await,
+        let mut request = NodeRequest {
+            body: self.body(translation).await?,
+            early: self.interim_responses(leads),
+            method: self.write.method.clone(),
+            target: self.write.target.clone(),
+            fields: self.write.headers.copy(|_| true),
+            // Not sent again on another connection: each attempt has its own number.
+            again: false,
         };
-        let body = body.map_err(|error| {
-            ExchangeError::Body(format!("write {} cannot be sent: {error}", write.sequence))
-        })?;
-        let speaks = leads || self.config.mode == Mode::Broadcast && self.node_state.role.is_trusted();
-        let early = write.tracker.clone().filter(|_| speaks).map_or(Early::NONE, |tracker| {
-            let node_state = self.node_state.clone();
-            Early::to(move |head| tracker.report_interim(&node_state.id, head))
-        });
-        let (method, target, fields) =
-            (write.method.clone(), write.target.clone(), write.headers.copy(|_| true));
-        // Not sent again on another connection: each attempt has its own number.
-        let mut request = NodeRequest { method, target, fields, body, again: false, early };
-        translation.inspect(|translation| translation.request(&mut request));
-        let fields = &mut request.fields;
-        if let Some(trailers) = trailers::take(fields) {
+
+        if let Some(translation) = translation {
+            translation.request(&mut request);
+        }
+        if let Some(trailers) = trailers::take(&mut request.fields) {
             request.body = OutBody::WithTrailers(WithTrailers::new(request.body, trailers));
         }
-        fields.push(IDEMPOTENCY_KEY, &*write.id);
-        fields.push(SPAWN_SEQUENCE, write.sequence.0.to_string());
+
+        self.add_own_headers(&mut request.fields);
+        Ok(request)
+    }
+
+    /// A body in a file is translated here, and one in memory with the rest of the request.
+    async fn body(&self, translation: Option<&Translation>) -> Result<OutBody, ExchangeError> {
+        let write = &self.write;
+        let translator = translation.and_then(|own| own.translator(Direction::ToNode, &write.headers));
+
+        let body = if let WriteBody::Spooled(spooled) = &write.body
+            && let Some(translator) = translator
+        {
+            translator.file(spooled.path.clone(), self.shared().data_dir.clone()).await
+        } else {
+            OutBody::of_write(&write.body).await
+        };
+        body.map_err(|error| ExchangeError::Body(format!("write {} cannot be sent: {error}", write.sequence)))
+    }
+
+    /// Where the node's 1xx responses go: to the client, if that may get this node's response.
+    fn interim_responses(&self, leads: bool) -> Early {
+        let may_answer = leads || self.config.mode == Mode::Broadcast && self.node_state.role.is_trusted();
+        let Some(tracker) = self.write.tracker.clone().filter(|_| may_answer) else { return Early::NONE };
+
+        let node_state = self.node_state.clone();
+        Early::to(move |head| tracker.report_interim(&node_state.id, head))
+    }
+
+    fn add_own_headers(&self, fields: &mut Fields) {
+        fields.push(IDEMPOTENCY_KEY, &*self.write.id);
+        fields.push(SPAWN_SEQUENCE, self.write.sequence.0.to_string());
         fields.push(SPAWN_ATTEMPT, self.number.to_string());
         if let Some(term) = &self.shared().term {
             fields.push(SPAWN_TERM, term.number().to_string());
         }
+
         if self.config.host_of_node || !fields.has("host") {
             fields.set("host", &self.node_state.header);
         }
-        Ok(request)
     }
 
     /// Waits for the head of the answer. A slow node is checked, and not sent the write again: it may still be working.
     async fn head(&self, request: NodeRequest) -> Result<NodeAnswer, ExchangeError> {
-        let (after, connecting, began) = (self.config.writes.timeout, Cell::new(true), Instant::now());
-        let mut open = pin!(self.worker.pool.attempt(&self.node_state, request, &connecting));
+        let write_timeout = self.config.writes.timeout;
+        let began = Instant::now();
+        let connecting = Cell::new(true);
         let timed_out = |after| ExchangeError::TimedOut {
             node: self.node_state.id.clone(),
             after,
             connecting: connecting.get(),
         };
-        let mut lapsed = pin!(async {
-            let Some(term) = &self.shared().term else { return std::future::pending().await };
-            term.until_lapsed(true).await;
-        });
+
+        let mut exchange = pin!(self.worker.pool.attempt(&self.node_state, request, &connecting));
+        let mut lapsed = pin!(self.lease_lapses());
         loop {
-            let slow = if self.node_state.role.is_primary() { after.min(SLOW_PRIMARY) } else { after };
+            let is_primary = self.node_state.role.is_primary();
+            let until_check = if is_primary { write_timeout.min(SLOW_PRIMARY) } else { write_timeout };
             tokio::select! {
                 biased;
                 // Dropping it resets the connection, so that the write cannot arrive after those of a successor.
                 () = &mut lapsed => return Err(timed_out(began.elapsed())),
-                waited = timeout(slow, &mut open) => if let Ok(ended) = waited {
+                waited = timeout(until_check, &mut exchange) => if let Ok(ended) = waited {
                     return ended;
                 },
             }
+
             self.node_state.ask_for_check();
-            if began.elapsed() >= after * if connecting.get() { 1 } else { TIMEOUTS_UNTIL_CUT } {
-                return Err(timed_out(after));
-            } else if began.elapsed() >= after {
-                self.node_state.set_queue_error(Some(timed_out(after).to_string()));
+            let limit = if connecting.get() { write_timeout } else { write_timeout * TIMEOUTS_UNTIL_CUT };
+            if began.elapsed() >= limit {
+                return Err(timed_out(write_timeout));
+            }
+            if began.elapsed() >= write_timeout {
+                self.node_state.set_queue_error(Some(timed_out(write_timeout).to_string()));
             }
         }
+    }
+
+    /// Resolves when this proxy may no longer be the leader, and never if it has its log to itself.
+    async fn lease_lapses(&self) {
+        let Some(term) = &self.shared().term else { return std::future::pending().await };
+        term.until_lapsed(true).await;
+    }
+}
+
+/// The lock tokens in WebDAV's `If` stay.
+fn remove_conditions(fields: &mut Fields) {
+    let locks = fields.text("if").and_then(translate::without_validators);
+    CONDITIONS.iter().for_each(|name| fields.remove(name));
+
+    if let Some(locks) = locks {
+        fields.push("if", locks);
     }
 }
