@@ -259,19 +259,25 @@ impl Deliverer {
             self.pause();
         }
 
-        let paused_since = self.state.waiting_since();
-        if paused_since.is_some() {
-            // Pending writes may have been discarded or rejected during the pause: read all of them again.
-            if !self.attempts.is_empty() {
-                return true;
-            }
-            if !self.load_dead_letters().await {
-                return false;
-            }
-            self.restart_window();
+        match self.state.waiting_since() {
+            None => self.read_ahead(None).await,
+            Some(_) if !self.attempts.is_empty() => true,
+            Some(paused_since) => self.reload(paused_since).await,
         }
+    }
 
-        self.read_ahead(paused_since).await
+    /// Pending writes may have been discarded or rejected during the pause, so all of them are read again.
+    async fn reload(&mut self, paused_since: Instant) -> bool {
+        let Some(no_longer_listed) = self.load_dead_letters().await else { return false };
+        self.restart_window();
+        let is_log_readable = self.read_ahead(Some(paused_since)).await;
+
+        // The log does not list a dead letter while it is retried, and only the window shows which those are. A node
+        // that seemed to have none for a moment would count as repaired.
+        for sequence in no_longer_listed.difference(&self.retried) {
+            self.node_state.remove_missing(sequence.0);
+        }
+        is_log_readable
     }
 
     fn restart_window(&mut self) {
@@ -287,13 +293,8 @@ impl Deliverer {
         while !self.has_enough() && self.has_capacity() && self.end() > self.read_from {
             let end = self.end();
             let capacity = WINDOW - self.schedule.len();
-            let mut pending = match self
-                .worker
-                .shared
-                .log
-                .read(&self.node_state.id, self.read_from, capacity)
-                .await
-            {
+            let log = &self.worker.shared.log;
+            let mut pending = match log.read(&self.node_state.id, self.read_from, capacity).await {
                 Ok(pending) => pending,
                 Err(error) => {
                     tracing::error!(node = %self.node_state.id, %error, "cannot read the update log, retrying");
@@ -333,24 +334,30 @@ impl Deliverer {
         (*self.tail.borrow_and_update()).min(Sequence(self.node_state.last().saturating_add(1)))
     }
 
-    /// Reads the dead letters of the node; false if the log could not be read.
-    async fn load_dead_letters(&mut self) -> bool {
+    /// Reads and publishes the dead letters of the node. Returns those that were published before and that the log no
+    /// longer lists, or `None` if it could not be read.
+    async fn load_dead_letters(&mut self) -> Option<BTreeSet<Sequence>> {
         let letters = match self.worker.shared.log.dead_letters(Some(&self.node_state.id)).await {
             Ok(letters) => letters,
             Err(error) => {
                 tracing::error!(node = %self.node_state.id, %error, "cannot read the dead letters, retrying");
-                return false;
+                return None;
             }
         };
 
-        self.node_state.set_missing(letters.iter().map(|letter| letter.sequence.0));
+        let published = self.node_state.newest_missing(usize::MAX);
+        let mut no_longer_listed: BTreeSet<Sequence> = published.into_iter().map(Sequence).collect();
+        for letter in &letters {
+            self.node_state.add_missing(letter.sequence.0);
+            no_longer_listed.remove(&letter.sequence);
+        }
 
         self.dead_letters = DeadLetterIndex::default();
         for letter in letters.iter().filter(|letter| letter.overtaken.is_none()) {
             let key = self.ordering_rules.key_of(&letter.target, Unanswered::NONE);
             self.dead_letters.insert(key, letter.sequence);
         }
-        true
+        Some(no_longer_listed)
     }
 
     fn insert(&mut self, PendingWrite { write, progress }: PendingWrite) {
