@@ -120,7 +120,7 @@ fn check_is_usable(report: &Report) -> Result<(), Failure> {
         Some(check) if check.result == Outcome::Passed => Ok(()),
         Some(check) => {
             let why = check.findings.join("; ");
-            Err(Failure::running(format!("no proxy leads, so {why}. Try again once one does")))
+            Err(Failure::running(format!("no repair is possible now, because {why}")))
         }
         None => Err(Failure::running(
             "the proxy or its leader is of an earlier version: upgrade it, or make the calls that `status` shows",
