@@ -108,9 +108,6 @@ impl Nodes {
                     Ok::<_, E>(NodeChange { nodes: nodes.collect(), discard: true, ..NodeChange::default() })
                 };
                 self.change(deactivated).await?;
-                // The copy must not begin while the node still works on a write.
-                let ended = self.editor.lock().await.tasks.ended(to);
-                ended.await;
             }
             Some(node) if node.active => return Err(CloneError::Active(to.clone()).into()),
             Some(_) => {}
@@ -127,6 +124,11 @@ impl Nodes {
                 self.change(listed).await?;
             }
         }
+
+        // The copy must not begin while the node still works on a write. A deactivation does not wait for that.
+        let ended = self.editor.lock().await.tasks.ended(to);
+        ended.await;
+
         let (log, source, target) = (self.shared.log.clone(), from.clone(), to.clone());
         let begun = self.run_while_idle(from, async move { log.begin_clone(&source, &target).await }).await;
         match begun.map_err(|error| CloneError::NotIdle(from.clone(), error))? {
