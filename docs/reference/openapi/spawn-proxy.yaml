@@ -1566,7 +1566,7 @@ paths:
                     type: string
                   data:
                     type: object
-                    required: [can_lose_a_machine, advice, parts]
+                    required: [can_lose_a_machine, advice, parts, checks]
                     properties:
                       can_lose_a_machine:
                         type: boolean
@@ -1589,6 +1589,53 @@ paths:
                               type: string
                             detail:
                               type: string
+                            summary:
+                              type: string
+                            up:
+                              type: boolean
+                            resending:
+                              type: boolean
+                            advice:
+                              type: array
+                              items:
+                                type: object
+                                required: [text]
+                                properties:
+                                  text:
+                                    type: string
+                                  repair:
+                                    type: object
+                                    required: [action]
+                                    properties:
+                                      action:
+                                        type: string
+                                        enum: [replace, resend, retry, in-sync, activate, finish-clone, cancel-clone, forget]
+                                      node:
+                                        type: string
+                                      nodes:
+                                        type: array
+                                        items:
+                                          type: string
+                                      with:
+                                        type: string
+                                      from:
+                                        type: integer
+                                        format: int64
+                      checks:
+                        type: array
+                        items:
+                          type: object
+                          required: [code, result, findings]
+                          properties:
+                            code:
+                              type: string
+                            result:
+                              type: string
+                              enum: [passed, warning, failed, unknown]
+                            findings:
+                              type: array
+                              items:
+                                type: string
   /absent-nodes:
     get:
       operationId: absentNodes
