@@ -128,10 +128,10 @@ pub(crate) fn find(
         return Err(Obstacle::SourceLacksData);
     }
 
-    // Two unchecked nodes may both have returned empty, so they outvote nobody.
-    if !replicas[source].may_be_source() {
-        let is_explained = is_explained_by_log(replicas, target);
-        return is_explained.then_some(Ground::ExplainedByLog).ok_or(Obstacle::NoCheckedSource);
+    // Two unchecked nodes may both have returned empty, so they outvote only a node that has fewer rows.
+    let may_be_empty = !replicas[source].may_be_source() && !has_lower_counter(target);
+    if may_be_empty && !is_explained_by_log(replicas, target) {
+        return Err(Obstacle::NoCheckedSource);
     }
 
     let pairs = peers.iter().map(|peer| [source, *peer]);
@@ -186,16 +186,21 @@ fn may_share_a_loss(comparison: &Comparison<'_>, pair: [usize; 2], target: Targe
     let has_arisen_since =
         |clone| has_miscounted_since(clone, target) || has_lost_data_since(comparison, clone, pair, target);
 
-    !target.lineage.clones_apart_from(lineages).all(has_arisen_since)
+    !has_lower_counter(target) && !target.lineage.clones_apart_from(lineages).all(has_arisen_since)
 }
 
-/// Whether the target is out for its counter, and no copied loss explains that: its own is the lower one, or was still
-/// equal after the clone.
+/// Whether the target is out for a lower id, which no loss at the other nodes explains.
+fn has_lower_counter(target: Target<'_>) -> bool {
+    let finding = &target.out_of_sync.finding;
+    finding.reason == Reason::Ids && finding.is_counter_lower == Some(true)
+}
+
+/// Whether the target is out for its counter, which was still equal after the clone.
 fn has_miscounted_since(clone: CloneMark, target: Target<'_>) -> bool {
     let finding = &target.out_of_sync.finding;
-    let is_own_fault = |is_lower: bool| is_lower || target.lineage.has_counted_alike_since(clone);
+    let is_out_for_counter = finding.reason == Reason::Ids && finding.is_counter_lower.is_some();
 
-    finding.reason == Reason::Ids && finding.is_counter_lower.is_some_and(is_own_fault)
+    is_out_for_counter && target.lineage.has_counted_alike_since(clone)
 }
 
 /// Whether the target has returned from an absence without a resource that all three nodes stored after the clone.

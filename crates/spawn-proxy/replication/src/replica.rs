@@ -84,13 +84,15 @@ pub(crate) fn may_have_changed_data(status: u16) -> bool {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct OpenCase {
     pub(crate) since: Duration,
+    /// The newest write that a client may have seen by then.
+    pub(crate) floor: u64,
     /// Only an audit can decide it.
     pub(crate) is_disputed: bool,
 }
 
 impl OpenCase {
-    pub(crate) fn new(now: Duration) -> Self {
-        Self { since: now, is_disputed: false }
+    pub(crate) fn new(now: Duration, floor: u64) -> Self {
+        Self { since: now, floor, is_disputed: false }
     }
 }
 

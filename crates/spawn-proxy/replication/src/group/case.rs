@@ -117,10 +117,6 @@ impl Step<'_> {
             !is_out_of_sync && !replica.has_doubt_before(sequence) && !self.group.is_outranked(outcome.node);
         let is_reliable = !is_repeat && !evidence.broken && was_equal;
 
-        let has_earlier_write =
-            replica.observed.applied_before < sequence || replica.has_doubt_before(sequence);
-        let has_overtaken = !self.group.policy.is_one_order && !is_out_of_sync && has_earlier_write;
-
         let open_case = replica.writes.open.get(&sequence);
         let has_had_audit = open_case.is_some_and(|case| case.since <= replica.checks.others_cleared);
         let needs_no_audit = is_overdue || is_out_of_sync || !self.group.policy.takes_out;
@@ -134,8 +130,24 @@ impl Step<'_> {
             reuses_id: replica.writes.reused_id >= sequence,
             // In the other orders, concurrent writes may take their ids in any order.
             may_be_ahead: replica.may_have_counted_too_far(sequence) || !self.group.policy.is_one_order,
-            is_provisional: has_overtaken && !is_overdue,
+            is_provisional: !is_overdue && self.is_provisional(replica, sequence),
         }
+    }
+
+    /// In the orders other than `global`, a node can finish this write without others that clients have seen. If it
+    /// refuses one of those later, the nodes that it has taken out meanwhile have the only copies.
+    fn is_provisional(&self, replica: &Replica, sequence: u64) -> bool {
+        if self.group.policy.is_one_order || replica.is_out_of_sync() {
+            return false;
+        }
+
+        // Later writes do not count, or the verdict on a busy node would never come.
+        let cases = self.group.replicas.iter().filter_map(|other| other.writes.open.get(&sequence));
+        let floor = cases.map(|case| case.floor).max().unwrap_or(self.group.floor);
+
+        let mut in_question = replica.writes.doubts.iter().chain(replica.writes.open.keys());
+        replica.observed.applied_before <= floor
+            || in_question.any(|other| *other <= floor && *other != sequence)
     }
 
     /// No node is free of doubt about the write, and none is to come. Somebody has to serve, so the first of those in

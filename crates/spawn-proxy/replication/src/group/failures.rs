@@ -251,7 +251,7 @@ impl Step<'_> {
             let replica = &mut self.group.replicas[outcome.node];
 
             if outcome.in_flight && replica.is_judged() && !has_refused {
-                replica.writes.open.insert(sequence, OpenCase::new(self.now));
+                replica.writes.open.insert(sequence, OpenCase::new(self.now, self.group.floor));
                 self.set_evidence(sequence, outcome, Evidence { open: true, ..outcome.evidence() });
             } else if outcome.is_accepted() {
                 self.take_out(

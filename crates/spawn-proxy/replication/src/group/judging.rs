@@ -48,6 +48,7 @@ impl Step<'_> {
         let ruling = verdict::rule(&case, &self.group.policy);
         let hearing = Hearing { sequence, heard: &heard, case, ruling };
 
+        self.note_different_errors(&hearing);
         self.take_out_those_that_differ(&hearing);
         self.note_sole_write(&hearing, &outcomes);
         self.store_verdicts(&hearing, answering);
@@ -68,6 +69,18 @@ impl Step<'_> {
         }
         if let Some(advice) = hearing.ruling.advice {
             self.advise(advice);
+        }
+    }
+
+    /// Two errors agree, but if they are not the same, only one of them may have used up an id.
+    fn note_different_errors(&mut self, hearing: &Hearing<'_>) {
+        let errors = || hearing.heard.iter().filter(|outcome| !outcome.is_accepted());
+        let Some(first) = errors().next() else { return };
+
+        if errors().any(|outcome| outcome.status() != first.status()) {
+            for outcome in errors() {
+                self.group.replicas[outcome.node].note_spare_attempt(hearing.sequence);
+            }
         }
     }
 
@@ -139,7 +152,8 @@ impl Step<'_> {
 
             let open = matches!(verdict, Verdict::Undecided | Verdict::Disputed) && replica.is_judged();
             if open {
-                let open_case = replica.writes.open.entry(*sequence).or_insert(OpenCase::new(self.now));
+                let open_case =
+                    replica.writes.open.entry(*sequence).or_insert(OpenCase::new(self.now, self.group.floor));
                 open_case.is_disputed = *verdict == Verdict::Disputed;
             } else {
                 replica.writes.open.remove(sequence);

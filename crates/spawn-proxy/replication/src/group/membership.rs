@@ -191,7 +191,7 @@ impl Step<'_> {
             return self.set_evidence(sequence, outcome, doubt);
         }
 
-        replica.writes.open.insert(sequence, OpenCase::new(self.now));
+        replica.writes.open.insert(sequence, OpenCase::new(self.now, self.ledger.tail() - 1));
         if outcome.is_rejected() {
             // The attempt that was in flight will never be answered.
             self.set_evidence(sequence, outcome, Evidence { in_doubt: true, ..outcome.evidence() });

@@ -19,7 +19,7 @@ pub(crate) struct Vote {
     pub(crate) reuses_id: bool,
     /// Its counter may be higher than that of a node that has lost nothing.
     pub(crate) may_be_ahead: bool,
-    /// The node has overtaken an earlier write, on which it may yet turn out to be wrong.
+    /// The node has yet to finish a write that clients have seen, on which it may yet turn out to be wrong.
     pub(crate) is_provisional: bool,
 }
 
