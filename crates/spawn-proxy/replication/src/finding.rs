@@ -59,6 +59,9 @@ pub struct Finding {
     /// The ids in both answers are counters, and this one is lower or higher.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) is_counter_lower: Option<bool>,
+    /// It is the other node that may have the write twice.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_write_once: bool,
     /// What the log had concluded about the node cannot be read.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_record_unreadable: bool,
@@ -104,6 +107,7 @@ impl Finding {
             status: None,
             other: None,
             is_counter_lower: None,
+            has_write_once: false,
             is_record_unreadable: false,
         }
     }
@@ -134,6 +138,10 @@ impl Finding {
                 format!("Its response to write {write} has a different body than that of {other}")
             }
             Reason::DeadLetter => format!("Write {write} is a dead letter here, and {other} accepted it"),
+            Reason::Repeated | Reason::Unproven if self.has_write_once => format!(
+                "It has applied write {write} once, but {other} may have applied it twice, and has served \
+                 clients since"
+            ),
             Reason::Repeated if status == theirs => {
                 format!(
                     "It may have applied write {write} twice: its response has a different id or different \

@@ -186,7 +186,7 @@ fn may_share_a_loss(comparison: &Comparison<'_>, pair: [usize; 2], target: Targe
     let has_arisen_since =
         |clone| has_miscounted_since(clone, target) || has_lost_data_since(comparison, clone, pair, target);
 
-    !has_lower_counter(target) && !target.lineage.clones_apart_from(lineages).all(has_arisen_since)
+    !target.lineage.clones_apart_from(lineages).all(has_arisen_since)
 }
 
 /// Whether the target is out for a lower id, which no loss at the other nodes explains.

@@ -159,6 +159,11 @@ impl Group {
                 "Once you have fixed what made it refuse the write, retry its dead letters",
                 Repair::RetryDeadLetters(id.clone()),
             ),
+            Reason::Ids if finding.is_counter_lower == Some(true) && self.may_have_rejected_id() => {
+                Advice::note(
+                    "If the service uses up an id for a write that it denies, take that status out of updates.reject-on",
+                )
+            }
             // No setting translates a counter.
             Reason::Ids if finding.is_counter_lower.is_some() => return None,
             Reason::Ids if self.policy.has_primary => Advice::note(
@@ -177,6 +182,12 @@ impl Group {
             }
             _ => return None,
         })
+    }
+
+    /// Whether the primary may have used up an id on a write that no other node got.
+    fn may_have_rejected_id(&self) -> bool {
+        let has_failed = |replica: &Replica| replica.record.primary && replica.record.first_failed.is_some();
+        !self.policy.rejecting_statuses.is_empty() && self.replicas.iter().any(has_failed)
     }
 
     /// Both sides of a difference, and the repairs that decide for each.

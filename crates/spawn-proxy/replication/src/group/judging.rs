@@ -114,6 +114,8 @@ impl Step<'_> {
             status: outcome.is_delivered().then_some(outcome.progress.status),
             other: Some((self.group.replicas[reference.node].id.to_string(), reference.progress.status)),
             is_counter_lower: fingerprint(outcome).is_counter_lower_than(fingerprint(reference)),
+            has_write_once: matches!(reason, Reason::Repeated | Reason::Unproven)
+                && !outcome.evidence().in_doubt,
             ..Finding::new(reason, Some(sequence))
         };
         let harm = harm_of(&finding, replica, fingerprint(reference));

@@ -73,7 +73,7 @@ pub(crate) fn rule(case: &Case, policy: &Policy) -> Ruling {
 
     let reference = reference::choose(case, policy, &voters, ids);
     let verdicts: SmallVec<_> =
-        votes.iter().map(|vote| verdict(case, policy, vote, reference, ids)).collect();
+        (0..votes.len()).map(|vote| verdict(case, policy, vote, reference, ids)).collect();
 
     // A late response has other times in it, which masking may miss.
     let all_agree =
@@ -126,12 +126,16 @@ fn are_ids_generated(case: &Case, voters: &[usize]) -> bool {
     three_differ || two_look_random
 }
 
-fn verdict(case: &Case, policy: &Policy, vote: &Vote, reference: Option<Reference>, ids: Ids) -> Verdict {
+fn verdict(case: &Case, policy: &Policy, index: usize, reference: Option<Reference>, ids: Ids) -> Verdict {
+    let vote = &case.votes[index];
     let Some(Reference { vote: reference, support }) = reference else {
         // A node on probation waits until it is admitted, and may then be the reference itself.
         let waits = case.awaited > 0 || !vote.is_out_of_sync;
         return if waits { Verdict::Undecided } else { Verdict::Agrees };
     };
+    if index == reference {
+        return Verdict::Agrees;
+    }
     let Some(reason) = objection(policy, vote, &case.votes[reference], ids) else {
         return Verdict::Agrees;
     };
@@ -155,8 +159,11 @@ fn objection(policy: &Policy, vote: &Vote, reference: &Vote, ids: Ids) -> Option
         return vote.may_have_applied().then_some(Reason::Rejected);
     }
 
+    // If no node was free of doubt, the reference itself may have the write twice, and then those that have it once differ.
+    let is_reference_doubled = policy.has_primary && reference.evidence.told && is_harmful_repeat(reference);
+    let may_be_doubled = is_reference_doubled || is_harmful_repeat(vote) && !vote.evidence.votes;
+
     // Even a generated id is compared then, since nothing else could show a second row.
-    let may_be_doubled = may_be_doubled(vote);
     match vote.difference(reference, if may_be_doubled { Ids::Compared } else { ids }) {
         // What `updates.compare-body` selects tells a refusal, and not a second copy.
         Some(Reason::Body) => return Some(Reason::Body),
@@ -165,9 +172,9 @@ fn objection(policy: &Policy, vote: &Vote, reference: &Vote, ids: Ids) -> Option
         None => {}
     }
 
-    if vote.evidence.votes || reference.evidence.broken {
+    if reference.evidence.broken {
         None
-    } else if vote.evidence.broken {
+    } else if vote.evidence.broken && !vote.evidence.votes {
         Some(Reason::BrokeOff)
     } else if may_be_doubled {
         objection_to_repeat(policy, vote, reference)
@@ -176,25 +183,25 @@ fn objection(policy: &Policy, vote: &Vote, reference: &Vote, ids: Ids) -> Option
     }
 }
 
-/// Whether the node has yet to show that an attempt in doubt did no harm.
-fn may_be_doubled(vote: &Vote) -> bool {
+/// Whether the response is to a repeat, after an attempt that may have done harm.
+fn is_harmful_repeat(vote: &Vote) -> bool {
     // A repeat that fails does not overwrite what the first attempt may have stored.
     let is_harmless = vote.is_harmless_repeat() && !vote.is_server_error();
-    vote.evidence.in_doubt && !vote.evidence.votes && !is_harmless
+    vote.evidence.in_doubt && !is_harmless
 }
 
-/// A node that may have applied a write twice must respond exactly as one that has applied it once.
+/// If one of two nodes may have applied a write twice, their responses must show that neither has.
 fn objection_to_repeat(policy: &Policy, vote: &Vote, reference: &Vote) -> Option<Reason> {
-    let repeated = vote.fingerprint();
-    let once = reference.fingerprint();
-    if vote.is_accepted() && repeated.contradicts(once) {
+    let own = vote.fingerprint();
+    let other = reference.fingerprint();
+    if vote.is_accepted() && own.contradicts(other) {
         return Some(Reason::Repeated);
     }
 
     // A response such as `ok` is the same either way (invariant 4), and so is an error, which may use up an id each time.
     // Only in broadcast mode must a service tolerate repeats.
-    let is_fully_compared = repeated.same_ids(once).is_some() && repeated.same_body(once).is_some();
-    let is_proven = vote.is_accepted() && repeated.is_telling() && is_fully_compared;
+    let is_fully_compared = own.same_ids(other).is_some() && own.same_body(other).is_some();
+    let is_proven = vote.is_accepted() && own.is_telling() && is_fully_compared;
     (policy.has_primary && !is_proven).then_some(Reason::Unproven)
 }
 

@@ -182,3 +182,21 @@ fn a_node_whose_record_cannot_be_read_neither_serves_nor_is_overwritten() {
     cluster.finish();
     assert_eq!(cluster.serving(), [A, B, C]);
 }
+
+#[test]
+fn a_node_that_has_a_failed_write_once_is_healed_if_those_that_served_have_it_twice() {
+    let mut cluster = Cluster::new(3, with_healing(), Weather::Rough);
+    cluster.stop(C);
+    let failed = cluster.write(Write::FailsLate);
+    cluster.wait_until(|cluster| cluster.data(B).rows == [failed]);
+    cluster.crash_proxy();
+    cluster.settle();
+    assert_eq!(cluster.data(A).rows, [failed, failed]);
+
+    cluster.start(C);
+    cluster.wait_until(|cluster| cluster.is_out_of_sync(C));
+    assert!(cluster.finding(C).message().contains("once"), "{}", cluster.finding(C).message());
+
+    cluster.finish();
+    assert_eq!(cluster.serving(), [A, B, C]);
+}

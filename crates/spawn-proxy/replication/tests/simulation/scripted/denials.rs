@@ -160,6 +160,17 @@ fn a_denial_that_uses_up_an_id_does_so_once_on_every_node() {
 }
 
 #[test]
+fn the_advice_names_the_setting_for_a_rejected_write_that_has_used_up_an_id() {
+    let mut cluster = Cluster::new(3, primary_mode(), Weather::Rough);
+    cluster.write(Write::Orphan);
+    cluster.write(Write::Create);
+
+    cluster.finish();
+    assert_eq!(cluster.serving(), [A]);
+    assert!(cluster.advice(B).contains("updates.reject-on"), "{}", cluster.advice(B));
+}
+
+#[test]
 fn writes_behind_denials_wait_for_no_other_node() {
     for denied in [Write::Forbidden, Write::Delete(1)] {
         // Both other nodes work on an import for eleven seconds more.
