@@ -20,7 +20,7 @@ pub struct Record {
     pub(crate) probation: bool,
     /// It serves, although nothing has shown that it kept its data.
     pub(crate) unchecked: bool,
-    /// The first write that arrived after it came back into service unchecked.
+    /// The first write that arrived after it came back from its last absence, if it is unchecked.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) serves_unchecked_from: Option<u64>,
     /// Its answers to earlier writes are from before it was last out of sync, and count for nothing.

@@ -25,6 +25,7 @@ impl Step<'_> {
         }
 
         replica.record.probation = true;
+        replica.record.serves_unchecked_from = None;
         replica.checks.returned = None;
         replica.checks.left_at = left_at;
         replica.writes.forget_strikes();
@@ -73,7 +74,7 @@ impl Step<'_> {
         let Replica { id, record, .. } = &mut self.group.replicas[node];
         if record.probation {
             tracing::info!(node = %id, compared = is_checked, "the node is back in service");
-            record.serves_unchecked_from = Some(self.ledger.tail());
+            record.serves_unchecked_from.get_or_insert(self.ledger.tail());
         }
 
         record.probation = false;
