@@ -130,7 +130,7 @@ pub(crate) fn find(
 
     // Two unchecked nodes may both have returned empty, so they outvote only a node that has fewer rows.
     let may_be_empty = !replicas[source].may_be_source() && !has_lower_counter(target);
-    if may_be_empty && !is_explained_by_log(replicas, target) {
+    if may_be_empty && !is_explained_by_log(replicas, source, target) {
         return Err(Obstacle::NoCheckedSource);
     }
 
@@ -227,7 +227,7 @@ fn has_lost_data_since(
 }
 
 fn ground_for_lone_source(comparison: &Comparison<'_>, source: usize, target: Target<'_>) -> Option<Ground> {
-    if target.holdings.is_newcomer() || is_explained_by_log(comparison.replicas, target) {
+    if target.holdings.is_newcomer() || is_explained_by_log(comparison.replicas, source, target) {
         return Some(Ground::ExplainedByLog);
     }
 
@@ -236,7 +236,7 @@ fn ground_for_lone_source(comparison: &Comparison<'_>, source: usize, target: Ta
 }
 
 /// Whether the target is out because of a delivery that went wrong, and not because it contradicts another node.
-fn is_explained_by_log(replicas: &[Replica], target: Target<'_>) -> bool {
+fn is_explained_by_log(replicas: &[Replica], source: usize, target: Target<'_>) -> bool {
     let finding = &target.out_of_sync.finding;
     let has_failed_alike = |(node, replica): (usize, &Replica)| {
         let other = replica.record.out_of_sync.as_ref();
@@ -244,6 +244,8 @@ fn is_explained_by_log(replicas: &[Replica], target: Target<'_>) -> bool {
     };
 
     match finding.reason {
+        // It is the source's delivery that went wrong. If an outage caused that, the source may have lost data in it.
+        _ if finding.has_write_once => replicas[source].has_stayed_since(finding),
         Reason::Repeated | Reason::Unproven | Reason::Rejected | Reason::TableFull => true,
         // Without a write, the log has lost the reason.
         Reason::Lost => finding.sequence.is_some(),

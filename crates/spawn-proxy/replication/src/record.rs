@@ -11,6 +11,9 @@ use crate::finding::{Finding, OutOfSync, Reason};
 use crate::holdings::Holdings;
 use crate::lineage::Lineage;
 
+/// Later than any write.
+pub(crate) const NOT_BACK: u64 = u64::MAX;
+
 /// The part of a node's state that outlasts a restart.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -20,9 +23,10 @@ pub struct Record {
     pub(crate) probation: bool,
     /// It serves, although nothing has shown that it kept its data.
     pub(crate) unchecked: bool,
-    /// The first write that arrived after it came back from its last absence, if it is unchecked.
+    /// The first write that arrived after an audit had ended its last absence, or [`NOT_BACK`]. `None` if it has had no
+    /// absence on record.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) serves_unchecked_from: Option<u64>,
+    pub(crate) back_from: Option<u64>,
     /// Its answers to earlier writes are from before it was last out of sync, and count for nothing.
     pub(crate) since: u64,
     /// Up to 0.5.0, the time at which it may have become a copy of some node. A start turns that into its lineage.

@@ -200,13 +200,17 @@ impl Replica {
     }
 
     /// Whether healing may copy it over the node with this finding. Where reads need a login, probes are often of no
-    /// use, and sooner or later every node is unchecked. Such a node will do if the difference is no news about it: it
-    /// was in service before the write arrived, and has not been away since.
+    /// use, and sooner or later every node is unchecked. Such a node will do if it has stayed since before the finding.
     pub(crate) fn may_be_source_against(&self, finding: &Finding) -> bool {
-        let served_from = self.record.serves_unchecked_from;
-        let has_stayed = served_from.zip(finding.sequence).is_some_and(|(from, sequence)| from <= sequence);
+        self.may_be_source() || self.is_unquestioned() && self.has_stayed_since(finding)
+    }
 
-        self.may_be_source() || self.is_unquestioned() && has_stayed
+    /// Whether it was in service when the write of this finding arrived, and has not been away since.
+    pub(crate) fn has_stayed_since(&self, finding: &Finding) -> bool {
+        match self.record.back_from {
+            Some(from) => finding.sequence.is_some_and(|sequence| from <= sequence),
+            None => !self.record.unchecked,
+        }
     }
 
     fn is_unquestioned(&self) -> bool {

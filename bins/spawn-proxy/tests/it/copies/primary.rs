@@ -128,7 +128,7 @@ async fn a_follower_that_denies_writes_during_a_deploy_costs_no_node() {
 }
 
 #[tokio::test]
-async fn the_setting_says_which_denials_reach_the_other_nodes_and_their_key_can_be_used_again() {
+async fn the_setting_says_which_denials_reach_the_other_nodes() {
     let only_403 = r#"updates.reject-on = ["403"]"#;
     let table =
         [("", 401, 1), ("", 403, 1), ("", 404, 0), ("", 405, 0), (only_403, 403, 0), (only_403, 404, 1)];
@@ -145,7 +145,9 @@ async fn the_setting_says_which_denials_reach_the_other_nodes_and_their_key_can_
         proxy.all_serve().await;
         assert_eq!(copies.each_ref().map(Service::writes), [1, at_followers, at_followers], "{status}");
 
-        assert_eq!(write().await, 201, "{status}");
+        // A 404 that every node has had is that write's response, also for a repeat with its key.
+        let is_remembered = status == 404 && at_followers == 1;
+        assert_eq!(write().await, if is_remembered { 404 } else { 201 }, "{status}");
         proxy.all_serve().await;
     }
 }

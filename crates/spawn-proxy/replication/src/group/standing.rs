@@ -4,7 +4,7 @@ use super::Step;
 use super::outcome::{self, Outcome};
 use crate::event::Effect;
 use crate::finding::{Finding, OutOfSync, Reason};
-use crate::record::Sign;
+use crate::record::{NOT_BACK, Sign};
 use crate::replica::{Replica, Return};
 use crate::stay::{Alternatives, Harm, Stay, reason_to_stay};
 use crate::verdict::Vote;
@@ -25,7 +25,7 @@ impl Step<'_> {
         }
 
         replica.record.probation = true;
-        replica.record.serves_unchecked_from = None;
+        replica.record.back_from = Some(NOT_BACK);
         replica.checks.returned = None;
         replica.checks.left_at = left_at;
         replica.writes.forget_strikes();
@@ -74,13 +74,11 @@ impl Step<'_> {
         let Replica { id, record, .. } = &mut self.group.replicas[node];
         if record.probation {
             tracing::info!(node = %id, compared = is_checked, "the node is back in service");
-            record.serves_unchecked_from.get_or_insert(self.ledger.tail());
         }
 
         record.probation = false;
         record.unchecked = !is_checked;
         if is_checked {
-            record.serves_unchecked_from = None;
             record.holdings.note_earlier_data();
         }
     }

@@ -144,8 +144,11 @@ fn a_node_in_doubt_must_answer_as_one_without() {
     check(table, false);
     check(table, true);
 
-    let same_either_way =
-        [["200 ok told", "200 ok doubt"], ["403 no told", "403 no doubt"], ["500 no told doubt", "500 no"]];
+    let same_either_way = [
+        ["200 ok told", "200 ok doubt"],
+        ["403 no told", "403 no doubt"],
+        ["500 no told doubt confirmed", "500 no"],
+    ];
     for same_either_way in same_either_way {
         check(&[(&same_either_way, 0, "..")], false);
         check(&[(&same_either_way, 0, ".x")], true);

@@ -7,6 +7,7 @@ use crate::comparison::{Comparison, Difference};
 use crate::finding::Finding;
 use crate::group::Step;
 use crate::lineage::Lineage;
+use crate::record::NOT_BACK;
 use crate::replica::{NotedDifference, Replica};
 use crate::row::Row;
 use crate::stay::Harm;
@@ -118,6 +119,9 @@ impl Step<'_> {
         if is_waiting && has_reference && audit.is_answered_by(node) {
             let is_checked = Comparison { replicas, rows: &audit.rows }.has_kept_data(node);
             self.admit(node, is_checked);
+
+            let back_from = self.group.replicas[node].record.back_from.get_or_insert(NOT_BACK);
+            *back_from = self.ledger.tail().min(*back_from);
         }
     }
 

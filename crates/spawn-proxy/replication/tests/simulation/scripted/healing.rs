@@ -53,7 +53,30 @@ fn a_source_that_is_emptied_unseen_between_two_attempts_is_not_copied() {
     assert!(cluster.has_applied(B, note), "the last copy is gone");
 }
 
-/// Without this, the two tests above would also pass if healing never tried again.
+#[test]
+fn a_source_that_repeats_a_write_after_its_own_outage_is_not_copied() {
+    let mut cluster = Cluster::new(2, with_healing(), Weather::OneLoss);
+    cluster.write(Write::Put(1));
+    cluster.settle();
+    let backup = cluster.data(A).clone();
+    let name = cluster.write(Write::Claim(1));
+    cluster.settle();
+
+    // A returns with a backup that passes every probe, and its repeat becomes the reference.
+    cluster.begin_maintenance(B);
+    let in_flight = cluster.write(Write::Claim(2));
+    cluster.stop(A);
+    cluster.wait_until(|cluster| cluster.is_in_doubt(A, in_flight));
+    cluster.restore(A, backup);
+    cluster.start(A);
+    cluster.settle();
+
+    cluster.end_maintenance(B);
+    cluster.settle();
+    assert!(cluster.is_out_of_sync(B) && cluster.has_applied(B, name));
+}
+
+/// Without this, the first two tests would also pass if healing never tried again.
 #[test]
 fn a_source_that_keeps_its_data_is_copied_in_the_second_attempt() {
     let mut cluster = Cluster::new(2, with_healing(), Weather::OneLoss);
