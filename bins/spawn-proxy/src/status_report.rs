@@ -22,7 +22,11 @@ pub(crate) struct Report {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Part {
     pub(crate) kind: String,
+    /// Its address.
     pub(crate) name: String,
+    /// The name that an operator has given a node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) node_name: Option<String>,
     pub(crate) ok: bool,
     pub(crate) state: String,
     /// The summary and the advice as one text, with the calls of the API for each repair.

@@ -1591,6 +1591,8 @@ paths:
                               type: string
                             summary:
                               type: string
+                            node_name:
+                              type: string
                             up:
                               type: boolean
                             resending:

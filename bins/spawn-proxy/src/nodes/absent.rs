@@ -96,7 +96,7 @@ impl Nodes {
         }
         if lacks_table {
             log.set_first_missed(id, Some(Sequence::FIRST));
-            tracing::error!(node = %id, "the node is new and has no translation table: clone another node to it. When a known node gets a new address, set --moved-node OLD=NEW before that address appears in the list");
+            tracing::error!(node = %id, "the node is new and has no translation table: clone another node to it. A known node keeps its table at a new address if it has the same name, or if --moved-node OLD=NEW is set before that address appears in the list");
         }
         Ok(())
     }

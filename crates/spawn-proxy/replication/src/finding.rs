@@ -128,6 +128,10 @@ impl Finding {
                      data"
                 )
             }
+            Reason::Ids if self.is_counter_lower == Some(false) => format!(
+                "Its response to write {write} has a higher id than that of {other}, so either it has used up \
+                 ids, or the nodes in sync have lost data: compare them first"
+            ),
             Reason::Ids => {
                 format!("Its response to write {write} has a different id or Location than that of {other}")
             }

@@ -1,6 +1,6 @@
 //! The rows of the nodes in `/status`.
 
-use common::node::NodeId;
+use common::node::{NodeId, NodeName};
 use replication::{Advice, NodeReport, Repair, Status};
 
 use super::checks::Counts;
@@ -26,11 +26,12 @@ pub(super) async fn rows<L>(shared: &Shared<L>, managed: Option<&Nodes>) -> Vec<
         let queue = queues.iter().find(|queue| queue.node() == entry.node.id.as_str());
         let clone = managed.and_then(|nodes| clones::explain(nodes, &entry.node));
 
-        rows.push(match (duplicate_row(shared, entry, &twins), queue) {
+        let row = match (duplicate_row(shared, entry, &twins), queue) {
             (Some(duplicate), _) => duplicate,
             (None, Some(queue)) => active_row(shared, entry, queue, clone).await,
             (None, None) => inactive_row(entry, clone.unwrap_or_default()),
-        });
+        };
+        rows.push(Part { node_name: entry.node.name.as_ref().map(NodeName::to_string), ..row });
     }
     rows
 }

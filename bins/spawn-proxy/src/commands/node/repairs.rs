@@ -202,7 +202,8 @@ pub(super) fn cancel_clone(operation: &Operation<'_>, argument: &str) -> Result<
 
 pub(super) fn forget(operation: &Operation<'_>, argument: &str) -> Result<(), Failure> {
     let all: Vec<AbsentNode> = operation.client.list("/absent-nodes")?;
-    let id = resolve(argument, all.iter().map(|absent| (absent.node.as_str(), absent.name.as_deref())))?;
+    let id = resolve(argument, all.iter().map(|absent| (absent.node.as_str(), absent.name.as_deref())))
+        .or_else(|_| operation.look()?.address(argument))?;
     let Some(absent) = all.iter().find(|absent| absent.node == id.as_str()) else {
         return Err(Failure::running(format!(
             "nothing was changed: {id} is not an absent node. It is active, or the proxy keeps nothing of it"

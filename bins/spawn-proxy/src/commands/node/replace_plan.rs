@@ -128,6 +128,7 @@ impl Plan {
 
         if self.overrules {
             lines.push(format!("The proxy has found {source} to be out of sync, and you overrule it."));
+            lines.push(format!("Ids that clients have got since then may name other rows on {source}, or none."));
         }
         lines.push(if self.targets_in_sync.is_empty() {
             format!("Whatever is only on {targets} is lost.")
@@ -152,15 +153,24 @@ impl Plan {
         another_target_serves || self.others(snapshot).any(|node| node.row.ok)
     }
 
-    fn sides<'a>(&'a self, snapshot: &'a Snapshot) -> String {
-        let row = |fate: &'a str, id: &'a NodeId| match snapshot.get(id) {
-            Some(node) => [fate, id.as_str(), node.row.state.as_str(), node.row.summary()],
-            None => [fate, id.as_str(), "new", "It is not in the list, and will be added"],
+    fn sides(&self, snapshot: &Snapshot) -> String {
+        let row = |fate: &str, id: &NodeId| {
+            let node = snapshot.get(id);
+            let label = match node.and_then(|node| node.name.as_ref()) {
+                Some(name) => format!("{id} ({name})"),
+                None => id.to_string(),
+            };
+            let state = node.map_or("new", |node| &node.row.state);
+            let summary = node.map_or("It is not in the list, and will be added", |node| node.row.summary());
+
+            [fate.to_owned(), label, state.to_owned(), summary.to_owned()]
         };
 
         let mut rows = vec![row("  kept", &self.source)];
         rows.extend(self.targets.iter().map(|id| row("  overwritten", id)));
-        daemon::columns(&rows)
+
+        let cells: Vec<[&str; 4]> = rows.iter().map(|row| row.each_ref().map(String::as_str)).collect();
+        daemon::columns(&cells)
     }
 
     /// What `status` says of these nodes besides its choices, such as that one has the only copy of a write.

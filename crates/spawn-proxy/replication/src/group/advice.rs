@@ -58,7 +58,7 @@ impl Group {
 
         if replica.is_newcomer() && finding.reason == Reason::Missed {
             advice.push(Advice::note(format!(
-                "If it is a known node under a new address, remove that address from the list, forget it as an absent node, and add it again with --moved-node OLD={id}"
+                "If it is a known node under a new address or name, remove it from the list, forget it as an absent node, and add it again with its old name, or with --moved-node OLD={id}"
             )));
         }
         advice
@@ -203,9 +203,9 @@ impl Group {
         let sides = format!("In sync: {}; out of sync: {}", names(&in_sync), names(&out_of_sync));
         let mut advice = vec![Advice::note(sides)];
 
+        let has_higher_ids = finding.is_counter_lower == Some(false);
         let has_as_much = |source: &&&Replica| source.record.holdings.cover(&replica.record.holdings);
         let Some(source) = in_sync.iter().find(has_as_much) else {
-            let has_higher_ids = finding.is_counter_lower == Some(false);
             let seems_fuller = has_higher_ids || fittest.is_newcomer() && finding.reason != Reason::Data;
             let mut directions = [overwrite(id, fittest, false), overrule(&in_sync, id)];
             if seems_fuller {
@@ -223,7 +223,7 @@ impl Group {
         }
 
         let may_be_the_right_one =
-            in_sync.len() == 1 || self.healing.obstacle(id).is_some_and(Obstacle::speaks_against_source);
+            in_sync.len() == 1 || finding.reason == Reason::Ids && has_higher_ids || self.healing.obstacle(id).is_some_and(Obstacle::speaks_against_source);
         if may_be_the_right_one && !replica.is_newcomer() {
             advice.push(overrule(&in_sync, id));
         }
