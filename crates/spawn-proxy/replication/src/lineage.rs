@@ -37,18 +37,20 @@ impl Lineage {
         insert_bounded(&mut self.clones, clone);
     }
 
-    /// The state pages of both nodes are equal, so the other's clones have copied no loss that this node lacks.
-    pub(crate) fn note_equal_data(&mut self, other: &Self) {
-        for clone in &other.clones {
-            self.note_clone(*clone);
+    /// Its counter has equalled those of both nodes of this clone, which has therefore copied no loss of rows.
+    pub(crate) fn note_equal_counters(&mut self, clone: CloneMark) {
+        if !self.clones.contains(&clone) {
+            insert_bounded(&mut self.counted_alike, clone);
         }
     }
 
-    /// Both nodes have given a row the same id, so the other's clones have copied no loss of rows.
-    pub(crate) fn note_equal_counters(&mut self, other: &Self) {
-        for clone in other.clones.iter().filter(|clone| !self.clones.contains(clone)) {
-            insert_bounded(&mut self.counted_alike, *clone);
-        }
+    /// The clones of which both ends are among these. A source has its clone before the data is copied, so what it has
+    /// agreed on without the copy says nothing about that clone.
+    pub(crate) fn clones_among(lineages: &[&Self]) -> Vec<CloneMark> {
+        let mut all: Vec<CloneMark> = lineages.iter().flat_map(|lineage| &lineage.clones).copied().collect();
+        all.sort_unstable();
+
+        all.chunk_by(PartialEq::eq).filter(|holders| holders.len() > 1).map(|holders| holders[0]).collect()
     }
 
     pub(crate) fn has_counted_alike_since(&self, clone: CloneMark) -> bool {
@@ -97,8 +99,9 @@ mod tests {
 
         assert!(are_one_voice([&b, &c], &a));
         assert!(!are_one_voice([&a, &b], &c) && !are_one_voice([&a, &c], &b));
+        assert_eq!(Lineage::clones_among(&[&a, &b]).len(), 1, "B alone does not speak for its last clone");
 
-        a.note_equal_data(&b);
+        Lineage::clones_among(&[&a, &b, &c]).into_iter().for_each(|clone| a.note_clone(clone));
         assert!(!are_one_voice([&b, &c], &a));
     }
 

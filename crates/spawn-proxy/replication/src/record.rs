@@ -29,7 +29,8 @@ pub struct Record {
     pub(crate) back_from: Option<u64>,
     /// Its answers to earlier writes are from before it was last out of sync, and count for nothing.
     pub(crate) since: u64,
-    /// Up to 0.5.0, the time at which it may have become a copy of some node. A start turns that into its lineage.
+    /// When it may have become a copy of some node, in milliseconds since the Unix epoch. That is all that release 0.5.0
+    /// knows of the lineage, so it is still written for the sake of a rollback.
     #[serde(skip_serializing_if = "is_zero")]
     pub(crate) joined_ms: u64,
     /// It gets writes first.

@@ -128,7 +128,9 @@ impl Plan {
 
         if self.overrules {
             lines.push(format!("The proxy has found {source} to be out of sync, and you overrule it."));
-            lines.push(format!("Ids that clients have got since then may name other rows on {source}, or none."));
+            lines.push(format!(
+                "Ids that clients have got since then may name other rows on {source}, or none."
+            ));
         }
         lines.push(if self.targets_in_sync.is_empty() {
             format!("Whatever is only on {targets} is lost.")

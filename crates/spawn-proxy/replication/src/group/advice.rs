@@ -222,8 +222,9 @@ impl Group {
             return advice;
         }
 
-        let may_be_the_right_one =
-            in_sync.len() == 1 || finding.reason == Reason::Ids && has_higher_ids || self.healing.obstacle(id).is_some_and(Obstacle::speaks_against_source);
+        let may_be_the_right_one = in_sync.len() == 1
+            || finding.reason == Reason::Ids && has_higher_ids
+            || self.healing.obstacle(id).is_some_and(Obstacle::speaks_against_source);
         if may_be_the_right_one && !replica.is_newcomer() {
             advice.push(overrule(&in_sync, id));
         }

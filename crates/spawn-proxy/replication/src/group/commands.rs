@@ -19,9 +19,16 @@ impl Step<'_> {
     }
 
     fn declare_in_sync(&mut self, node: usize) {
-        if self.group.replicas[node].record.out_of_sync.take().is_some() {
+        let record = &mut self.group.replicas[node].record;
+        let has_differed = record.out_of_sync.take().is_some();
+
+        // If the log says that it lacks data, the operator has probably copied that from another node.
+        if has_differed || !record.holdings.is_everything() {
+            record.joined_ms = self.now.as_millis() as u64;
+            self.note_unknown_copy(node);
+        }
+        if has_differed {
             self.accept_difference(node);
-            self.note_copy_by_hand();
         }
 
         let replica = &mut self.group.replicas[node];

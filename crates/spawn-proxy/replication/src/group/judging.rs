@@ -180,7 +180,7 @@ impl Step<'_> {
             replica.note_equal_counters(sequence);
         }
         let all: SmallVec<[usize; 4]> = group.nodes().collect();
-        self.share_lineages(&all, Lineage::note_equal_counters);
+        self.note_agreement(&all, Lineage::note_equal_counters);
     }
 }
 

@@ -61,9 +61,7 @@ impl Step<'_> {
             }
         }
 
-        for node in self.group.nodes() {
-            self.adopt_unknown_lineage(node);
-        }
+        self.adopt_copies_without_lineage();
     }
 
     /// Adds a replica with what the log knows of it.
@@ -118,7 +116,13 @@ impl Step<'_> {
         }
         if !is_start || arrival.is_some() {
             self.effects.push(Effect::AddNodeToFloor { node: id.clone(), sequence: self.group.floor });
-            self.group.replicas[node].record.primary = false;
+
+            let record = &mut self.group.replicas[node].record;
+            record.primary = false;
+            if arrival != Some(Arrival::Resumed) && !record.lineage.is_empty() {
+                record.joined_ms = self.now.as_millis() as u64;
+            }
+
             self.group.sample.joined(id);
             self.begin_probation(node);
         }

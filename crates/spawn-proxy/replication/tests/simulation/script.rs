@@ -65,6 +65,13 @@ impl Cluster {
         Self { world: World::new(nodes, policy, weather, chance, crate::is_traced()) }
     }
 
+    /// Reads need a login, so no probe works after a restart of the proxy.
+    pub(crate) fn with_login(nodes: usize, policy: Policy, weather: Weather) -> Self {
+        let mut cluster = Self::new(nodes, policy, weather);
+        cluster.world.needs_login = true;
+        cluster
+    }
+
     /// Sends a write, and returns its sequence without waiting for a response.
     pub(crate) fn write(&mut self, write: Write) -> u64 {
         self.world.write(write);

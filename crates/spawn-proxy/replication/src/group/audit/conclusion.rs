@@ -24,7 +24,7 @@ impl Step<'_> {
         } else if second.exists() {
             self.group.audits.agreed_state = Some(AgreedState { tail: audit.tail, content: second.content });
             let equal: Vec<usize> = row.answered().collect();
-            self.share_lineages(&equal, Lineage::note_equal_data);
+            self.note_agreement(&equal, Lineage::note_clone);
         } else {
             self.advise(
                 "health-check.state-url does not return 2xx, so it cannot be used to compare the nodes",

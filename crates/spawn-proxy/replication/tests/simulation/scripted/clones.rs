@@ -3,7 +3,7 @@
 use replication::{Policy, Reason};
 
 use crate::faults::Weather;
-use crate::script::{A, B, C, Cluster, state_page, with_healing};
+use crate::script::{A, B, C, Cluster, primary_mode, state_page, with_healing};
 use crate::service::Write;
 
 /// C gets a write twice, and is healed with a copy of B. `meanwhile` runs just before the data is copied.
@@ -45,6 +45,53 @@ fn a_copied_loss_that_no_id_shows_does_not_overwrite_the_third_node() {
 
     assert!(cluster.has_applied(A, name));
     assert!(cluster.advice(A).contains("is a copy of the other"), "{}", cluster.advice(A));
+}
+
+/// B and C give a new row a lower id than A, which has the only copy of these rows.
+#[track_caller]
+fn assert_a_is_outvoted_and_kept(mut cluster: Cluster, rows: &[u64]) {
+    cluster.make_primary(B);
+    cluster.write(Write::Create);
+    cluster.settle();
+
+    assert!(cluster.is_out_of_sync(A) && rows.iter().all(|row| cluster.has_applied(A, *row)));
+}
+
+#[test]
+fn what_the_source_has_agreed_on_before_the_copy_does_not_clear_the_clone() {
+    let mut cluster = Cluster::with_login(3, with_healing(), Weather::OneLoss);
+    cluster.lose_next_response(C);
+    cluster.write(Write::Claim(0));
+    cluster.wait_until(|cluster| cluster.is_out_of_sync(C));
+
+    // B finishes this row after its clone has begun.
+    let row = cluster.write(Write::Import);
+    cluster.wait_until(|cluster| cluster.is_cloning(B, C));
+    cluster.wait_for_response(B, row, 201);
+    cluster.wipe(B);
+    cluster.crash_proxy();
+    cluster.settle();
+    cluster.declare_in_sync(C);
+
+    assert_a_is_outvoted_and_kept(cluster, &[row]);
+}
+
+#[test]
+fn a_copy_that_an_operator_has_made_by_hand_is_no_second_opinion() {
+    let mut cluster = Cluster::with_login(3, primary_mode(), Weather::OneLoss);
+    let row = cluster.write(Write::Create);
+    cluster.settle();
+    cluster.lose_next_response(C);
+    cluster.write(Write::Claim(0));
+    cluster.settle();
+
+    [B, C].into_iter().for_each(|node| cluster.wipe(node));
+    cluster.crash_proxy();
+    cluster.declare_in_sync(C);
+    cluster.settle();
+    cluster.configure(with_healing());
+
+    assert_a_is_outvoted_and_kept(cluster, &[row]);
 }
 
 #[test]

@@ -46,7 +46,7 @@ fn empty_nodes_that_agree_do_not_overwrite_those_that_they_replaced() {
 
 /// No probe shows the name, and the newer note makes the nodes that were added look complete.
 #[test]
-fn nodes_that_pass_every_probe_are_no_source_for_an_older_one_until_they_are_declared() {
+fn nodes_that_pass_every_probe_are_no_source_for_an_older_one_even_if_they_are_declared() {
     let mut cluster = Cluster::new(1, primary_mode(), Weather::NewNodes);
     write_and_settle(&mut cluster, Write::Put(1));
     let backup = cluster.data(A).clone();
@@ -67,11 +67,10 @@ fn nodes_that_pass_every_probe_are_no_source_for_an_older_one_until_they_are_dec
     cluster.settle();
     assert!(cluster.is_out_of_sync(A) && cluster.has_applied(A, name));
 
-    // Healing would take the second one out as soon as the first is declared.
-    cluster.configure(primary_mode());
     [B, C].into_iter().for_each(|new| cluster.declare_in_sync(new));
-    cluster.configure(with_healing());
-    cluster.wait_until(|cluster| cluster.is_cloning(B, A) || cluster.is_cloning(C, A));
+    cluster.settle();
+    assert!(cluster.advice(A).contains("is a copy of the other"), "{}", cluster.advice(A));
+    assert!(cluster.has_applied(A, name));
 }
 
 #[test]
