@@ -19,6 +19,9 @@ struct LeaderRank {
     /// If all fail, the client should hear of the failure that may have had an effect.
     may_have_changed_data: bool,
     is_primary: bool,
+    is_at_work: bool,
+    /// All later writes would wait for a node that lags.
+    has_earlier_writes: bool,
     is_first_choice: bool,
     position: Reverse<usize>,
 }
@@ -88,6 +91,8 @@ impl Group {
                     .failure(outcome.node, sequence)
                     .is_some_and(Failure::may_have_changed_data),
                 is_primary: replica.record.primary,
+                is_at_work: outcome.in_flight,
+                has_earlier_writes: replica.observed.applied_before >= sequence,
                 is_first_choice: !replica.is_second_choice(),
                 position: Reverse(outcome.node),
             }

@@ -189,21 +189,23 @@ fn writes_behind_denials_wait_for_no_other_node() {
 
 #[test]
 fn writes_behind_a_request_that_fails_everywhere_do_not_wait_for_a_node_that_lags() {
-    let mut cluster = Cluster::new(3, primary_mode(), Weather::Calm);
-    cluster.begin_maintenance(C);
-    (0..2).for_each(|_| _ = cluster.write(Write::Import));
-    cluster.settle();
+    for lagging in [B, C] {
+        let mut cluster = Cluster::new(3, primary_mode(), Weather::Calm);
+        cluster.begin_maintenance(lagging);
+        (0..2).for_each(|_| _ = cluster.write(Write::Import));
+        cluster.settle();
 
-    // C is in service, and still has an import to finish.
-    cluster.end_maintenance(C);
-    cluster.declare_in_sync(C);
+        // It is in service, and still has two imports to finish.
+        cluster.end_maintenance(lagging);
+        cluster.declare_in_sync(lagging);
 
-    cluster.write(Write::FailsLate);
-    let row = cluster.write(Write::Create);
-    cluster.wait(ATTEMPT * 3);
+        cluster.write(Write::FailsLate);
+        let row = cluster.write(Write::Create);
+        cluster.wait(ATTEMPT * 3);
 
-    assert!(cluster.is_acknowledged(row));
-    cluster.finish();
+        assert!(cluster.is_acknowledged(row), "{lagging}");
+        cluster.finish();
+    }
 }
 
 #[test]
