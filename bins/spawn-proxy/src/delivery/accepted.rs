@@ -67,8 +67,7 @@ impl Attempt {
         let leads =
             has_primary && (broken && self.node_state.role.is_primary() || self.leads_in_the_end().await);
 
-        // A former primary may have answered the client and then left the list. Its ids remain the public ones.
-        let sets_public_ids = leads && !self.shared().log.is_answered_by_absent_node(self.write.sequence);
+        let sets_public_ids = leads && !self.has_had_a_primary();
         if has_primary && !sets_public_ids && status < 400 {
             self.learn(receiver);
         }

@@ -108,10 +108,8 @@ impl Attempt {
         }
 
         self.take_baton().await;
-        // A primary that has left the list since may have decided the write's conditions already.
-        let leads = self.config.mode == Mode::Primary
-            && self.turn() == Turn::Leads
-            && !log.is_answered_by_absent_node(sequence);
+        let leads =
+            self.config.mode == Mode::Primary && self.turn() == Turn::Leads && !self.has_had_a_primary();
         let sent_before = self.announce().await;
 
         let sent = Instant::now();
@@ -195,6 +193,20 @@ impl Attempt {
     /// The node's turn at the write, in primary mode.
     pub(super) fn turn(&self) -> Turn {
         self.shared().driver().turn(self.delivery())
+    }
+
+    /// Whether a former primary has decided the write's conditions, and set its public ids. The node's turn does not
+    /// say so if that primary has left the list since, or is just getting another address.
+    pub(super) fn has_had_a_primary(&self) -> bool {
+        let log = &self.shared().log;
+        let mut is_answered = log.is_answered_by_absent_node(self.write.sequence);
+
+        log.outcomes(self.write.sequence, &mut |other| {
+            let is_reference =
+                other.progress.state == DeliveryState::Delivered && other.progress.evidence.votes;
+            is_answered |= is_reference && *other.node != self.node_state.id;
+        });
+        is_answered
     }
 
     pub(super) fn is_in_doubt(&self) -> bool {

@@ -56,6 +56,10 @@ impl Ledger for LogLedger<'_> {
         self.0.tail().borrow().0
     }
 
+    fn queue_count(&self) -> usize {
+        self.0.nodes().len()
+    }
+
     fn cursor(&self, node: &NodeId) -> u64 {
         self.0.queue(node).map_or(Sequence::FIRST, |queue| queue.cursor.low()).0
     }

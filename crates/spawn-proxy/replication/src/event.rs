@@ -343,6 +343,9 @@ pub trait Ledger {
     /// The sequence of the next write.
     fn tail(&self) -> u64;
 
+    /// The number of nodes that get new writes, not counting the targets of clones.
+    fn queue_count(&self) -> usize;
+
     /// The first write that a node has not finished.
     fn cursor(&self, node: &NodeId) -> u64;
 

@@ -1,7 +1,7 @@
 //! Responses of nodes that have left the list. They take no part in a case, but a node that catches up alone must still
 //! match what their clients were told.
 
-use common::delivery::{Evidence, Progress};
+use common::delivery::{DeliveryState, Evidence, Progress};
 use common::node::NodeId;
 
 use super::Step;
@@ -18,7 +18,19 @@ impl Step<'_> {
         if sequence > self.group.newest_at_last_change {
             return None;
         }
-        self.ledger.response_of_absent_node(sequence)
+        self.ledger.response_of_absent_node(sequence).or_else(|| self.response_of_moving_node(sequence))
+    }
+
+    /// While a node gets another address, it has a queue but is no replica.
+    fn response_of_moving_node(&self, sequence: u64) -> Option<(NodeId, Progress)> {
+        let mut response = None;
+        self.ledger.outcomes(sequence, &mut |id, progress, _| {
+            let has_voted = progress.state == DeliveryState::Delivered && progress.evidence.votes;
+            if has_voted && self.group.find(id).is_none() {
+                response = Some((id.clone(), progress));
+            }
+        });
+        response
     }
 
     /// At a start, reads wait for what absent nodes have shown to clients.

@@ -205,6 +205,10 @@ mod tests {
             2
         }
 
+        fn queue_count(&self) -> usize {
+            2
+        }
+
         fn cursor(&self, _: &NodeId) -> u64 {
             1
         }

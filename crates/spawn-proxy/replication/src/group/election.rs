@@ -95,8 +95,9 @@ impl Step<'_> {
         };
         let Some(node) = self.group.best_node(is_back, rank) else { return };
 
-        // A single node has no other data to differ from. The target of a clone is inactive, but still counts.
-        let is_single = replicas.len() == 1
+        // A single node has no other data to differ from. The target of a clone is inactive, and a node that is getting
+        // another address is no replica, but both still count.
+        let is_single = self.ledger.queue_count() == 1
             && !replicas[node].is_newcomer()
             && !replicas[node].observed.is_copied
             && !self.group.healing.has_inactive_target();

@@ -153,6 +153,10 @@ impl Ledger for Log {
         self.newest + 1
     }
 
+    fn queue_count(&self) -> usize {
+        (0..self.queues.len()).filter(|node| self.is_active(*node)).count()
+    }
+
     fn cursor(&self, node: &NodeId) -> u64 {
         self.first_pending(index(node))
     }

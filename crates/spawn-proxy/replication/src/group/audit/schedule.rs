@@ -145,6 +145,10 @@ mod tests {
             2
         }
 
+        fn queue_count(&self) -> usize {
+            2
+        }
+
         fn cursor(&self, _: &NodeId) -> u64 {
             2
         }
