@@ -99,7 +99,7 @@ impl World {
         }
     }
 
-    /// Whether a node in sync that stays has the write or will get it, or one that has left had stored it.
+    /// Whether a node in sync that stays has the write or will get it.
     fn survives_without(&self, node: usize, sequence: u64) -> bool {
         let is_keeper = |other: usize| {
             let queue = &self.log.queues[other];
@@ -108,7 +108,6 @@ impl World {
         };
 
         (0..self.machines.len()).any(|other| other != node && is_keeper(other))
-            || self.log.response_of_absent_node(sequence).is_some()
     }
 
     pub(crate) fn list(&mut self, node: usize) {

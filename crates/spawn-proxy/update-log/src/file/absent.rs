@@ -87,11 +87,7 @@ impl State {
     pub(super) fn first_sole_write(&self, slot: Slot, keepers: &[NodeId]) -> Option<u64> {
         let keepers: Vec<Slot> = keepers.iter().filter_map(|keeper| self.slot(keeper)).collect();
         let has_copy = |(other, progress): (Slot, Progress)| {
-            if self.node(other).is_some_and(|node| node.is_subscribed()) {
-                other != slot && keepers.contains(&other) && progress.state != DeliveryState::Discarded
-            } else {
-                progress.state == DeliveryState::Delivered && progress.evidence.votes
-            }
+            other != slot && keepers.contains(&other) && progress.state != DeliveryState::Discarded
         };
 
         let unfinished = self.node(slot)?.first_unfinished()..self.next();

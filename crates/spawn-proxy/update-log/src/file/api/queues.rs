@@ -60,7 +60,7 @@ impl FileLog {
     }
 
     /// The first write that would lose its last copy with the queue of `node`. A write survives if one of the `keepers`
-    /// has it or will get it, or if a node stored it while in sync and has left since.
+    /// has it or will get it. A node that has left does not count, since it may never return.
     pub fn first_sole_write(&self, node: &NodeId, keepers: &[NodeId]) -> Option<Sequence> {
         let core = self.shared.core();
         core.state.first_sole_write(core.state.slot(node)?, keepers).map(Sequence)

@@ -2,7 +2,7 @@
 
 use super::mem::{EIO, Fault};
 use super::*;
-use crate::Arrival;
+use crate::{Arrival, Evidence};
 
 /// A log with the nodes `a` and `b`, which both have the first write. `b` has a note.
 fn start(disk: &MemDisk, retain_bytes: u64) -> Arc<FileLog> {
@@ -176,6 +176,16 @@ fn a_queue_is_released_only_if_a_keeper_has_or_will_get_each_of_its_writes() {
     assert_eq!(wait(log.release(&node("b"), keepers("a"), true)).unwrap(), 1);
     assert!(log.would_catch_up(&node("b")));
     assert_eq!(log.first_sole_write(&node("a"), &keepers("b")), Some(Sequence(undelivered)));
+}
+
+#[test]
+fn a_node_that_has_left_is_no_copy_of_a_write() {
+    let log = start(&MemDisk::default(), 1 << 20);
+    let sequence = Sequence(write_to(&log, &["a"]));
+    log.set_evidence(&node("a"), sequence, Evidence { votes: true, ..Evidence::default() });
+    wait(log.suspend(&node("a"), false)).unwrap();
+
+    assert_eq!(log.first_sole_write(&node("b"), &[]), Some(sequence));
 }
 
 #[test]
