@@ -119,7 +119,13 @@ impl Step<'_> {
         if is_waiting && has_reference && audit.is_answered_by(node) {
             let is_checked = Comparison { replicas, rows: &audit.rows }.has_kept_data(node);
             self.admit(node, is_checked);
+            self.end_absence(node, audit);
+        }
+    }
 
+    /// A node that has returned alone is its own reference, so its absence is over only once it has met another node.
+    fn end_absence(&mut self, node: usize, audit: &Audit) {
+        if audit.participants().any(|other| other != node && audit.is_answered_by(other)) {
             let back_from = self.group.replicas[node].record.back_from.get_or_insert(NOT_BACK);
             *back_from = self.ledger.tail().min(*back_from);
         }
