@@ -104,15 +104,25 @@ async fn a_write_that_no_node_has_outlasts_an_empty_list_and_the_retention() {
     assert_eq!(copies[0].data().items["a"].0, "only in the log");
 }
 
+/// The nodes that have left may never return.
 #[tokio::test]
-async fn the_list_becomes_empty_if_a_node_that_left_has_the_pending_writes() {
+async fn a_gone_node_keeps_its_queue_if_only_nodes_that_left_have_its_pending_writes() {
     let copies = three(false);
-    let proxy = start_broadcast(&copies).await;
+    let mut proxy = start_broadcast(&copies).await;
     copies[2].kill().await;
     assert_eq!(proxy.put("/items/a", "1").await.status, 200);
 
     reload_broadcast(&proxy, &[]);
-    await_node_count(&proxy, 0).await;
+    await_node_count(&proxy, 1).await;
+    proxy.process.logs("no node in sync has this one").await;
+    assert_eq!(proxy.pending(copies[2].addr).await, 1);
+
+    reload_broadcast(&proxy, &copies[..1]);
+    let is_replaced = async || {
+        let nodes = proxy.results("/nodes").await;
+        (nodes.len() == 1 && nodes[0]["port"] == copies[0].addr.port()).then_some(())
+    };
+    eventually("the gone node to make way for one that has its write", SOON, is_replaced).await;
 }
 
 /// Release 0.5.0 stored such a node like one that was added through the API, so only an operator may remove it.
