@@ -90,7 +90,8 @@ fn unanimous_rivals(votes: &[Vote], told: usize, ids: Ids) -> Indexes {
 fn is_taken_back(case: &Case, policy: &Policy, told: &Vote, rivals: &[usize]) -> bool {
     if told.is_server_error() || told.status.is_some_and(|status| policy.is_rejecting(status)) {
         // It has promised nothing with this response or since, as when its disk is full or it is being deployed.
-        !case.is_built_on
+        // While its own case is open, it serves nobody, so what has been acknowledged since builds on the rivals' data.
+        !case.is_built_on || told.evidence.open
     } else {
         shows_lost_rows(case, told, rivals)
     }

@@ -13,6 +13,7 @@ fn vote(text: &str) -> Vote {
         in_doubt: has("doubt"),
         votes: has("confirmed") || !has("doubt") && !has("broken") && !has("probation"),
         told: has("told"),
+        open: has("open"),
         unchecked: has("unchecked"),
         broken: has("broken"),
         late: has("late"),
@@ -104,6 +105,7 @@ fn a_refusal_of_the_primary_stands_and_its_failure_does_not() {
         (&["500 a told", "500 b", ONE], 0, "..x"),
         (&["500 a told", ONE, ONE], 0, "x.."),
         (&["500 a told went-on", ONE, ONE], 0, ".xx"),
+        (&["500 a told went-on open", ONE, ONE], 0, "x.."),
         (&["dead - told", "dead -", ONE], 0, "..x"),
     ];
     check(table, true);
