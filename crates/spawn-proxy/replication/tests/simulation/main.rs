@@ -31,6 +31,8 @@ use world::World;
 
 /// The time with requests and faults, in milliseconds.
 const BUSY: u64 = 30_000;
+/// Slow writes can use up the time to recover. A repair may then still wait for an audit and for a clone, a minute each.
+const LAST_REPAIR_SECONDS: u64 = 120;
 
 fn history(seed: u64, weather: Weather) -> Counts {
     let mut rng = SmallRng::seed_from_u64(seed);
@@ -43,6 +45,7 @@ fn history(seed: u64, weather: Weather) -> Counts {
         world.needs_login = world.chance.rng().random();
         for _ in 0..3 {
             run_busy_time(&mut world);
+            world.run_for(LAST_REPAIR_SECONDS);
             world.check_all_serve();
         }
     } else {
