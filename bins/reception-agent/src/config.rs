@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use daemon::Failure;
 use daemon::http::{BodyLimits, Guard, Limits, Token};
 use daemon::settings::{Address, Config as DaemonConfig, Problems, Values, key};
 use daemon::tls::{ClientAuth, ListenerTls, TlsKeys};
@@ -12,6 +13,7 @@ use reception::{Attributes, Client, Error, Options, Service, Tag};
 use rustix::process::Uid;
 
 use crate::checks::{self, OwnCheck};
+use crate::id_file;
 use crate::render::{self, RenderSpec};
 use crate::spawn::{self, SpawnSpec};
 use crate::tags;
@@ -46,8 +48,10 @@ pub struct Config {
 /// Settings of the instance or candidate (all but its name) and of its command.
 #[derive(Clone, Debug)]
 pub struct Instance {
-    /// `None` selects a random id.
+    /// `None` selects the id in `id_file`, or else a random one.
     pub id: Option<String>,
+    /// The file that keeps the id.
+    pub id_file: Option<PathBuf>,
     /// The advertised host; may be empty for a candidate.
     pub address: String,
     /// The advertised port; 0 for a candidate without one.
@@ -138,6 +142,19 @@ impl Instance {
             None => service,
         };
         service.with_attributes(self.attributes.clone())?.with_tags(&self.tags)
+    }
+
+    /// The instance as it is published. Unlike [`Self::service`], this reads or creates the id file.
+    ///
+    /// # Errors
+    /// If the name is not valid, or the id file cannot be used.
+    pub fn publish_as(&self, name: &str) -> Result<Service, Failure> {
+        let service = self.service(name).map_err(|error| Failure::usage(error.to_string()))?;
+
+        match &self.id_file {
+            Some(path) => id_file::apply(path, service),
+            None => Ok(service),
+        }
     }
 }
 
@@ -299,6 +316,7 @@ fn instance(
     }
     let instance = Instance {
         id: values.opt_text(key!("id")),
+        id_file: values.opt_path(key!("id-file")),
         address: address.unwrap_or_default(),
         port: port.unwrap_or(0),
         attributes: attributes(values, problems)?,
@@ -306,6 +324,10 @@ fn instance(
         command: values.texts(key!("command")),
         grace,
     };
+    if instance.id.is_some() && instance.id_file.is_some() {
+        let problem = "cannot be combined with id: to keep that id, write it into the file, and leave id out";
+        problems.report_combination(values, key!("id-file"), problem);
+    }
     // The name is an argument, and is checked later.
     if let Err(error) = instance.service("name") {
         let key = match &instance.id {

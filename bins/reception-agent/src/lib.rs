@@ -7,6 +7,7 @@
 //! | [`query`], [`watch`], [`output`] | `list`, `services`, `leader` and `watch`; their output formats |
 //! | [`render_now`] | `render --dry-run` and `render --once` |
 //! | [`register`], [`elect`], [`child`], [`shutdown`] | `register` and `elect`, which may run a command |
+//! | [`id_file`] | keeps the id of an instance in a file |
 //! | [`term_times`] | deadlines for stopping a leader's command |
 //! | [`serve`] | the per-host agent and its HTTP API |
 //! | [`outage_log`] | logs a persistent failure at growing intervals |
@@ -26,6 +27,7 @@ pub mod checks;
 pub mod child;
 pub mod config;
 pub mod elect;
+pub mod id_file;
 pub mod last_good_list;
 pub mod outage_log;
 pub mod output;

@@ -180,6 +180,15 @@ const ID: Setting = Setting::new("id", Kind::Text, "Id of the instance or candid
     .group(INSTANCE)
     .default_note("a random UUID")
     .at_start();
+const ID_FILE: Setting = Setting::new(
+    "id-file",
+    Kind::Path,
+    "File that keeps the id; if it is missing, it is created with a new id",
+)
+.flag("id-file")
+.value_name("FILE")
+.group(INSTANCE)
+.at_start();
 const ADDRESS: Setting =
     Setting::new("address", Kind::Text, "Host name or IP address at which clients reach the instance")
         .flag("address")
@@ -237,6 +246,7 @@ const REGISTER: Subcommand = Subcommand {
     uses: Uses::only(&[STORE_FLAGS, CHECK_FLAGS, DRAIN_FLAGS]),
     settings: &[
         ID,
+        ID_FILE,
         ADDRESS,
         PORT,
         ATTR,
@@ -315,7 +325,7 @@ const ELECT: Subcommand = Subcommand {
     about: "Join an election and run the command while this agent is the leader; without a command, \
             print each change",
     uses: Uses::only(&[STORE_FLAGS, DRAIN_FLAGS, &["lock-delay"]]),
-    settings: &[ID, ADDRESS, PORT, ATTR, GRACE, WORDS],
+    settings: &[ID, ID_FILE, ADDRESS, PORT, ATTR, GRACE, WORDS],
     arguments: &[NAME, AFTER_DASHES],
 };
 

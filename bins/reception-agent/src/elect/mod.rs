@@ -32,7 +32,7 @@ pub fn run(start: Start<Config>, name: &str) -> anyhow::Result<()> {
     let Some(instance) = &start.config.instance else {
         return Err(Failure::usage("a name is required").into());
     };
-    let service = instance.service(name).map_err(|error| Failure::usage(error.to_string()))?;
+    let service = instance.publish_as(name)?;
     let command = Command::of(&start, instance, &service);
     let terms = start.config.terms(instance.grace);
     let timeout = start.config.timeout * 2;

@@ -30,7 +30,7 @@ pub fn run(start: Start<Config>, name: &str) -> anyhow::Result<()> {
     else {
         return Err(Failure::usage("a name is required").into());
     };
-    let service = instance.service(name).map_err(|error| Failure::usage(error.to_string()))?;
+    let service = instance.publish_as(name)?;
     let command = Command::of(&start, instance, &service);
     let timeout = start.config.timeout;
     let runtime = threads::runtime(2)?;

@@ -12,6 +12,7 @@ mod elections;
 mod faults;
 mod harness;
 mod held;
+mod id_file;
 mod leaders;
 mod outages;
 mod proxies;
