@@ -132,3 +132,27 @@ fn a_template_is_tried_with_made_up_instances() {
         load("[[render]]\npath = 'HERE/a'\nservices = ['a']\ntemplate = 'HERE/unknown.conf'\n").unwrap_err();
     assert_eq!(problems, "HERE/unknown.conf:2: undefined variable: services.wbe");
 }
+
+/// `tag` and `attr` are settings of `register`. At the top of the file they would pass, and filter nothing.
+#[test]
+fn a_filter_that_does_not_exist_is_not_sent_to_the_top_of_the_file() {
+    let section = "[[render]]\npath = 'HERE/a'\nservices = ['a']\nformat = 'keyrouter'\n";
+
+    let problems = load(&format!("{section}tag = ['blue']\n")).unwrap_err();
+    assert_eq!(problems.trim_end(), "HERE/agent.toml:5: unknown key 'tag': did you mean 'tags'?");
+
+    let problems = load(&format!("{section}attr = ['zone=a']\n")).unwrap_err();
+    assert_eq!(problems.trim_end(), "HERE/agent.toml:5: unknown key 'attr'");
+}
+
+#[test]
+fn a_similar_key_of_the_table_comes_before_a_top_level_setting() {
+    let section = "[[render]]\npath = 'HERE/a'\nservices = ['a']\nformat = 'keyrouter'\n";
+
+    let problems = load(&format!("{section}timeout = '5s'\n")).unwrap_err();
+    assert_eq!(
+        problems.trim_end(),
+        "HERE/agent.toml:5: unknown key 'timeout': did you mean 'command_timeout'? If you mean the top-level \
+         'timeout', write it above the first line in [brackets]"
+    );
+}

@@ -14,7 +14,7 @@ use super::values::{Entry, Row, Source, TextRow, Value, Values};
 /// A walk through the tables of a file that matches keys with settings.
 pub(super) struct Walk<'a> {
     pub(super) known: &'a [&'static Setting],
-    /// Inside a row: the name of its array, and the settings outside of that array.
+    /// Inside a row: the name of its array, and the running command's settings outside of that array.
     pub(super) outside: Option<(&'a str, &'a [&'static Setting])>,
     pub(super) json: bool,
     pub(super) problems: &'a mut Problems,
@@ -103,34 +103,49 @@ impl Walk<'_> {
 
     /// In TOML a key belongs to the last table header above it. Explains that if a top-level setting was
     /// written below one.
+    ///
+    /// A line that is moved passes the check whatever it was meant for. So this never points to a setting that
+    /// the running command ignores, and it first names a similar key of this table.
     fn explain_misplaced(&self, member: &Member, prefix: &str) -> Option<String> {
-        let (array, settings) = match self.outside {
-            Some((array, settings)) => (Some(array), settings),
-            None => (None, self.known),
-        };
+        const MOVE: &str = "write it above the first line in [brackets]";
+
+        let top_level = self.outside.map_or(&self.values.settings[..], |(_, settings)| settings);
         let name = dotted(member);
-        let known = settings.iter().any(|setting| !setting.flag_only && setting.answers_to(&name, false));
-        if self.json || !known {
+        let is_top_level =
+            top_level.iter().any(|setting| !setting.flag_only && setting.answers_to(&name, false));
+        if self.json || !is_top_level {
             return None;
         }
-        let what = match array {
-            Some(array) => {
-                format!("'{name}' comes after [[{array}]], so TOML treats it as a key of that table")
+
+        let unknown = format!("unknown key '{prefix}{name}'");
+        Some(match (self.nearest_in_table(&member.key, prefix), self.outside) {
+            (Some(near), _) => {
+                format!("{unknown}: did you mean '{near}'? If you mean the top-level '{name}', {MOVE}")
             }
-            None => format!("unknown key '{prefix}{name}', but there is '{name}'"),
-        };
-        Some(format!("{what}: write it above the first line in [brackets]"))
+            (None, Some((array, _))) => {
+                format!("'{name}' comes after [[{array}]], so TOML treats it as a key of that table: {MOVE}")
+            }
+            (None, None) => format!("{unknown}, but there is '{name}': {MOVE}"),
+        })
     }
 
     /// What `key` most likely means: a key of this table, or one whose flag has such a name.
     fn nearest(&self, key: &str, prefix: &str) -> Option<&'static str> {
-        let settings = || self.values.settings.iter().filter(|setting| !setting.flag_only);
-        let here = settings().filter_map(|setting| {
+        let by_flag = self.file_settings().filter_map(|setting| Some((setting.flag?, setting.key)));
+        self.nearest_in_table(key, prefix).or_else(|| nearest(key, by_flag))
+    }
+
+    fn nearest_in_table(&self, key: &str, prefix: &str) -> Option<&'static str> {
+        let keys = self.file_settings().filter_map(|setting| {
             let part = setting.key.strip_prefix(prefix)?.split('.').next()?;
             Some((part, &setting.key[..prefix.len() + part.len()]))
         });
-        let by_flag = settings().filter_map(|setting| Some((setting.flag?, setting.key)));
-        nearest(key, here).or_else(|| nearest(key, by_flag))
+        nearest(key, keys)
+    }
+
+    /// The settings that the running command takes from a file.
+    fn file_settings(&self) -> impl Iterator<Item = &'static Setting> {
+        self.values.settings.iter().copied().filter(|setting| !setting.flag_only)
     }
 
     fn take(&mut self, setting: &'static Setting, member: &Member) {
@@ -209,7 +224,7 @@ impl Walk<'_> {
             entries: BTreeMap::new(),
             broken: BTreeSet::new(),
         };
-        let outside = Some((array, self.known));
+        let outside = Some((array, &self.values.settings[..]));
         Walk { known: &settings, outside, json: self.json, problems: self.problems, values: &mut row }
             .members(members, "");
         fill_defaults(&mut row);
