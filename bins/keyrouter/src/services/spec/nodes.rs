@@ -1,6 +1,6 @@
 //! Parses and validates the nodes of one service.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use common::ring::{Algorithm, MAX_NODES, MAX_NODES_KEYROUTER_02, MAX_WEIGHT, MIN_WEIGHT};
 use toml::Spanned;
@@ -56,6 +56,24 @@ impl<'a> Node<'a> {
     }
 }
 
+/// Makes shards of the nodes that have one address under different names. To twemproxy each name is a server with
+/// keys of its own, so ketama must not take them for one node that is listed twice.
+fn make_shards_of_shared_addresses(nodes: &mut [Node<'_>]) {
+    let mut first_keys = HashMap::new();
+    let mut shared = HashSet::new();
+    for node in nodes.iter().filter(|node| !node.is_shard) {
+        let first_key = *first_keys.entry(node.address).or_insert(node.key());
+        if first_key != node.key() {
+            shared.insert(node.address);
+        }
+    }
+
+    for node in nodes.iter_mut().filter(|node| shared.contains(node.address)) {
+        node.name = Some(node.key());
+        node.is_shard = true;
+    }
+}
+
 /// A service that has these nodes and nothing else.
 fn service_of(nodes: &[Node<'_>]) -> ServiceSpec {
     let named = nodes.iter().filter(|node| node.key() != node.address);
@@ -92,12 +110,10 @@ impl Reader<'_, '_> {
         let mut nodes: Vec<Node<'_>> = Vec::with_capacity(expected);
         // Nodes by name and by address, each with its index in `nodes`. Neither may map to two addresses.
         let mut seen: HashMap<&str, (Node<'_>, usize)> = HashMap::with_capacity(expected);
-        for item in items.iter() {
+        for node in self.listed_nodes(items, algorithm) {
             if self.findings.is_full() {
                 break;
             }
-            let Some(mut node) = self.node(item) else { continue };
-            node.name = node.name.or_else(|| implied_name(algorithm?, node.address));
 
             let known = node.claims().filter_map(|text| seen.get(text).copied());
             // Prefer a match with a different node, because that is an error.
@@ -128,6 +144,28 @@ impl Reader<'_, '_> {
             self.check_zones(&nodes);
         }
         service_of(&nodes)
+    }
+
+    /// Parses every item of the list, including those that repeat a node.
+    fn listed_nodes<'t>(
+        &mut self,
+        items: &'t [Spanned<DeValue<'t>>],
+        algorithm: Option<Algorithm>,
+    ) -> Vec<Node<'t>> {
+        let mut nodes = Vec::new();
+        for item in items {
+            if self.findings.is_full() {
+                break;
+            }
+            let Some(mut node) = self.node(item) else { continue };
+            node.name = node.name.or_else(|| implied_name(algorithm?, node.address));
+            nodes.push(node);
+        }
+
+        if matches!(algorithm, Some(Algorithm::Ketama(_))) {
+            make_shards_of_shared_addresses(&mut nodes);
+        }
+        nodes
     }
 
     /// Parses `"a:1"` or `{ Name = "a", Address = "a:1", Weight = 2 }`.
@@ -293,16 +331,21 @@ impl Reader<'_, '_> {
         }
         // An instance that was killed and restarted may be registered under two IDs.
         let address = quoted(if node.is_shard { node.key() } else { node.address });
+        let has_two_names = first.key() != node.key();
+        let advice =
+            if has_two_names { "; if each name is to own keys, write Shard in place of Name" } else { "" };
+
         if first.zone != node.zone {
             self.two_zones(node, first);
         } else if first.weight == node.weight {
-            let how = if first.key() == node.key() { "" } else { ", under its lowest name" };
-            let message =
-                format!("node {address} of service {service} is already on line {line}: using it once{how}");
+            let how = if has_two_names { ", under its lowest name" } else { "" };
+            let message = format!(
+                "node {address} of service {service} is already on line {line}: using it once{how}{advice}"
+            );
             self.findings.warning(node.line, message);
         } else {
             let message = format!(
-                "node {address} of service {service} has weight {}, but weight {} on line {line}: keep one",
+                "node {address} of service {service} has weight {}, but weight {} on line {line}: keep one{advice}",
                 node.weight, first.weight
             );
             self.findings.error(node.line, message);

@@ -329,9 +329,28 @@ fn duplicate_node_counts_once() {
         [
             "f:4: node \"x\" of service \"a\" is already on line 3: using it once",
             "f:4: node \"x \" begins or ends with white space",
-            "f:5: node \"z\" of service \"a\" is already on line 4: using it once, under its lowest name"
+            "f:5: node \"z\" of service \"a\" is already on line 4: using it once, under its lowest name; \
+             if each name is to own keys, write Shard in place of Name"
         ]
     );
+}
+
+#[test]
+fn with_ketama_names_that_share_an_address_are_shards() {
+    let pool = |word: &str| {
+        good(format!(
+            "[[Services]]\nName='a'\nAlgorithm='ketama'\nNodes=[{{{word}='p1', Address='x:1'}}, \
+             {{Name='alone', Address='y:1'}}, {{{word}='p2', Address='x:1', Weight=2}}]"
+        ))
+    };
+    assert_eq!(pool("Name"), pool("Shard"));
+
+    let (spec, warnings) = good(
+        "[[Services]]\nName='a'\nAlgorithm='ketama'\nNodes=['x:1', {Name='p', Address='x:1'}, 'y:1', 'y:1']",
+    );
+    let names: Vec<_> = spec.services[0].nodes.iter().map(|(name, _)| &**name).collect();
+    assert_eq!(names, ["x:1", "p", "y:1"]);
+    assert_eq!(warnings, ["f:4: node \"y:1\" of service \"a\" is already on line 4: using it once"]);
 }
 
 #[test]
