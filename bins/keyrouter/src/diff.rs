@@ -16,16 +16,20 @@
 //!
 //! - `moves`: only with a file of keys; each has `key`, `from`, `to` and `service`.
 //! - `keys`: number of keys looked up in each changed service: those of the file, or `key-0`, `key-1`, ...
+//!   If the service's hash tag changes, they have a tag: `{0}key`, `{1}key`, ...
 //! - `services`: those of the old file in its order, then the added ones in the order of the new file.
 //! - `status`: `changed`, `unchanged` (even if reordered), `added` or `removed`.
 //! - `algorithm_...`, `nodes_...`: `null` for the file that lacks the service.
+//! - `hash_tag_...`: only for a file in which the service has one.
 //! - `moved`, `needed`: fractions of all keys, 0 to 1, that move, and that must move to give each node its
 //!   share. `null` for added and removed services.
+//! - `second_moved`: only if zones change; the fraction of all keys whose second node changes.
 //! - `nodes`: for changed services only. Each has its `name` or `shard` (if any), its newest `address` and
 //!   `zone` (if any), `zone_before` if that was another, and the fractions of all keys that it owns before
 //!   and after, loses and gains. A shard that changes its address is listed once for each, since its keys move.
 
 mod moves;
+mod second_nodes;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -33,12 +37,13 @@ mod tests;
 use std::io::Write;
 use std::path::Path;
 
-use common::ring::{Comparison, Router as _};
+use common::ring::{Comparison, HashTag, Router as _};
 use daemon::Failure;
 use jiff::Timestamp;
 use serde::Serialize;
 use terminal_text::printable_lines;
 
+use self::second_nodes::SecondNodes;
 use crate::key_file::KeyFile;
 use crate::lookup::{print, print_with};
 use crate::services::{self, Catalog, LoadOptions, Service};
@@ -89,10 +94,8 @@ pub fn run(
     let mut services = pair_up(&old, &new);
     print_with(out, |out| match keys {
         Keys::Sample(count) => {
-            for comparison in services.iter_mut().filter_map(|service| service.keys.as_mut()) {
-                for number in 0..count {
-                    comparison.add(format!("key-{number}").as_bytes());
-                }
+            for service in services.iter_mut().filter(|service| service.keys.is_some()) {
+                service.add_sample(count);
             }
             let report = Report::new(count, &services);
             let text = if json { serde_json::to_string(&report)? + "\n" } else { table::render(&report) };
@@ -111,6 +114,14 @@ pub fn run(
             print(aside, table::render(&Report::new(count, &services)).as_bytes())
         }
     })
+}
+
+/// A made-up key. The tag comes first, because its characters may be among those of the rest.
+fn sample_key(number: u64, tag: Option<HashTag>) -> String {
+    match tag.map(HashTag::characters) {
+        Some([open, close]) => format!("{open}{number}{close}key"),
+        None => format!("key-{number}"),
+    }
 }
 
 /// The key movement caused by an edit.
@@ -134,8 +145,17 @@ struct ServiceDiff {
     algorithm_after: Option<&'static str>,
     nodes_before: Option<usize>,
     nodes_after: Option<usize>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    hash_tag_before: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    hash_tag_after: Option<String>,
+    /// Whether the shares are those of made-up keys that all have a tag.
+    #[serde(skip)]
+    has_tagged_sample: bool,
     moved: Option<f64>,
     needed: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    second_moved: Option<f64>,
     nodes: Vec<NodeShares>,
 }
 
@@ -171,6 +191,9 @@ struct ServiceComparison<'a> {
     sides: [Option<&'a Service>; 2],
     /// Set if both files have the service, and it changed.
     keys: Option<Comparison<'a>>,
+    /// Set if its zones changed.
+    second_nodes: Option<SecondNodes<'a>>,
+    has_tagged_sample: bool,
 }
 
 /// The services of the old file, then the added ones.
@@ -191,7 +214,33 @@ impl<'a> ServiceComparison<'a> {
                 (service.identity(name), is_shard.then(|| service.address(name)))
             })
         });
-        Self { sides, keys }
+        let second_nodes = changed.and_then(|(old, new)| SecondNodes::if_zones_differ(old, new));
+
+        Self { sides, keys, second_nodes, has_tagged_sample: false }
+    }
+
+    /// Counts a key. If it moves, returns its old and its new owner, as [`Comparison::add`] does.
+    fn add(&mut self, key: &[u8]) -> Option<[Option<usize>; 2]> {
+        let keys = self.keys.as_mut()?;
+        if let Some(second_nodes) = &mut self.second_nodes {
+            second_nodes.add(key, keys);
+        }
+        keys.add(key)
+    }
+
+    /// Counts made-up keys. A change of the hash tag moves only keys that have a tag, so they then get one.
+    fn add_sample(&mut self, count: u64) {
+        let [before, after] = self.hash_tags();
+        let tag = if before == after { None } else { before.or(after) };
+        self.has_tagged_sample = tag.is_some();
+
+        for number in 0..count {
+            self.add(sample_key(number, tag).as_bytes());
+        }
+    }
+
+    fn hash_tags(&self) -> [Option<HashTag>; 2] {
+        self.sides.map(|side| side?.spec.hash_tag)
     }
 
     fn name(&self) -> &'a str {
@@ -214,6 +263,10 @@ impl<'a> ServiceComparison<'a> {
             (_, Some(keys)) => (Status::Changed, Some((keys.diff.moved_share(), keys.diff.needed))),
         };
         let (moved, needed) = shares.unzip();
+        let second_nodes = self.second_nodes.as_ref().zip(self.keys.as_ref());
+        let [hash_tag_before, hash_tag_after] =
+            self.hash_tags().map(|tag| Some(String::from_iter(tag?.characters())));
+
         ServiceDiff {
             name: self.name().into(),
             status,
@@ -221,8 +274,12 @@ impl<'a> ServiceComparison<'a> {
             algorithm_after,
             nodes_before,
             nodes_after,
+            hash_tag_before,
+            hash_tag_after,
+            has_tagged_sample: self.has_tagged_sample,
             moved,
             needed,
+            second_moved: second_nodes.map(|(second_nodes, keys)| keys.diff.share(second_nodes.moved)),
             nodes: self.keys.as_ref().map(|keys| self.nodes(keys)).unwrap_or_default(),
         }
     }

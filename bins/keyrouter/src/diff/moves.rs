@@ -23,7 +23,7 @@ pub(super) fn list(
             return Err(keys.problem("JSON cannot hold a key that is not UTF-8: omit --json").into());
         }
         for service in &mut *services {
-            let Some(owners) = service.keys.as_mut().and_then(|keys| keys.add(key)) else { continue };
+            let Some(owners) = service.add(key) else { continue };
             let [from, to] = [0, 1].map(|side| owners[side].map(|place| service.address(side, place)));
             if json {
                 let item = json!({ "key": text.ok(), "from": from, "to": to, "service": service.name() });

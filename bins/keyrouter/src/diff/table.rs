@@ -10,6 +10,7 @@ pub(super) fn render(report: &Report) -> String {
     for service in &report.services {
         // Writing to a `String` cannot fail.
         let _ = writeln!(text, "service {:?}: {}", service.name, headline(service, report.keys));
+        remarks(service, &mut text);
         nodes(&service.nodes, &mut text);
     }
     if report.services.is_empty() {
@@ -29,10 +30,33 @@ fn headline(service: &ServiceDiff, keys: u64) -> String {
         Status::Added => format!("added ({after})"),
         Status::Removed => format!("removed ({before})"),
         Status::Changed => format!(
-            "{} of {keys} keys move, {} have to ({before} -> {after})",
+            "{} of {keys} {} move, {} have to ({before} -> {after})",
             percent(service.moved.unwrap_or_default()),
+            if service.has_tagged_sample { "keys with a tag" } else { "keys" },
             percent(service.needed.unwrap_or_default())
         ),
+    }
+}
+
+/// Explains the changes that the table of nodes does not show.
+fn remarks(service: &ServiceDiff, text: &mut String) {
+    if service.status == Status::Changed && service.hash_tag_before != service.hash_tag_after {
+        let [before, after] = [&service.hash_tag_before, &service.hash_tag_after]
+            .map(|tag| tag.as_ref().map_or("none".to_owned(), |tag| format!("{tag:?}")));
+        let advice = if service.has_tagged_sample {
+            "; to see how many of your own keys move, give --keys FILE"
+        } else {
+            ""
+        };
+        let _ = writeln!(text, "  HashTag changes from {before} to {after}{advice}");
+    }
+
+    if let Some(share) = service.second_moved.filter(|share| *share > 0.0) {
+        let _ = writeln!(
+            text,
+            "  zones change, so copies move: {} of the keys get another second node",
+            percent(share)
+        );
     }
 }
 

@@ -163,3 +163,59 @@ fn real_keys_that_move_are_listed_for_each_changed_service() {
     );
     assert_eq!((&report["keys"], &report["services"][0]["moved"], &*aside), (&2.into(), &1.0.into(), ""));
 }
+
+fn first_service(old: &str, new: &str) -> serde_json::Value {
+    let mut report: serde_json::Value = serde_json::from_str(&diff(old, new, true)).unwrap();
+    report["services"][0].take()
+}
+
+#[test]
+fn a_hash_tag_that_is_added_changed_or_removed_moves_the_keys_that_have_it() {
+    let plain = service("s", "'a','b','c'");
+    let tagged = |tag: &str| format!("{plain}HashTag='{tag}'\n");
+
+    for (old, new) in [
+        (plain.clone(), tagged("{}")),
+        (tagged("{}"), plain.clone()),
+        (tagged("{}"), tagged("[]")),
+        (plain.clone(), tagged("--")),
+    ] {
+        let moved = first_service(&old, &new)["moved"].as_f64().unwrap();
+        assert!((moved - 2.0 / 3.0).abs() < 0.03, "{moved} from {old} to {new}");
+    }
+
+    let found = first_service(&tagged("{}"), &tagged("[]"));
+    assert_eq!([&found["hash_tag_before"], &found["hash_tag_after"]], ["{}", "[]"]);
+    let table = diff(&plain, &tagged("{}"), false);
+    assert!(table.contains("of 20000 keys with a tag move"), "{table}");
+    assert!(table.contains("\n  HashTag changes from none to \"{}\"; to see how many"), "{table}");
+}
+
+#[test]
+fn real_keys_get_no_tag() {
+    let plain = service("s", "'a','b','c'");
+    let keys = Keys::File(KeyFile::new("keys", &b"k1\nk2\nk3\nk4\n"[..]));
+
+    let [out, aside] = diff_by(&plain, &format!("{plain}HashTag='{{}}'\n"), keys, false);
+    assert_eq!(out, "");
+    assert!(aside.starts_with("service \"s\": 0.00 % of 4 keys move"), "{aside}");
+}
+
+#[test]
+fn zones_move_copies_and_no_owner() {
+    let zoned = |zones: [&str; 4]| {
+        let nodes: Vec<_> =
+            (0..).zip(zones).map(|(at, zone)| format!("{{Address='n{at}',Zone='{zone}'}}")).collect();
+        service("s", &nodes.join(","))
+    };
+    let plain = service("s", "'n0','n1','n2','n3'");
+    let paired = zoned(["a", "a", "b", "b"]);
+
+    // Of the three nodes that could be second, one is in the owner's zone.
+    let found = first_service(&plain, &paired);
+    assert_eq!(found["moved"], 0.0);
+    assert!((found["second_moved"].as_f64().unwrap() - 1.0 / 3.0).abs() < 0.05, "{found}");
+    assert!(diff(&plain, &paired, false).contains("of the keys get another second node"));
+
+    assert_eq!(first_service(&paired, &zoned(["x", "x", "y", "y"]))["second_moved"], 0.0);
+}
