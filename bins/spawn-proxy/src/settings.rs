@@ -367,6 +367,14 @@ static SETTINGS: &[Setting] = &[
         .group(HEALTH)
         .default("5s"),
     Setting::new(
+        "health-check.failures",
+        Kind::Integer { min: 1, max: 1000 },
+        "Take a node out after this many consecutive failed checks",
+    )
+    .flag("check-failures")
+    .group(HEALTH)
+    .default("1"),
+    Setting::new(
         "health-check.last-resort",
         Kind::Switch,
         "While no node passes its health check, keep using the nodes that at least respond to it",

@@ -205,6 +205,8 @@ pub struct HealthConfig {
     pub interval: Duration,
     /// Timeout of one check.
     pub timeout: Duration,
+    /// Consecutive failed checks that take a node out; at least 1.
+    pub failures: u32,
     /// The path to request.
     pub target: Uri,
     /// The `Host` header; `None` for the node's address.

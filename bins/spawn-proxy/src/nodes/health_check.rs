@@ -29,6 +29,9 @@ const RESOLVE_EVERY: Duration = Duration::from_secs(30);
 /// The pauses between the checks of a node that is not healthy. They are short whatever the interval is, because
 /// the node is missed for as long as nobody notices that it is back.
 const RECHECKS: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
+/// The pause after a failed check that has not taken the node out. A shorter one would let one short fault use up
+/// `health-check.failures`, and the usual interval would keep a broken node in service for long.
+const PAUSE_WHILE_FAILING: Duration = Duration::from_secs(1);
 
 /// Why a check failed.
 struct CheckFailure {
@@ -54,19 +57,25 @@ pub async fn watch<L>(worker: Rc<Worker<L>>, node_state: Arc<NodeState>, mut sto
 
 async fn keep_checking<L>(shared: &Shared<L>, node_state: &NodeState) {
     let mut rechecks = RECHECKS;
+    let mut failures: u32 = 0;
     loop {
         let begun = Instant::now();
         let config = shared.config.load().health.clone();
-        let (health, error) = assess(shared, node_state, &config).await;
+        let (health, error) = assess(shared, node_state, &config, failures).await;
+        failures = if error.is_some() { failures.saturating_add(1) } else { 0 };
         publish(shared, node_state, health, error);
 
-        let pause = if health == Health::Healthy {
-            rechecks.reset();
-            config.interval
-        } else {
-            // During an outage every request asks for a check, which must not flood a node that is starting.
-            tokio::time::sleep_until(begun + RECHECKS.first()).await;
-            rechecks.next(1.0)
+        let pause = match health {
+            Health::Healthy => {
+                rechecks.reset();
+                config.interval
+            }
+            Health::Failing => PAUSE_WHILE_FAILING,
+            Health::LastResort | Health::Down => {
+                // During an outage every request asks for a check, which must not flood a node that is starting.
+                tokio::time::sleep_until(begun + RECHECKS.first()).await;
+                rechecks.next(1.0)
+            }
         };
         tokio::select! {
             () = tokio::time::sleep_until(begun + pause) => {}
@@ -75,14 +84,18 @@ async fn keep_checking<L>(shared: &Shared<L>, node_state: &NodeState) {
     }
 }
 
-/// Checks the node. Returns its health, and why the check failed.
+/// Checks the node, which has failed its last `earlier_failures` checks. Returns its health, and why the check failed.
 async fn assess<L>(
     shared: &Shared<L>,
     node_state: &NodeState,
     config: &HealthConfig,
+    earlier_failures: u32,
 ) -> (Health, Option<String>) {
     let applied_before = node_state.applied_before();
     let Err(failure) = check(node_state, config).await else { return (Health::Healthy, None) };
+    if may_fail_again(node_state, config, earlier_failures) {
+        return (Health::Failing, Some(failure.error));
+    }
 
     let table = shared.table.load_full();
     let passes_check = async |other: &NodeState| check(other, config).await.is_ok();
@@ -92,10 +105,15 @@ async fn assess<L>(
     (if is_needed { Health::LastResort } else { Health::Down }, Some(failure.error))
 }
 
+/// Whether the node stays in service after one more failed check. One that has never passed may be loading its data.
+fn may_fail_again(node_state: &NodeState, config: &HealthConfig, earlier_failures: u32) -> bool {
+    node_state.has_been_checked() && node_state.is_healthy() && earlier_failures < config.failures - 1
+}
+
 /// Stores the result of a check, and announces a change of health.
 fn publish<L>(shared: &Shared<L>, node_state: &NodeState, health: Health, error: Option<String>) {
     let before = node_state.checked(health, error.clone());
-    if before == health {
+    if before == health && !before.is_absence(health) {
         return;
     }
 
@@ -103,6 +121,9 @@ fn publish<L>(shared: &Shared<L>, node_state: &NodeState, health: Health, error:
     let error = error.unwrap_or_default();
     match health {
         Health::Healthy => tracing::info!(%node, "node is healthy"),
+        Health::Failing => {
+            tracing::warn!(%node, %error, "node failed a health check, but not yet health-check.failures in a row");
+        }
         Health::Down => tracing::warn!(%node, %error, "node failed its health check: no more traffic"),
         Health::LastResort => {
             tracing::warn!(%node, %error, "node failed its health check, and is used anyway because no other node passes");

@@ -174,24 +174,30 @@ impl NodeState {
         }
     }
 
-    /// Whether the node passed its last check, and no connection to it has failed since.
+    /// Whether neither its checks nor a failed connection have taken the node out, or made it a last resort.
     pub fn is_healthy(&self) -> bool {
-        self.health.is(Health::Healthy)
+        matches!(self.health.get(), Health::Healthy | Health::Failing)
+    }
+
+    /// Whether the node passed its last check, and no connection to it has failed since.
+    pub fn has_passed_check(&self) -> bool {
+        self.health.get() == Health::Healthy
     }
 
     /// Whether the node may be sent requests: it is healthy, or a last resort.
     pub fn is_usable(&self) -> bool {
-        !self.health.is(Health::Down)
+        self.health.get() != Health::Down
     }
 
-    /// Whether the node is used although it fails its check.
+    /// Whether the node is used although it fails its check, because no other node passes.
     pub fn is_last_resort(&self) -> bool {
-        self.health.is(Health::LastResort)
+        self.health.get() == Health::LastResort
     }
 
     /// Whether a response with this status, together with the failing check, says that the node is not ready yet.
     pub fn is_starting(&self, status: u16) -> bool {
-        status == http::StatusCode::SERVICE_UNAVAILABLE && self.is_last_resort()
+        let fails_check = matches!(self.health.get(), Health::LastResort | Health::Failing);
+        status == http::StatusCode::SERVICE_UNAVAILABLE && fails_check
     }
 
     /// Why the check of a last resort fails; `None` for any other node.
@@ -260,7 +266,7 @@ impl NodeState {
 
     /// Stores the result of a check. Returns the health before it.
     pub fn checked(&self, health: Health, error: Option<String>) -> Health {
-        if health == Health::Healthy && !self.is_healthy() {
+        if health == Health::Healthy && !self.has_passed_check() {
             self.recovered_before.store(self.applied_before(), Relaxed);
         }
 

@@ -1,7 +1,10 @@
 //! Health checks: the requests they send, and what marks a node unhealthy.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+
 use bytes::Bytes;
-use testkit::{Act, RecorderNode, Rule, eventually};
+use testkit::{Act, IncomingRequest, RecorderNode, Rule, eventually};
 
 use crate::harness::{Flags, SOON};
 
@@ -77,4 +80,87 @@ async fn a_check_asks_for_the_host_that_is_named() {
         let check = eventually("a check", SOON, async || node.read_entries().first().cloned()).await;
         assert_eq!((&*check.target, check.header("host")), (target, Some(host)), "{flags:?}");
     }
+}
+
+const THREE_FAILURES: [&str; 6] = ["--check-url", "/health", "--check-sec", "1", "--check-failures", "3"];
+
+/// Makes the next checks of the node fail. Returns how many of them have come so far.
+fn fail_checks(node: &RecorderNode, count: usize) -> impl Fn() -> usize + use<> {
+    let seen = Arc::new(AtomicUsize::new(0));
+    let counter = seen.clone();
+    let is_check_to_fail = move |request: &IncomingRequest<'_>| {
+        request.uri.path() == "/health" && counter.fetch_add(1, SeqCst) < count
+    };
+
+    node.rule(Rule::new(Act::Status(503)).when(is_check_to_fail));
+    move || seen.load(SeqCst)
+}
+
+#[tokio::test]
+async fn only_enough_failed_checks_in_a_row_take_a_node_out() {
+    for mode in ["broadcast", "primary"] {
+        let node = RecorderNode::start("n");
+        let proxy = Flags::new().node(node.addr()).and(&THREE_FAILURES).and(&["--mode", mode]).start().await;
+        assert_eq!(proxy.put("/page", "v").await.status, 200);
+
+        // Four failures, but a check passes after each two.
+        for _ in 0..2 {
+            let checks = fail_checks(&node, 2);
+            eventually("a check to pass", SOON, async || {
+                assert_eq!(proxy.get("/page").await.status, 200, "{mode}");
+                assert_eq!(proxy.put("/page", "v").await.status, 200, "{mode}");
+                (checks() > 2).then_some(())
+            })
+            .await;
+        }
+
+        let checks = fail_checks(&node, usize::MAX);
+        proxy.healthy(node.addr(), false).await;
+        assert!(checks() >= 3, "taken out after {} checks", checks());
+        assert_eq!(proxy.get("/page").await.status, 503);
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_has_never_passed_is_taken_out_by_its_first_check() {
+    let node = RecorderNode::start("n");
+    let _checks = fail_checks(&node, usize::MAX);
+    let flags = ["--check-url", "/health", "--check-failures", "1000"];
+
+    let proxy = Flags::new().node(node.addr()).and(&flags).start().await;
+    proxy.healthy(node.addr(), false).await;
+}
+
+#[tokio::test]
+async fn a_queued_write_waits_until_a_failing_node_passes_again() {
+    let node = RecorderNode::start("n");
+    let flags = ["--check-url", "/health", "--check-sec", "1", "--check-failures", "1000", "--ack", "queued"];
+    let proxy = Flags::new().node(node.addr()).and(&flags).start().await;
+    let checks = fail_checks(&node, usize::MAX);
+    eventually("a check to have failed", SOON, async || (checks() > 1).then_some(())).await;
+
+    assert_eq!(proxy.put("/a", "v").await.status, 202);
+    let before = checks();
+    eventually("two more checks", SOON, async || (checks() > before + 1).then_some(())).await;
+    assert_eq!(node.count(), 0);
+
+    node.heal();
+    proxy.caught_up().await;
+    assert_eq!(node.applied(), 1);
+}
+
+#[tokio::test]
+async fn a_node_that_loses_its_data_behind_one_failed_check_is_found_out() {
+    let nodes = RecorderNode::start_many(2);
+    let proxy = Flags::new().nodes(&nodes).and(&THREE_FAILURES).spawn().await;
+    assert_eq!(proxy.put("/page", "v").await.status, 200);
+    proxy.caught_up().await;
+
+    nodes[1].rule(Rule::new(Act::Status(404)).reads().path("/page"));
+    let _checks = fail_checks(&nodes[1], 1);
+
+    eventually("the node to be out of sync", SOON, async || {
+        proxy.process.log().iter().any(|line| line.contains("out of sync")).then_some(())
+    })
+    .await;
 }

@@ -44,6 +44,7 @@ pub(super) fn health(values: &Values, problems: &mut Problems) -> Option<HealthC
             _ => values.opt_duration(key!("health-check.seconds"))?,
         },
         timeout: values.opt_duration(key!("health-check.timeout"))?,
+        failures: values.opt_integer(key!("health-check.failures"))?,
         target,
         host,
         strict: values.is_set(key!("health-check.url")),

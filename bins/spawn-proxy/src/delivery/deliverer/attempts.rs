@@ -33,7 +33,7 @@ impl Deliverer {
         let may_send = |write: &Write| {
             let delivery = Delivery { node: &node_state.id, sequence: write.sequence.0 };
             !may_need_unlearnt_value(write, &producers)
-                && (node_state.is_healthy() || may_go_to_last_resort(&worker, write))
+                && (node_state.has_passed_check() || may_go_to_failing_node(&worker, write))
                 && worker.shared.driver().may_send(delivery)
         };
 
@@ -207,7 +207,7 @@ fn may_need_unlearnt_value(write: &Write, producers: &[Sequence]) -> bool {
 /// Such a node may be starting, and respond to everything with 404 or 500, which would end the write. That loses
 /// nothing if the client is told, or if another node has the write. Any other write may have been acknowledged with
 /// 202, so it waits for a node that passes its check.
-fn may_go_to_last_resort(worker: &Worker, write: &Write) -> bool {
+fn may_go_to_failing_node(worker: &Worker, write: &Write) -> bool {
     has_waiting_client(write, &worker.config()) || is_delivered_anywhere(worker, write.sequence)
 }
 
