@@ -18,6 +18,7 @@ use crate::message::Encryption;
 use crate::message::error::LinkUpError;
 use crate::message::frame::{Body, Frame, Refusal};
 use crate::message::holder::{Answer, Delivery, Holder, HolderLimits, NotGiven};
+use crate::message::inquiry::{self, JobReport};
 use crate::message::request::{HolderRequest, InvalidRequest, ReplyRoute};
 use crate::message::stdin::Form;
 use crate::message::step_down::StepDown;
@@ -43,6 +44,9 @@ pub type Held = Arc<dyn Fn() -> bool + Send + Sync>;
 
 /// Decides on a request to step down, and returns whether it accepts it.
 type StepDownHandler = Box<dyn Fn(&StepDown) -> bool + Send + Sync>;
+
+/// Reports on the job of the lease that an inquiry names; `None` to ignore the inquiry.
+type InquiryHandler = Box<dyn Fn(&StepDown) -> Option<JobReport> + Send + Sync>;
 
 /// Receives messages for any number of ids. When dropped, it ends all receivers and accepts no more. Pending
 /// answers may then be lost, which [`Inbox::close`] avoids.
@@ -84,6 +88,7 @@ struct InboxShared {
     limits: HolderLimits,
     compat: bool,
     on_step_down: OnceLock<StepDownHandler>,
+    on_inquiry: OnceLock<InquiryHandler>,
     last_receiver: AtomicU64,
     malformed: AtomicU64,
     unanswered: AtomicU64,
@@ -139,6 +144,7 @@ impl Inbox {
             limits: options.limits,
             compat: options.compat,
             on_step_down: OnceLock::new(),
+            on_inquiry: OnceLock::new(),
             last_receiver: AtomicU64::new(0),
             malformed: AtomicU64::new(0),
             unanswered: AtomicU64::new(0),
@@ -181,6 +187,12 @@ impl Inbox {
     /// first call has an effect.
     pub fn on_step_down(&self, accept: impl Fn(&StepDown) -> bool + Send + Sync + 'static) {
         self.shared.on_step_down.get_or_init(|| Box::new(accept));
+    }
+
+    /// Lets `report` respond to inquiries about a lease's job, which are otherwise ignored. It must not block. Only
+    /// the first call has an effect.
+    pub fn on_inquiry(&self, report: impl Fn(&StepDown) -> Option<JobReport> + Send + Sync + 'static) {
+        self.shared.on_inquiry.get_or_init(|| Box::new(report));
     }
 
     /// Ends all receivers, sends pending answers within `linger`, and closes. For a tenth of a second, it still answers
@@ -324,6 +336,8 @@ impl InboxShared {
         while let Some(Incoming { from, message }) = waiting.front() {
             if let Some(request) = StepDown::decode(message) {
                 self.step_down(&from.id, &request);
+            } else if let Some(lease) = inquiry::decode(message) {
+                self.report(&from.id, &lease);
             } else if let Some(request) = self.decode_request(&from.id, message) {
                 let id = request.id();
                 if slots.get(id).is_some_and(|slot| slot.core.is_full()) {
@@ -352,6 +366,12 @@ impl InboxShared {
     fn step_down(&self, from: &PeerId, request: &StepDown) {
         if self.on_step_down.get().is_some_and(|accept| accept(request)) {
             self.answer(from, request.acceptance());
+        }
+    }
+
+    fn report(&self, to: &PeerId, lease: &StepDown) {
+        if let Some(report) = self.on_inquiry.get().and_then(|report| report(lease)) {
+            self.answer(to, report.encode(lease));
         }
     }
 

@@ -7,6 +7,7 @@
 //! | [`stdin`], [`acks`] | the formats to and from the child |
 //! | [`Outbox`], [`Inbox`] | both ends with real connections |
 //! | [`step_down`] | asking the holder to give up its lease |
+//! | [`inquiry`] | asking the holder whether its job runs |
 //! | [`compat`] | sending to a legacy node |
 //!
 //! `docs/design/cluster.md` lists the guarantees and their limits.
@@ -18,6 +19,7 @@ mod error;
 pub mod frame;
 pub mod holder;
 mod inbox;
+pub mod inquiry;
 mod lookup;
 mod outbox;
 mod request;

@@ -28,7 +28,7 @@ pub struct StepDown {
 }
 
 impl StepDown {
-    fn head(&self, kind: u8) -> Bytes {
+    pub(super) fn head(&self, kind: u8) -> Bytes {
         let mut head = BytesMut::with_capacity(COMMON + self.id.len());
         head.put_slice(&[VERSION, kind]);
         head.put_u16_le(u16::try_from(self.id.len()).unwrap_or(u16::MAX));
@@ -40,14 +40,22 @@ impl StepDown {
     }
 
     fn encode(&self) -> Multipart {
-        [self.head(REQUEST), self.owner.clone().into()].into_iter().collect()
+        self.encode_as(REQUEST)
+    }
+
+    pub(super) fn encode_as(&self, kind: u8) -> Multipart {
+        [self.head(kind), self.owner.clone().into()].into_iter().collect()
     }
 
     /// `None` for any other message.
     pub(super) fn decode(message: &Multipart) -> Option<Self> {
+        Self::decode_as(REQUEST, message)
+    }
+
+    pub(super) fn decode_as(kind: u8, message: &Multipart) -> Option<Self> {
         let [head, owner] = &message[..] else { return None };
         let (common, id) = head.split_first_chunk::<COMMON>()?;
-        if common[..2] != [VERSION, REQUEST] {
+        if common[..2] != [VERSION, kind] {
             return None;
         }
 
