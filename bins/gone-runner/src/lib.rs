@@ -9,11 +9,13 @@
 //! | [`last_success`], [`last_exit`], [`ending`], [`note`] | when such a job last succeeded, how its last run ended; how both are stored |
 //! | [`send`] | `send` |
 //! | [`job`], [`last_run`] | what the store tells of a job |
+//! | [`host`] | the names and addresses of a host |
 //! | [`status`], [`list`], [`step_down`], [`keygen`] | the subcommands of those names |
 
 pub mod app;
 pub mod config;
 pub mod ending;
+pub mod host;
 pub mod job;
 pub mod keygen;
 pub mod last_exit;

@@ -21,10 +21,12 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::config::{ChildPolicy, Config, OnExit, OnceConfig, ReloadableConfig};
+use crate::host;
 use crate::last_exit::{LastExit, OtherRun};
 use crate::last_success::{self, LastSuccess};
 use crate::run::child::ChildCommand;
 use crate::run::event_loop::EventLoop;
+use crate::run::progress::Progress;
 use crate::run::state_machine::{OVERRAN, StateMachine};
 use crate::run::status::RunnerStatus;
 use crate::run::terminal::Foreground;
@@ -82,7 +84,7 @@ async fn contend(
 ) -> anyhow::Result<Option<Outcome>> {
     let deadline = Instant::now() + config.timeout;
     let forwarded = Forwarded::install()?;
-    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let host = host::own_name();
     let last_success = once.every.as_ref().map(|(id, every)| {
         LastSuccess::new(config.lock.clone(), id.clone(), &host, *every, once.timing.expiry, config.timeout)
     });
@@ -112,6 +114,7 @@ async fn contend(
         command: command(id, once),
         messages: None,
         step_downs: None,
+        progress: Progress::default(),
         last_success: last_success.clone(),
         last_exit: last_exit.clone(),
         at_most: once.at_most,

@@ -295,7 +295,7 @@ const STEP_DOWN: Subcommand = Subcommand {
     settings: &[Setting::new(
         "from",
         Kind::Text,
-        "Move the job only if it runs on HOST, written as `status` shows it",
+        "Move the job only if it runs on HOST, which is a name or an address",
     )
     .flag("from")
     .value_name("HOST")

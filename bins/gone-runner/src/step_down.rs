@@ -1,4 +1,6 @@
-//! `step-down`: asks the holder to give its job to another host, and waits until one has it.
+//! `step-down`: asks the holder to give its job to another host, and waits until it runs there.
+
+mod running;
 
 use std::io::Write;
 use std::time::Duration;
@@ -8,12 +10,13 @@ use gone::lease::rules::{Standing, View};
 use gone::lock::Id;
 use gone::message::step_down::{StepDown, StepDownClient};
 use terminal_text::printable;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
+use self::running::{Holder, wait_for_job};
 use crate::config::Config;
+use crate::host::Host;
 use crate::job;
 use crate::last_run;
-use crate::run::step_down::pause;
 
 /// Interval between two requests to the holder, and between two reads of the lease.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -21,7 +24,7 @@ const INTERVAL: Duration = Duration::from_millis(250);
 /// Moves the job, unless `from` names another host than the holder's.
 ///
 /// # Errors
-/// When the job has not moved.
+/// When the job is not known to run elsewhere.
 pub fn run(config: &Config, id: &Id, from: Option<&str>, to: &mut impl Write) -> anyhow::Result<()> {
     let report = job::with_store(config, move_job(config, id, from))?;
     writeln!(to, "{}", printable(&report)).context("writing to standard output")
@@ -30,22 +33,53 @@ pub fn run(config: &Config, id: &Id, from: Option<&str>, to: &mut impl Write) ->
 async fn move_job(config: &Config, id: &Id, from: Option<&str>) -> anyhow::Result<String> {
     let lease = job::read_lease(config, id).await.map_err(job::unreadable)?;
     check_movable(id, &lease)?;
-    let holder = &lease.address;
-    if let Some(from) = from.filter(|from| !is_at(holder, from)) {
-        return Ok(format!("{id}: held by {holder}, not by {from}: nothing to move"));
+
+    match from {
+        Some(from) => clear_host(config, id, lease, from).await,
+        None => Ok(moved(id, &lease, &hand_over(config, id, &lease).await?)),
+    }
+}
+
+/// Makes sure that the job runs on another host than `from`.
+async fn clear_host(config: &Config, id: &Id, lease: View, from: &str) -> anyhow::Result<String> {
+    let host = Host::find(from, config.timeout).await?;
+    let mut first = Holder::connect(config, id, lease).await?;
+    let must_move = is_on(config, &host, &mut first).await;
+    if !must_move && !host.is_known() {
+        bail!(
+            "cannot tell whether {id} runs on '{from}', because that name does not resolve, and {} holds the job: \
+             correct --from, or give the host's address",
+            first.lease.address
+        );
     }
 
-    ask_until_released(config, id, &lease).await?;
-
-    match next_holder(config, id, &lease).await? {
-        Some(next) if next.owner != lease.owner => {
-            Ok(format!("{id}: moved from {holder} to {}", next.address))
-        }
-        Some(_) => {
-            bail!("no other runner took {id}, so it runs on {holder} again: start a runner on another host")
-        }
-        None => bail!("{holder} has given up {id}, but no runner has taken it: check that one is running"),
+    let mut last = if must_move {
+        hand_over(config, id, &first.lease).await?
+    } else {
+        wait_for_job(config, id, None).await?
+    };
+    if is_on(config, &host, &mut last).await {
+        bail!(
+            "{id} now runs at {}, which is on {from} too: stop that runner, or repeat this command",
+            last.lease.address
+        );
     }
+
+    if must_move {
+        Ok(moved(id, &first.lease, &last))
+    } else {
+        Ok(format!("{id}: held by {}, not by {from}: nothing to move", last.lease.address))
+    }
+}
+
+/// Has the holder of `lease` give it up, and returns the runner that runs the job from then on.
+async fn hand_over(config: &Config, id: &Id, lease: &View) -> anyhow::Result<Holder> {
+    ask_until_released(config, id, lease).await?;
+    wait_for_job(config, id, Some(lease)).await
+}
+
+fn moved(id: &Id, former: &View, successor: &Holder) -> String {
+    format!("{id}: moved from {} to {}", former.address, successor.lease.address)
 }
 
 fn check_movable(id: &Id, lease: &View) -> anyhow::Result<()> {
@@ -65,18 +99,25 @@ fn check_movable(id: &Id, lease: &View) -> anyhow::Result<()> {
     }
 }
 
-/// Whether `place` is this holder's endpoint, its `HOST:PORT`, or its host.
-fn is_at(endpoint: &str, place: &str) -> bool {
-    let address = endpoint.trim_start_matches("tcp://");
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    [endpoint, address, host, host.trim_matches(['[', ']'])]
-        .iter()
-        .any(|name| name.eq_ignore_ascii_case(place))
+/// Whether the holder is on `host`. Its address may not show that, for example behind NAT, so it is also asked for
+/// the name of its host.
+async fn is_on(config: &Config, host: &Host, holder: &mut Holder) -> bool {
+    if host.has_endpoint(&holder.lease.address, config.timeout).await {
+        return true;
+    }
+
+    holder.ask(config.timeout).await;
+    host.has_runner(&holder.lease.address, holder.host_name())
+}
+
+/// How requests and inquiries name a lease.
+fn naming(id: &Id, lease: &View) -> StepDown {
+    StepDown { id: id.to_string(), token: lease.token, owner: lease.owner.clone() }
 }
 
 /// Waits for as long as the holder responds, because a job may take its whole `--stop-grace` to stop.
 async fn ask_until_released(config: &Config, id: &Id, lease: &View) -> anyhow::Result<()> {
-    let request = StepDown { id: id.to_string(), token: lease.token, owner: lease.owner.clone() };
+    let request = naming(id, lease);
     let mut holder = StepDownClient::connect(&lease.address, &config.encryption()).await?;
 
     let mut deadline = Instant::now() + config.timeout;
@@ -100,32 +141,5 @@ async fn ask_until_released(config: &Config, id: &Id, lease: &View) -> anyhow::R
             );
         }
         sleep_until(next_round).await;
-    }
-}
-
-/// The next lease; `None` if not even the former holder has taken one after its pause.
-async fn next_holder(config: &Config, id: &Id, former: &View) -> anyhow::Result<Option<View>> {
-    let deadline = Instant::now() + pause(former.expiry) + config.timeout;
-    while Instant::now() < deadline {
-        let lease = job::read_lease(config, id).await.map_err(job::unreadable)?;
-        if lease.token != former.token && matches!(lease.standing, Standing::Held | Standing::Foreign) {
-            return Ok(Some(lease));
-        }
-        sleep(INTERVAL).await;
-    }
-    Ok(None)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::is_at;
-
-    #[test]
-    fn a_holder_is_named_by_its_host_with_or_without_the_port() {
-        for place in ["10.0.0.7", "10.0.0.7:4000", "tcp://10.0.0.7:4000"] {
-            assert!(is_at("tcp://10.0.0.7:4000", place), "{place}");
-        }
-        assert!(is_at("tcp://[::1]:4000", "::1") && is_at("tcp://web1:4000", "WEB1"));
-        assert!(!is_at("tcp://10.0.0.70:4000", "10.0.0.7") && !is_at("tcp://10.0.0.7:4000", "10.0.0.7:400"));
     }
 }

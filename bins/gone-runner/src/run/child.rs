@@ -62,8 +62,8 @@ impl ChildCommand {
             spec = spec.env(key, value);
         }
         if self.launch.is_driver {
-            // Its reports add nothing to its exit code and its messages.
-            spec = spec.stdout(Io::Null);
+            // For its reports.
+            spec = spec.stdout(Io::Pipe);
         }
         if self.acknowledges {
             spec = spec.output(ACK_DESCRIPTOR);

@@ -19,6 +19,7 @@ use tokio::time::Instant;
 
 use super::child::{self, ChildCommand};
 use super::messages::MessageDelivery;
+use super::progress::Progress;
 use super::state_machine::{Action, Event, StateMachine};
 use super::status::RunnerStatus;
 use crate::config::{ChildPolicy, ReloadableConfig};
@@ -41,6 +42,8 @@ pub struct EventLoop {
     pub messages: Option<StdinMessages>,
     /// Requests to step down, if this runner takes any.
     pub step_downs: Option<mpsc::Receiver<Event>>,
+    /// How far the job is.
+    pub progress: Progress,
     /// The last-success record, with `once --every`.
     pub last_success: Option<LastSuccess>,
     /// Where `once` records the exit code.
@@ -107,6 +110,10 @@ impl EventLoop {
                     let due =
                         is_due(self.last_success.as_ref(), self.last_exit.as_ref(), token, &self.drain).await;
                     if due { Event::Start { token } } else { Event::Quit }
+                }
+                WakeReason::By(event @ Event::HealthChecked { healthy }) => {
+                    self.progress.checked(healthy);
+                    event
                 }
                 WakeReason::By(event) => event,
                 WakeReason::Spawned(Ok(child)) => {
@@ -234,17 +241,26 @@ impl EventLoop {
         match action {
             Action::Spawn { token, kill_at } => {
                 current.token = token;
+                self.progress.starting(token);
                 let spec = self.command.spec(token, self.handle.descriptor());
                 current.spawning = Some(Box::pin(async move { spec.spawn(Boottime::BOOT + kill_at).await }));
             }
-            Action::Open { token } => self.start_delivery(current, token),
-            Action::Close => (current.health, _) = (None, current.close_delivery()),
+            Action::Open { token } => {
+                self.follow_start(current);
+                self.start_delivery(current, token);
+            }
+            Action::Close => {
+                self.progress.ended();
+                current.close_delivery();
+                current.health = None;
+            }
             Action::Rearm { kill_at } => {
                 current.command_guard("the deadline", |child| child.rearm(Boottime::BOOT + kill_at))
             }
             Action::Stop => current.command_guard("the stop request", Child::stop),
             Action::Kill => current.command_guard("the kill request", Child::kill),
             Action::ChildDead => {
+                self.progress.ended();
                 current.pause_until = None;
                 (current.delivery, current.refusing) = (None, None);
                 // The release timeout starts when the child is dead.
@@ -293,6 +309,14 @@ impl EventLoop {
     /// When the runner exits even if it has not managed to release the lease.
     fn release_deadline(&self) -> Instant {
         Instant::now() + self.reloadable.borrow().release_timeout.max(MIN_RELEASE_TIMEOUT)
+    }
+
+    /// Only a driver has a pipe as its stdout. Any other child is the job itself.
+    fn follow_start(&self, current: &mut CurrentChild) {
+        match current.child.as_mut().and_then(Child::stdout) {
+            Some(reports) => drop(tokio::spawn(self.progress.clone().follow_driver(reports))),
+            None => self.progress.started(),
+        }
     }
 
     fn start_delivery(&self, current: &mut CurrentChild, token: u64) {

@@ -4,6 +4,7 @@ pub mod address;
 pub mod child;
 pub mod event_loop;
 pub mod messages;
+pub mod progress;
 pub mod state_machine;
 pub mod status;
 pub mod step_down;
@@ -36,6 +37,7 @@ use tokio::sync::watch;
 use crate::config::{Config, ReloadableConfig, RunConfig};
 use child::ChildCommand;
 use event_loop::{EventLoop, StdinMessages};
+use progress::Progress;
 use state_machine::StateMachine;
 use status::RunnerStatus;
 use terminal::Foreground;
@@ -170,6 +172,8 @@ impl RunSetup<'_> {
         });
         let (runner, drain) = (StateMachine::new(run.reloadable.policy), lifecycle.drain.clone());
         let step_downs = Some(step_down::requests(&inbox, &handle, &command.id, run.timing.expiry));
+        let progress = Progress::default();
+        step_down::report_progress(&inbox, &handle, &command.id, progress.clone(), watched.clone());
         let inbox_to_close = inbox.clone();
         let messages = Some(StdinMessages { inbox, form });
         let event_loop = EventLoop {
@@ -178,6 +182,7 @@ impl RunSetup<'_> {
             command,
             messages,
             step_downs,
+            progress,
             last_success: None,
             last_exit: None,
             at_most: None,

@@ -177,6 +177,66 @@ async fn a_job_that_no_other_runner_takes_returns_and_step_down_fails() {
     assert_ne!(holds(&mut runner).await, child);
 }
 
+/// Starts a runner that holds the job, and then `second` as its standby.
+async fn holder_and_standby(dir: &TempDir, second: Setup) -> [Process; 2] {
+    let mut first = Setup::in_folder(dir).shell("exec cat").start("first");
+    holds(&mut first).await;
+    let mut second = second.start("second");
+    stands_by(&mut second).await;
+    [first, second]
+}
+
+async fn step_down_fails_with(successor: impl Fn(Setup) -> Setup) {
+    let dir = TempDir::new();
+    let [_first, mut second] = holder_and_standby(&dir, successor(Setup::in_folder(&dir))).await;
+    let address = status(&mut second).await["address"].take();
+
+    let said = fails(1, &["step-down", "--id", "job", "--lock", &folder_lock(&dir)], "").await;
+    assert!(said.contains(&format!("{} took job, but", address.as_str().unwrap())), "{said}");
+}
+
+#[tokio::test]
+async fn step_down_fails_if_the_job_does_not_work_at_the_successor() {
+    tokio::join!(
+        step_down_fails_with(|setup| setup.shell("sleep 0.5; exec /no/such/program")),
+        step_down_fails_with(|setup| setup.flags(&["--on-exit", "restart"]).shell("sleep 0.5; exit 1")),
+        step_down_fails_with(|setup| setup
+            .flags(&["--check-cmd", "false", "--check-interval", "1s"])
+            .shell("exec cat")),
+    );
+}
+
+#[tokio::test]
+async fn step_down_waits_beyond_its_timeout_for_a_job_that_gets_ready_slowly() {
+    let dir = TempDir::new();
+    let ready = dir.join("ready");
+    let check = format!("test -e {}", ready.display());
+    let flags = ["--check-cmd", &check, "--check-interval", "1s", "--check-start", "1m"];
+    let script = format!("sleep 16; touch {}; exec cat", ready.display());
+    let _runners = holder_and_standby(&dir, Setup::in_folder(&dir).flags(&flags).shell(&script)).await;
+
+    done(&["step-down", "--id", "job", "--lock", &folder_lock(&dir), "--timeout", "3s"], "").await;
+    assert!(ready.exists());
+}
+
+#[tokio::test]
+async fn the_name_of_a_host_stands_for_all_of_its_runners_and_a_port_for_one() {
+    let dir = TempDir::new();
+    let lock = folder_lock(&dir);
+    let [mut first, mut second] = holder_and_standby(&dir, Setup::in_folder(&dir).shell("exec cat")).await;
+    let step_down = ["step-down", "--id", "job", "--lock", &lock, "--from"];
+
+    let said = fails(1, &[&step_down[..], &[&gone_runner::host::own_name()]].concat(), "").await;
+    assert!(said.contains("too: stop that runner"), "{said}");
+    holds(&mut second).await;
+
+    stands_by(&mut first).await;
+    let address = status(&mut second).await["address"].take();
+    let said = done(&[&step_down[..], &[address.as_str().unwrap()]].concat(), "").await;
+    assert!(said.starts_with("job: moved from tcp://"), "{said}");
+    holds(&mut first).await;
+}
+
 #[tokio::test]
 async fn step_down_waits_beyond_its_timeout_for_a_job_that_stops_slowly() {
     let dir = TempDir::new();
@@ -200,8 +260,12 @@ async fn the_job_stays_without_the_key_the_owner_or_the_right_host() {
     let child = holds(&mut runner).await;
     let step_down = ["step-down", "--id", "job", "--lock", &lock];
 
-    let said = done(&[&step_down[..], &["--from", "web9"]].concat(), "").await;
-    assert!(said.contains("not by web9"), "{said}");
+    let said = done(&[&step_down[..], &["--from", "203.0.113.9"]].concat(), "").await;
+    assert!(said.contains("not by 203.0.113.9"), "{said}");
+
+    // This one fails without a DNS query.
+    let said = fails(1, &[&step_down[..], &["--from", "web..9"]].concat(), "").await;
+    assert!(said.contains("that name does not resolve"), "{said}");
 
     let key = dir.write("key", done(&["keygen"], "").await);
     std::fs::set_permissions(&key, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
