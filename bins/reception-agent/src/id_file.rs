@@ -19,7 +19,7 @@ const LONGEST_PREFIX: usize = 32;
 pub fn apply(path: &Path, service: Service) -> Result<Service, Failure> {
     let is_missing = path.try_exists().is_ok_and(|exists| !exists) && !path.is_symlink();
     if is_missing {
-        create(path, &new_id(&service.name))?;
+        create(path, &new_id(service.name.as_str()))?;
     }
 
     let text = text_file::read(path, LARGEST)
