@@ -99,7 +99,9 @@ impl Step<'_> {
         let has_led = self.group.policy.has_primary && answer.is_for_client && is_first;
         let has_just_left = has_led && !replica.is_out_of_sync() && replica.first_doubt().is_none();
         let votes = !outcome.evidence().in_doubt && !broken && (replica.has_vote(sequence) || has_just_left);
-        let told = votes && is_first && answer.is_for_client && replica.first_doubt().is_none();
+        // While all nodes are in doubt, one of them serves all the same, and its response stands like any other.
+        let may_serve = replica.first_doubt().is_none() || self.group.access(outcome.node) == Access::Trusted;
+        let told = votes && is_first && answer.is_for_client && may_serve;
 
         outcome.progress.evidence = Evidence {
             fingerprint: answer.fingerprint.0,

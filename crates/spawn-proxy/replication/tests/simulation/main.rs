@@ -198,3 +198,11 @@ fn nodes_that_leave_the_list_and_return_catch_up_and_stay_in_sync() {
 fn no_edit_of_the_list_lets_healing_destroy_a_last_copy_or_doubles_a_write() {
     simulate(Weather::NewNodes);
 }
+
+/// Each of these has found a fault that takes too fine a timing for a script. They hold until the random choices change.
+#[test]
+fn rare_histories_that_have_found_faults_pass() {
+    for (seed, weather) in [(2_680_410_534, Weather::UnseenLosses), (1_958_506_962, Weather::Rough)] {
+        history(seed, weather);
+    }
+}
