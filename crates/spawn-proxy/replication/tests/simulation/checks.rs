@@ -20,7 +20,7 @@ pub(crate) struct Facts {
     pub(crate) acknowledged: BTreeMap<u64, Option<usize>>,
     /// Those whose client was told that they are stored, even by a node that had lost data.
     pub(crate) promised: BTreeSet<u64>,
-    /// Those that a node has ended with 401, 403 or 500, or given up, and those whose only copy was destroyed.
+    /// Those that a node has ended with a denial or 500, or given up, and those whose only copy was destroyed.
     pub(crate) failed: BTreeSet<u64>,
     /// Those whose answer was lost at some node.
     pub(crate) unanswered: BTreeSet<u64>,

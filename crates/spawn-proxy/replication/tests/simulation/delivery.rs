@@ -264,7 +264,10 @@ impl World {
             age: self.now - self.writes[&sequence].1,
             is_for_client: leads || !self.policy.has_primary,
         };
-        self.facts.failed.extend(matches!(status, 401 | 403 | 500).then_some(sequence));
+        // The primary's 404 ends a write like this only if another node may have it, and otherwise rejects it.
+        let has_failed =
+            matches!(status, 401 | 403 | 500) || status == 404 && leads && self.policy.has_primary;
+        self.facts.failed.extend(has_failed.then_some(sequence));
         let decision = self.send(Event::Answered(self.delivery(node, sequence), answer));
 
         self.record().queues[node].in_flight.remove(&sequence);
