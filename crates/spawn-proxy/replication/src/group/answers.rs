@@ -72,11 +72,13 @@ impl Step<'_> {
     }
 
     /// The response that a client gets stands (invariant 1). So in broadcast mode, an unchecked node gives none that a
-    /// checked one can give.
+    /// checked one can give. A client waits only for nodes in service, so only they count here.
     fn is_better_answer_coming(&self, node: usize, sequence: u64, outcomes: &[Outcome]) -> bool {
         let group = &*self.group;
         let is_better = |other: &Outcome| {
-            !group.replicas[other.node].is_second_choice() && group.is_untried(self.now, sequence, other)
+            group.serves(other.node)
+                && !group.replicas[other.node].is_second_choice()
+                && group.is_untried(self.now, sequence, other)
         };
         !group.policy.has_primary && group.replicas[node].is_second_choice() && outcomes.iter().any(is_better)
     }

@@ -202,7 +202,12 @@ fn no_edit_of_the_list_lets_healing_destroy_a_last_copy_or_doubles_a_write() {
 /// Each of these has found a fault that takes too fine a timing for a script. They hold until the random choices change.
 #[test]
 fn rare_histories_that_have_found_faults_pass() {
-    for (seed, weather) in [(2_680_410_534, Weather::UnseenLosses), (1_958_506_962, Weather::Rough)] {
+    let histories = [
+        (2_680_410_534, Weather::UnseenLosses),
+        (1_958_506_962, Weather::Rough),
+        (838_160_882, Weather::Rough),
+    ];
+    for (seed, weather) in histories {
         history(seed, weather);
     }
 }
