@@ -156,7 +156,10 @@ impl World {
         let (data, facts) = (&self.machines[node].data, &mut self.facts);
 
         // A write that was read before its answer may yet fail, if its node dies and the others fail it too.
-        let must_last = |own: &&u64| facts.acknowledged.contains_key(own) || !facts.failed.contains(own);
+        let has_failed = |own: &u64| {
+            facts.failed.contains(own) || facts.unanswered.contains(own) && self.log.rejected.contains(own)
+        };
+        let must_last = |own: &&u64| facts.acknowledged.contains_key(own) || !has_failed(own);
         for sequence in due.iter().filter(must_last).filter(|_| !facts.is_misled) {
             assert!(data.applied.contains(sequence), "write {sequence} was taken back at {}", IDS[node]);
             let row = facts.acknowledged.get(sequence).copied().flatten();
