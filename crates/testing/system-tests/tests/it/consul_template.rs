@@ -65,12 +65,16 @@ impl Beside {
         let clients = SocketAddr::from(([127, 0, 0, 1], free_port()));
         let port = free_port();
         let api = format!("127.0.0.1:{port}");
-        let bin = binary("testkit", "consul-template").parent().expect("it lies in a folder").to_owned();
+        let bin =
+            binary("testkit", "consul-template-stand-in").parent().expect("it lies in a folder").to_owned();
         binary(name, name);
         let supervisor = Program::new("/bin/bash")
             .name(name)
             // `exec`, so that signals reach consul-template.
-            .args(["-c", &own(command).replace("consul-template -consul", "exec consul-template -consul")])
+            .args([
+                "-c",
+                &own(command).replace("consul-template -consul", "exec consul-template-stand-in -consul"),
+            ])
             .env("PATH", format!("{}:{}", bin.display(), std::env::var("PATH").unwrap_or_default()))
             .env("KEYROUTER_ADDRESS", &api)
             .env("SPAWN_PROXY_HOST", "127.0.0.1")

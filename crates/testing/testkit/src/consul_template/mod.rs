@@ -1,4 +1,4 @@
-//! A stand-in for consul-template, which is not packaged. The binary is `src/bin/consul-template.rs`.
+//! A stand-in for consul-template, which is not packaged. Its program is `consul-template-stand-in`.
 
 mod child;
 mod template;

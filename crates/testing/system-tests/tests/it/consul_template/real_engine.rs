@@ -128,7 +128,7 @@ impl Site {
     }
 
     async fn render_with_stand_in(&self, token: PathBuf) -> BTreeMap<&'static str, String> {
-        let stand_in = Program::new(binary("testkit", "consul-template"))
+        let stand_in = Program::new(binary("testkit", "consul-template-stand-in"))
             .args(["-consul-retry-attempts=0", "-exec-reload-signal=SIGHUP", "-exec=true"])
             .arg(format!("-consul-token-file={}", token.display()))
             .args(TEMPLATES.map(|(name, ..)| format!("-template={name}.tmpl:imitated/{name}")));
