@@ -5,7 +5,8 @@ ARG BASE=debian:bookworm-slim
 
 FROM ${BASE} AS base
 # State directories: writable by any user, since compose runs them as the owner of the secrets.
-RUN install -d -m 1777 /var/lib/cluster-node /var/lib/demo /var/lib/job /var/lib/reception-agent /var/lib/services /var/lib/spawn-proxy
+RUN install -d -m 1777 /var/lib/cluster-node /var/lib/demo /var/lib/job /var/lib/reception-agent /var/lib/services \
+    /var/lib/spawn-proxy /var/lib/web
 STOPSIGNAL SIGTERM
 
 FROM base AS zmq

@@ -35,7 +35,7 @@ x-demo: &demo
 services:
   consul:
     <<: *container
-    image: consul:1.8.7
+    image: ${CONSUL_IMAGE:-consul:1.8.7}
     user: "100:1000"
     entrypoint: [consul]
     command: [agent, -config-file=/etc/consul/server.json, -config-file=/etc/consul/demo.json]

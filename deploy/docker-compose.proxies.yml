@@ -30,7 +30,7 @@ x-container: &container
 
 x-redis: &redis
   <<: *container
-  image: redis:7.0-bookworm
+  image: ${REDIS_IMAGE:-redis:7.0-bookworm}
   user: "999:999"
   entrypoint: [bash, /replicated.sh, server, "${MUSTER_LOG_NET:-10.213.0}.11"]
   # A log requires this of Redis: acknowledged writes are on disk, and no key is evicted.

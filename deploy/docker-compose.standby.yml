@@ -64,7 +64,9 @@ services:
 
   etcd-1:
     <<: *etcd
-    build: etcd
+    build:
+      context: etcd
+      args: {BASE: "${ETCD_BASE:-debian:bookworm-slim}"}
     command: --name etcd-1 --advertise-client-urls http://etcd-1:2379 --initial-advertise-peer-urls http://etcd-1:2380
     volumes: ["etcd-1:/var/lib/etcd"]
   etcd-2:
@@ -78,7 +80,7 @@ services:
 
   haproxy:
     <<: *container
-    image: haproxy:2.6
+    image: ${HAPROXY_IMAGE:-haproxy:2.6}
     user: "10001:10001"
     command: [-f, /etc/standby.cfg]
     init: true

@@ -79,7 +79,7 @@ x-cluster-node-environment: &cluster-node-environment
 services:
   consul:
     <<: *container
-    image: consul:1.8.7
+    image: ${CONSUL_IMAGE:-consul:1.8.7}
     user: "100:1000"
     entrypoint: [consul]
     command: [agent, -config-file=/etc/consul/server.json, -config-file=/run/secrets/consul-acl.json]
@@ -97,7 +97,7 @@ services:
 
   redis:
     <<: *container
-    image: redis:7.0-bookworm
+    image: ${REDIS_IMAGE:-redis:7.0-bookworm}
     user: "999:999"
     entrypoint: [redis-server]
     # gone-runner requires this of a lock store: acknowledged writes are on disk, and no key is evicted.

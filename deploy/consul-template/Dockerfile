@@ -1,4 +1,4 @@
-# A daemon's image with consul-template in it, for docker-compose.stack.yml. `scripts/images --templated` builds both.
+# A daemon's image with consul-template in it, for docker-compose.stack.yml. scripts/images builds both.
 ARG CONSUL_TEMPLATE_IMAGE=hashicorp/consul-template:0.41
 ARG TAG=latest
 

@@ -1,4 +1,4 @@
-# Stands in for the public image of the same name when no registry is reachable: Debian's consul, the same user and folder.
+# Stands in for the public image when that cannot be pulled: Debian's consul, the same user and folder.
 ARG BASE=debian:bookworm-slim
 FROM ${BASE}
 RUN groupadd -g 1000 consul && useradd -r -g consul -u 100 -d /consul consul \

@@ -1,4 +1,4 @@
-# Stands in for the public image of the same name when no registry is reachable: Debian's haproxy.
+# Stands in for the public image when that cannot be pulled: Debian's haproxy.
 ARG BASE=debian:bookworm-slim
 FROM ${BASE}
 RUN apt-get update \

@@ -1,4 +1,4 @@
-# Stands in for the public image of the same name when no registry is reachable: Debian's redis, the same user and folder.
+# Stands in for the public image when that cannot be pulled: Debian's redis, the same user and folder.
 ARG BASE=debian:bookworm-slim
 FROM ${BASE}
 RUN groupadd -r -g 999 redis && useradd -r -g redis -u 999 -d /data redis \

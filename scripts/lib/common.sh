@@ -88,6 +88,8 @@ need_postgres() { has initdb || compgen -G '/usr/lib/postgresql/*/bin/initdb' >/
 
 has() { command -v "$1" >/dev/null; }
 
+listens() { (exec 3<>"/dev/tcp/127.0.0.1/$1") 2>/dev/null; }
+
 # is_among WORD WORD...: whether the first word is one of the others.
 is_among() {
     local word
@@ -119,6 +121,11 @@ need_test_runner() {
     need python3=python3 || die "the tests need python3"
 }
 
+need_docker() {
+    has docker || die "there is no docker here (Debian: docker.io)"
+    docker info >/dev/null 2>&1 || die "no Docker engine responds: is it running, and may this user talk to it?"
+}
+
 has_root_and_docker() { [ "$(id -u)" -eq 0 ] && docker info >/dev/null 2>&1; }
 
 # use_seed NUMBER: the seed of the tests' random choices, unless the user has set SEED.
@@ -147,11 +154,12 @@ build() {
     cargo build "$@" "${programs[@]/#/--package=}"
 }
 
-# build_as_tests_do: builds all programs into $target/debug, not optimised, so that scripts/test reuses every crate.
+# build_as_tests_do [NAME...]: builds these programs, or all, into $target/debug, so that scripts/test reuses every crate.
 # Tests turn on more features of tokio and others. cargo does the same only if it builds an example: this is the smallest.
 build_as_tests_do() {
+    [ $# -gt 0 ] || set -- "${programs[@]}"
     say "building without optimisation; only the first build takes long"
-    cargo build --workspace "${programs[@]/#/--bin=}" --example lookup_rate
+    cargo build --workspace "${@/#/--bin=}" --example lookup_rate
 }
 
 # check_programs NAME...: ends unless MUSTER_BIN, where it is given, has them all.
@@ -162,6 +170,19 @@ check_programs() {
         [ -x "$MUSTER_BIN/$name" ] ||
             die "there is no program $name in MUSTER_BIN=$MUSTER_BIN; without MUSTER_BIN this script builds what it needs"
     done
+}
+
+# origin_of_programs PROFILE: what an image is labelled with, to tell later whether it has the programs that are asked for.
+origin_of_programs() {
+    local sizes_and_times
+    if [ -z "${MUSTER_BIN:-}" ]; then
+        echo "$1"
+        return
+    fi
+
+    # The folder need not have all of them.
+    sizes_and_times=$(stat --dereference --format '%s %Y' "${programs[@]/#/$MUSTER_BIN/}" 2>/dev/null) || true
+    echo "prebuilt-$(cksum <<<"$sizes_and_times" | cut -d ' ' -f 1)"
 }
 
 # sbom NAME FILE: writes down the crates that a program is made of, with versions and licences. Programs that were built

@@ -43,3 +43,19 @@ debian_mirror() {
     apt-get indextargets --format '$(ORIGIN) $(CODENAME) $(REPO_URI)' 'Created-By: Packages' 'Component: main' |
         awk '$1 == "Debian" && $2 !~ /-/ { print $3; exit }'
 }
+
+# need_compose_2: leaves Debian 13's Compose as $target/tools/docker-compose-2, unless Docker has its own.
+need_compose_2() {
+    local program=$target/tools/docker-compose-2
+    docker compose version >/dev/null 2>&1 && return
+    [ -x "$program" ] && return
+
+    if ! unpack_from trixie "$program.new" docker-compose ||
+        ! mv "$program.new/usr/libexec/docker/cli-plugins/docker-compose" "$program"; then
+        rm -rf "$program.new"
+        say "Compose 2 could not be fetched: install it as a plugin of Docker"
+        return 1
+    fi
+    rm -rf "$program.new"
+    "$program" version >&2
+}

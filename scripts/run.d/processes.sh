@@ -121,5 +121,3 @@ take_port() {
     fi
     taken+="$port "
 }
-
-listens() { (exec 3<>"/dev/tcp/127.0.0.1/$1") 2>/dev/null; }

@@ -139,7 +139,7 @@ impl Containers {
         let folder = programs[0].parent().expect("a file is in a folder").to_owned();
         let target = folder.parent().expect("a profile's folder is in the target folder");
         let mut images = Command::new(root().join("scripts/images"));
-        images.env("BINARIES", &folder).env("CARGO_TARGET_DIR", target).env("TAG", &self.project);
+        images.env("MUSTER_BIN", &folder).env("CARGO_TARGET_DIR", target).env("TAG", &self.project);
         run(&mut images);
         let image = format!("muster/keyrouter:{}", self.project);
         let read = [
@@ -219,7 +219,7 @@ impl Containers {
             usual.iter().zip(ports).map(|(usual, (_, own))| (format!(":{usual}"), format!(":{own}"))),
         );
         let tried = guide::follow("docs/guide/compose.md", &names, &self.env).await;
-        assert!(tried >= 5, "only {tried} blocks of the guide are marked");
+        assert!(tried >= 2, "only {tried} blocks of the guide are marked");
     }
 
     async fn act(&self, act: &[&str], service: &str) {

@@ -30,7 +30,7 @@ impl Group {
         let [program, _] = ["standby-runner", "gone-runner"].map(|name| binary(name, name));
         let script = |name: &str| Command::new(root().join("scripts").join(name));
         let folder = program.parent().unwrap();
-        run(script("images").arg("standby-runner").env("BINARIES", folder).env("TAG", &group.project));
+        run(script("images").arg("standby-runner").env("MUSTER_BIN", folder).env("TAG", &group.project));
         run(script("secrets").arg(&*group.secrets).env("ENV_FILE", group.secrets.join("env")));
         // Under a tag of its own, the service's image stays cached for the next run.
         let context = root().join("deploy/standby").display().to_string();
