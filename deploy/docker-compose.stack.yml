@@ -85,7 +85,7 @@ x-cluster-node-environment: &cluster-node-environment
 services:
   consul:
     <<: *container
-    image: consul:1.8.7
+    image: ${CONSUL_IMAGE:-consul:1.8.7}
     user: "100:1000"
     entrypoint: [consul]
     command: [agent, -config-file=/etc/consul/server.json, -config-file=/run/secrets/consul-acl.json]
@@ -105,13 +105,10 @@ services:
     <<: [*daemon, *after-consul]
     image: muster/demo:${MUSTER_TAG:-latest}
     scale: 3
-    # An instance goes by its container's host name. An IP address may pass to a new container, which has none of the data.
-    entrypoint: [bash, -c]
-    command:
-      - >-
-        export DEMO_NAME=$$HOSTNAME;
-        exec reception-agent register web --id $$HOSTNAME --address $$HOSTNAME --port 8080 --tag keyrouter
-        --check-cmd 'demo healthcheck' --check-interval 2s -- demo
+    entrypoint: [/web.sh]
+    volumes:
+      - web-data:/var/lib/web
+      - ./examples/web.sh:/web.sh:ro
     environment:
       RECEPTION_AGENT_BACKEND: consul://consul:8500?token-file=/run/secrets/consul-token
     secrets: [consul-token]
@@ -210,6 +207,8 @@ networks:
 
 volumes:
   consul-data: {}
+  # A directory for each instance, with its data and its id.
+  web-data: {}
   # The update log.
   spawn-proxy-data: {}
   reception-agent-data: {}
