@@ -15,6 +15,7 @@ mod stack;
 mod stage;
 mod standby;
 mod watchers;
+mod writer;
 
 use containers::Containers;
 use processes::Processes;

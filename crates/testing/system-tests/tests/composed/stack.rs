@@ -1,14 +1,18 @@
-//! Starts `deploy/docker-compose.stack.yml` with its one command, and follows its guide.
+//! Starts `deploy/docker-compose.stack.yml` with its one command, follows its guide, and does to it what people do with
+//! Compose.
 
 use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
 use std::process::Command;
 
-use system_tests::{DAEMONS, root};
-use testkit::http::get;
-use testkit::{TempDir, binary, free_port, needs};
+use system_tests::{DAEMONS, build_image, root};
+use testkit::http::{ask, get};
+use testkit::{TempDir, binary, eventually, free_port, needs};
 
-use crate::containers::{clear_stale, run, try_run};
+use crate::containers::{clear_stale, docker, run, try_run};
 use crate::guide;
+use crate::stage::SOON;
+use crate::writer::Writer;
 
 /// The variables that choose ports, and the ports that the guide shows.
 const PORTS: [(&str, u16); 4] = [
@@ -17,6 +21,19 @@ const PORTS: [(&str, u16); 4] = [
     ("KEYROUTER_PORT", 8080),
     ("RECEPTION_AGENT_PORT", 7130),
 ];
+
+/// The value of `MUSTER_COMPOSE` for Compose 2 or later, unless the caller has chosen one.
+fn compose_program(binaries: &Path) -> String {
+    if let Ok(chosen) = std::env::var("MUSTER_COMPOSE") {
+        return chosen;
+    }
+    if try_run(Command::new("docker").args(["compose", "version"])).is_ok() {
+        return String::new();
+    }
+
+    // `scripts/test --all` fetches it.
+    binaries.with_file_name("tools/docker-compose-2").display().to_string()
+}
 
 /// The project. Dropping this removes its containers, volumes and images.
 struct Stack {
@@ -33,7 +50,7 @@ impl Stack {
         let secrets = TempDir::new();
         let ports = PORTS.map(|_| free_port());
 
-        let stand_in = binary("testkit", "consul-template");
+        let stand_in = binary("testkit", "consul-template-stand-in");
         for name in DAEMONS.iter().chain(&["demo"]) {
             binary(name, name);
         }
@@ -50,7 +67,8 @@ impl Stack {
             ("MUSTER_USER", user.to_owned()),
             ("MUSTER_SECRETS", secrets.display().to_string()),
             ("MUSTER_HEALTH_INTERVAL", "10s".to_owned()),
-            ("BINARIES", binaries.display().to_string()),
+            ("MUSTER_BIN", binaries.display().to_string()),
+            ("MUSTER_COMPOSE", compose_program(binaries)),
         ];
         let port_variables = PORTS.iter().zip(ports).map(|((name, _), port)| (*name, port.to_string()));
         let env =
@@ -63,6 +81,53 @@ impl Stack {
         let mut command = Command::new(root().join("scripts/stack"));
         command.args(words.split(' ')).envs(self.env.iter().cloned());
         command
+    }
+
+    /// Lets other tasks run meanwhile. Returns what the command has printed.
+    fn run(&self, words: &str) -> String {
+        tokio::task::block_in_place(|| run(&mut self.command(words)))
+    }
+
+    fn proxy(&self) -> SocketAddr {
+        SocketAddr::from((Ipv4Addr::LOCALHOST, self.ports[0]))
+    }
+
+    fn image(&self, name: &str) -> String {
+        format!("muster/{name}:{}", self.project)
+    }
+
+    /// Gives `web` an image that differs from the present one, as a new release would.
+    fn release_new_image(&self) {
+        let image = self.image("demo");
+        tokio::task::block_in_place(|| build_image(&image, &format!("FROM {image}\nLABEL release=next\n")));
+    }
+
+    /// Waits until there are so many instances and all serve, and then looks for the writes in each one's own file.
+    async fn assert_all_have_the_writes(&self, count: usize, writer: &Writer, after: &str) {
+        let api = SocketAddr::from((Ipv4Addr::LOCALHOST, self.ports[1]));
+        let all_usable = format!("{count} of {count} usable");
+        eventually(format!("{all_usable} after {after}"), SOON, async || {
+            let readiness = ask("GET", "/readyz").try_of(api).await.ok()?;
+            readiness.text().contains(&all_usable).then_some(())
+        })
+        .await;
+
+        let acknowledged = writer.after_one_more().await;
+        let instances = self.run("ps -q web");
+        assert_eq!(instances.lines().count(), count, "after {after}");
+
+        for instance in instances.lines() {
+            eventually(
+                format!("{instance} to have all acknowledged writes after {after}"),
+                SOON,
+                async || {
+                    let read = || docker(&["exec", instance, "cat", "/var/lib/demo/values"]);
+                    let values = tokio::task::block_in_place(read);
+                    acknowledged.iter().all(|key| values.contains(&format!("\"{key}\""))).then_some(())
+                },
+            )
+            .await;
+        }
     }
 
     async fn follow_guide(&self) -> usize {
@@ -94,23 +159,70 @@ impl Drop for Stack {
         }
 
         let names = DAEMONS.iter().chain(&["demo", "keyrouter-templated", "spawn-proxy-templated"]);
-        let images = names.map(|name| format!("muster/{name}:{}", self.project));
+        let images = names.map(|name| self.image(name));
         let _ = try_run(Command::new("docker").args(["image", "rm"]).args(images));
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_command_starts_the_stack_and_its_guide_is_true() {
+async fn one_command_starts_the_stack_its_guide_is_true_and_it_keeps_its_data() {
     needs::docker();
     clear_stale();
     let stack = Stack::new();
 
-    run(&mut stack.command("up -d"));
-    let tried = stack.follow_guide().await;
+    stack.run("up -d");
+    // The README's second line follows at once.
+    assert_eq!(ask("PUT", "/kv/first").body("write").of(stack.proxy()).await.status, 201);
+    assert_only_what_it_uses_is_built(&stack);
+    assert_stand_ins_are_named(&stack);
 
-    assert!(tried >= 10, "only {tried} blocks of the guide are marked");
+    let tried = stack.follow_guide().await;
+    assert!(tried >= 15, "only {tried} blocks of the guide are marked");
     // An instance came and one went. Neither daemon watches its file, and a restart would have reset the count.
     let [_, spawn_proxy, keyrouter, _] = stack.ports;
     assert!(stack.reloads(spawn_proxy).await >= 2);
     assert!(stack.reloads(keyrouter).await >= 2);
+
+    keeps_its_data(&stack).await;
+}
+
+fn assert_only_what_it_uses_is_built(stack: &Stack) {
+    let built = docker(&["images", "--format", "{{.Repository}}:{{.Tag}}"]);
+
+    assert!(built.contains(&stack.image("demo")), "{built}");
+    assert!(!built.contains(&stack.image("standby-runner")), "{built}");
+}
+
+/// Whether there are any depends on whether this machine reaches a registry.
+fn assert_stand_ins_are_named(stack: &Stack) {
+    let consul = stack.run("ps -q consul");
+    let image = docker(&["inspect", "--format", "{{.Config.Image}} {{.Config.Labels}}", consul.trim()]);
+    let is_home_made = image.contains("muster.stand-in.consul:");
+    assert_eq!(image.starts_with("muster/stand-in-consul:"), is_home_made, "{image}");
+
+    let said = stack.command("up -d").output().unwrap().stderr;
+    let said = String::from_utf8_lossy(&said);
+    let is_named = said.lines().any(|line| line.starts_with("STAND-INS") && line.contains("consul:1.8.7"));
+    assert_eq!(is_named, is_home_made, "{said}");
+    assert!(!said.contains("building"), "the images were there: {said}");
+}
+
+/// The guide has left two instances, and the directories of two more, which lack the later writes.
+async fn keeps_its_data(stack: &Stack) {
+    let writer = Writer::start(stack.proxy());
+    stack.release_new_image();
+
+    let steps: [(&[&str], usize); 5] = [
+        (&["up -d --scale web=2"], 2),
+        (&["down", "up -d --scale web=1"], 1),
+        (&["up -d --scale web=0", "up -d"], 3),
+        (&["restart"], 3),
+        (&["up -d --force-recreate"], 3),
+    ];
+    for (commands, count) in steps {
+        for command in commands {
+            stack.run(command);
+        }
+        stack.assert_all_have_the_writes(count, &writer, &commands.join(", ")).await;
+    }
 }
