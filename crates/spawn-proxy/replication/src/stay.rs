@@ -5,7 +5,7 @@
 pub(crate) enum Harm {
     /// The node lacks nothing, and may have a write twice.
     WriteTwice,
-    /// The node lacks nothing, and may have a write that was rejected.
+    /// The node lacks nothing, and may have a write that was rejected or has failed.
     RejectedWrite,
     /// The node may lack a write, or have it under another id than its client was told.
     WrongData,
@@ -56,7 +56,7 @@ pub(crate) fn reason_to_stay(takes_out: bool, harm: Harm, others: Alternatives) 
         Harm::WrongDataBesideAbsentNode => None,
         _ if others.in_sync == 0 => Some(Stay::LastInSync),
         Harm::WriteTwice if others.up == 0 => Some(Stay::LastUp),
-        Harm::RejectedWrite if others.lack_acknowledged_write => Some(Stay::OnlyCopy),
+        Harm::WriteTwice | Harm::RejectedWrite if others.lack_acknowledged_write => Some(Stay::OnlyCopy),
         Harm::WriteTwice | Harm::RejectedWrite | Harm::WrongData => None,
     }
 }
@@ -78,7 +78,7 @@ mod tests {
 
         assert_eq!(reasons(1, 1, false), [None; 4]);
         assert_eq!(reasons(2, 0, false), [Some(Stay::LastUp), None, None, None]);
-        assert_eq!(reasons(1, 1, true), [None, Some(Stay::OnlyCopy), None, None]);
+        assert_eq!(reasons(1, 1, true), [Some(Stay::OnlyCopy), Some(Stay::OnlyCopy), None, None]);
         assert_eq!(reasons(0, 0, false), [last, last, last, None]);
     }
 }

@@ -189,6 +189,7 @@ pub(super) fn harm_of(finding: &Finding, replica: &Replica, reference: Fingerpri
     // Only a success shows that it has the write at all: a redirect may be the refusal of a form.
     let is_success = matches!(finding.status, Some(200..300));
     let is_client_error = matches!(finding.status, Some(400..500));
+    let is_server_error = matches!(finding.status, Some(500..));
 
     // A second copy has a higher id. But so has the only copy, if the counter was off before.
     let was_ahead = finding.sequence.is_some_and(|sequence| replica.may_have_counted_too_far(sequence));
@@ -198,6 +199,7 @@ pub(super) fn harm_of(finding: &Finding, replica: &Replica, reference: Fingerpri
     match finding.reason {
         Reason::Rejected => Harm::RejectedWrite,
         Reason::Unproven if is_success || is_client_error => Harm::WriteTwice,
+        Reason::Unproven if is_server_error => Harm::RejectedWrite,
         Reason::Repeated if is_success && !may_have_wrong_id => Harm::WriteTwice,
         _ => Harm::WrongData,
     }
