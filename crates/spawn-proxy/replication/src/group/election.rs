@@ -82,18 +82,18 @@ impl Group {
 }
 
 impl Step<'_> {
-    /// With no node in service, the best one that is back serves without waiting for an audit.
-    pub(super) fn admit_if_alone(&mut self) {
+    /// With no node in service, the best one that is back serves without waiting for an audit. Returns whether one does.
+    pub(super) fn admit_if_alone(&mut self) -> bool {
         let replicas = &self.group.replicas;
         if replicas.iter().any(Replica::is_available) {
-            return;
+            return false;
         }
 
         let is_back = |node: usize| replicas[node].is_present() && !replicas[node].is_out_of_sync();
         let rank = |replica: &Replica| {
             (replica.checks.differences.is_empty(), !replica.is_newcomer(), replica.observed.applied_before)
         };
-        let Some(node) = self.group.best_node(is_back, rank) else { return };
+        let Some(node) = self.group.best_node(is_back, rank) else { return false };
 
         // A single node has no other data to differ from. The target of a clone is inactive, and a node that is getting
         // another address is no replica, but both still count.
@@ -105,6 +105,7 @@ impl Step<'_> {
             tracing::warn!(node = %replicas[node].id, "the node is back and serves clients unchecked, since no other node is in sync and up: make sure that it has its data");
         }
         self.admit(node, is_single);
+        true
     }
 
     /// Keeps the primary while it can serve, and otherwise takes the best node that can.

@@ -196,8 +196,11 @@ impl Step<'_> {
 
         self.take_out_newcomers();
 
-        // The verdicts above may have left no node in service.
-        self.admit_if_alone();
+        // The verdicts above may have left no node in service. The one that is admitted then may have open cases of its
+        // own, which no other event would come to decide.
+        while self.admit_if_alone() {
+            self.review_writes();
+        }
         self.elect();
         self.publish();
         self.save_sample();

@@ -206,6 +206,8 @@ fn rare_histories_that_have_found_faults_pass() {
         (2_680_410_534, Weather::UnseenLosses),
         (1_958_506_962, Weather::Rough),
         (838_160_882, Weather::Rough),
+        (406_162_433, Weather::Rough),
+        (406_199_752, Weather::Rough),
     ];
     for (seed, weather) in histories {
         history(seed, weather);
