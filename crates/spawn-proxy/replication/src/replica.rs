@@ -40,6 +40,8 @@ pub(crate) struct Writes {
     /// A path with too many of those. That may be lost data, or only a new version of the service.
     pub(crate) odd_path: Option<Box<str>>,
     pub(crate) newest_answered: u64,
+    /// No later write has got another node's response while this one lacked it.
+    pub(crate) newest_answered_elsewhere: u64,
     /// The last write at which it had a [spare attempt](Replica::note_spare_attempt).
     pub(crate) newest_spare_attempt: u64,
     /// The last write that it answered with the id of an earlier resource.

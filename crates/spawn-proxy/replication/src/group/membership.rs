@@ -62,6 +62,9 @@ impl Step<'_> {
         }
 
         self.adopt_copies_without_lineage();
+        for replica in &mut self.group.replicas {
+            replica.writes.newest_answered_elsewhere = self.group.floor;
+        }
     }
 
     /// Adds a replica with what the log knows of it.

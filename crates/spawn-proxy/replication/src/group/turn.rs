@@ -30,7 +30,29 @@ impl Group {
     /// Whether a write that is due by its order may be sent now.
     pub fn may_send(&self, now: Duration, delivery: Delivery<'_>, ledger: &dyn Ledger) -> bool {
         let is_held = self.find(delivery.node).is_some_and(|node| self.audits.holds(node, delivery.sequence));
-        !self.is_paused && !is_held && self.turn(now, delivery, ledger) != Turn::Waits
+        if self.is_paused || is_held {
+            return false;
+        }
+
+        match self.turn(now, delivery, ledger) {
+            Turn::Waits => false,
+            Turn::Follows => true,
+            Turn::Leads => self.find(delivery.node).is_none_or(|node| self.has_caught_up(node, ledger)),
+        }
+    }
+
+    /// Whether the node has finished every write to which another one has responded, as `global` order always ensures.
+    /// Otherwise two nodes could each acknowledge a write that the other then refuses, and neither could serve.
+    fn has_caught_up(&self, node: usize, ledger: &dyn Ledger) -> bool {
+        let Replica { observed, writes, .. } = &self.replicas[node];
+        let lacks = |sequence: u64| {
+            let outcomes = self.outcomes(sequence, ledger);
+            outcome::of_node(&outcomes, node).is_some_and(|own| own.is_pending())
+                && reference(&outcomes).is_some()
+        };
+
+        let newest = writes.newest_answered_elsewhere.min(observed.last);
+        self.policy.is_one_order || !(observed.applied_before..=newest).rev().any(lacks)
     }
 
     /// The node's turn at a write. It may change while an attempt is in flight.
