@@ -42,7 +42,10 @@ impl Step<'_> {
             outcomes.iter().any(|outcome| outcome.is_accepted() && outcome.evidence().votes)
                 || self.absent_response(sequence).is_some_and(|(_, response)| response.status < 400);
         if answer.is_accepted() {
-            let is_first = is_trusted && !has_earlier_vote;
+            // A primary's error may yet stand against this response, and its node must not be blamed for lacking the write.
+            let has_failed_for_client = self.group.policy.has_primary
+                && outcomes.iter().any(|outcome| outcome.is_told() && outcome.is_delivered());
+            let is_first = is_trusted && !has_earlier_vote && !has_failed_for_client;
             if is_first {
                 self.group.newest_acknowledged = self.group.newest_acknowledged.max(sequence);
             }
