@@ -64,13 +64,22 @@ impl Step<'_> {
     }
 
     /// The case has one vote for each of the `heard` outcomes, in their order.
-    pub(super) fn case(&self, sequence: u64, outcomes: &[Outcome], heard: &[Outcome]) -> Case {
+    pub(super) fn case(
+        &self,
+        sequence: u64,
+        outcomes: &[Outcome],
+        heard: &[Outcome],
+        answering: Option<usize>,
+    ) -> Case {
         let is_overdue = self.is_overdue(sequence);
         let coming = || self.coming_answers(sequence, outcomes).filter(|_| !is_overdue);
         let awaited = coming().filter(|replica| replica.is_admitted()).count();
 
-        let mut votes: Votes =
-            heard.iter().map(|outcome| self.vote(sequence, outcome, outcomes, is_overdue)).collect();
+        let vote = |outcome: &Outcome| Vote {
+            has_stood: Some(outcome.node) != answering && !outcome.evidence().open,
+            ..self.vote(sequence, outcome, outcomes, is_overdue)
+        };
+        let mut votes: Votes = heard.iter().map(vote).collect();
         if awaited == 0 && !votes.iter().any(|vote| vote.evidence.votes) {
             self.appoint_reference(sequence, outcomes, heard, &mut votes, is_overdue);
         }
@@ -125,6 +134,7 @@ impl Step<'_> {
             status: outcome.is_delivered().then_some(outcome.progress.status),
             evidence: Evidence { votes, ..evidence },
             is_reliable,
+            has_stood: false,
             is_audited: has_had_audit || needs_no_audit,
             is_out_of_sync,
             reuses_id: replica.writes.reused_id >= sequence,

@@ -44,7 +44,7 @@ impl Step<'_> {
         let answering = new.map(|new| new.node);
         let outcomes = self.outcomes(sequence);
         let heard = self.heard_outcomes(sequence, &outcomes, answering);
-        let case = self.case(sequence, &outcomes, &heard);
+        let case = self.case(sequence, &outcomes, &heard, answering);
         let ruling = verdict::rule(&case, &self.group.policy);
         let hearing = Hearing { sequence, heard: &heard, case, ruling };
 

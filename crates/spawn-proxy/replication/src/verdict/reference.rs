@@ -52,11 +52,13 @@ fn given_up(case: &Case, policy: &Policy, voters: &[usize]) -> Option<Reference>
 
 fn told_to_client(case: &Case, policy: &Policy, voters: &[usize], ids: Ids) -> Option<Reference> {
     let votes = &case.votes;
+    let told = speaker_for_client(votes, voters)?;
+
     // In broadcast mode, a refusal promises nothing, and a quorum gives the client the majority's response.
-    let stands = |vote: &Vote| {
-        vote.evidence.told && (policy.has_primary || policy.first_answers && vote.is_accepted())
-    };
-    let told = *voters.iter().find(|voter| stands(&votes[**voter]))?;
+    let stands = policy.has_primary || policy.first_answers && votes[told].is_accepted();
+    if !stands {
+        return None;
+    }
 
     if voters.iter().any(|voter| *voter != told && votes[told].agrees_with(&votes[*voter], ids)) {
         return Some(Reference { vote: told, support: Support::Confirmed });
@@ -72,6 +74,12 @@ fn told_to_client(case: &Case, policy: &Policy, voters: &[usize], ids: Ids) -> O
         }
         _ => Some(Reference { vote: told, support: Support::Alone }),
     }
+}
+
+/// The response that the client got. Once its node is overwritten or gone, one that has agreed with it takes its place.
+fn speaker_for_client(votes: &[Vote], voters: &[usize]) -> Option<usize> {
+    let find = |test: fn(&Vote) -> bool| voters.iter().copied().find(|voter| test(&votes[*voter]));
+    find(|vote| vote.evidence.told).or_else(|| find(|vote| vote.has_stood))
 }
 
 /// The other reliable votes, if they have all accepted the write in the same way.

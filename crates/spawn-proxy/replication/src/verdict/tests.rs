@@ -27,6 +27,7 @@ fn vote(text: &str) -> Vote {
         may_be_ahead: has("ahead"),
         is_provisional: has("provisional"),
         is_out_of_sync: false,
+        has_stood: has("stood"),
         is_audited: !has("unaudited"),
     }
 }
@@ -80,6 +81,16 @@ fn the_answer_that_the_client_got_stands_unless_it_shows_lost_rows() {
         (&["404 a told", ONE], 0, ".x"),
         (&[TOLD_ONE, "dead -"], 1, ".x"),
         (&["404 a told", "dead -"], 0, ".."),
+    ];
+    check(table, false);
+    check(table, true);
+}
+
+#[test]
+fn a_response_that_has_stood_speaks_for_the_client_once_that_one_is_gone() {
+    let table: &[(&[&str], usize, &str)] = &[
+        (&[TWO, r#"201 {"id":1} stood"#], 0, "x."),
+        (&[r#"201 {"id":1} stood"#, r#"201 {"id":2} told"#], 0, "x."),
     ];
     check(table, false);
     check(table, true);

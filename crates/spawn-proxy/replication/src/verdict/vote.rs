@@ -12,6 +12,8 @@ pub(crate) struct Vote {
     pub(crate) evidence: Evidence,
     /// The node applied the write once, and had differed in nothing before.
     pub(crate) is_reliable: bool,
+    /// It is an earlier response, to which no verdict has objected.
+    pub(crate) has_stood: bool,
     /// Since this response, an audit has found no loss at the other nodes.
     pub(crate) is_audited: bool,
     pub(crate) is_out_of_sync: bool,
@@ -49,6 +51,7 @@ impl Vote {
             status,
             evidence,
             is_reliable: false,
+            has_stood: false,
             is_audited: false,
             is_out_of_sync: true,
             reuses_id: false,

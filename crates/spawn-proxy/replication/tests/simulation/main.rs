@@ -208,6 +208,9 @@ fn rare_histories_that_have_found_faults_pass() {
         (838_160_882, Weather::Rough),
         (406_162_433, Weather::Rough),
         (406_199_752, Weather::Rough),
+        (695_732_111, Weather::Rough),
+        (695_741_749, Weather::Rough),
+        (695_776_395, Weather::Rough),
     ];
     for (seed, weather) in histories {
         history(seed, weather);
