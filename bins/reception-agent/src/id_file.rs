@@ -36,7 +36,8 @@ pub fn apply(path: &Path, service: Service) -> Result<Service, Failure> {
 fn create(path: &Path, id: &str) -> Result<(), Failure> {
     durable::write(path, format!("{id}\n").as_bytes(), MODE).map_err(|error| {
         Failure::configuration(format!(
-            "--id-file {}: cannot be created: {error}. Name a file in the directory that has the instance's data",
+            "--id-file {}: cannot be created: {error}. Name a file beside the instance's data, in a directory \
+             that this user can write to",
             path.display()
         ))
     })?;
