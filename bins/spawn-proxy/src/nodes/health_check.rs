@@ -122,7 +122,7 @@ fn publish<L>(shared: &Shared<L>, node_state: &NodeState, health: Health, error:
     match health {
         Health::Healthy => tracing::info!(%node, "node is healthy"),
         Health::Failing => {
-            tracing::warn!(%node, %error, "node failed a health check, but not yet health-check.failures in a row");
+            tracing::warn!(%node, %error, "node failed a health check, and stays in use: health-check.failures allows more in a row");
         }
         Health::Down => tracing::warn!(%node, %error, "node failed its health check: no more traffic"),
         Health::LastResort => {
