@@ -2,13 +2,22 @@
 
 use common::delivery::{DeliveryState, Evidence};
 
-use super::Step;
 use super::absent::Response;
 use super::outcome::{self, Outcome};
+use super::{Group, Step};
 use crate::event::{Answer, Decision, Effect};
 use crate::finding::{Finding, Reason};
 use crate::role::Access;
 use crate::stay::Harm;
+
+impl Group {
+    /// Whether the client has got a primary's error, which stands unless it is overruled.
+    pub(super) fn has_failed_for_client(&self, outcomes: &[Outcome]) -> bool {
+        let is_error =
+            |outcome: &Outcome| outcome.is_told() && outcome.is_delivered() && !outcome.is_accepted();
+        self.policy.has_primary && outcomes.iter().any(is_error)
+    }
+}
 
 impl Step<'_> {
     pub(super) fn answered(&mut self, node: usize, sequence: u64, mut answer: Answer<'_>) -> Decision {
@@ -42,10 +51,11 @@ impl Step<'_> {
             outcomes.iter().any(|outcome| outcome.is_accepted() && outcome.evidence().votes)
                 || self.absent_response(sequence).is_some_and(|(_, response)| response.status < 400);
         if answer.is_accepted() {
-            // A primary's error may yet stand against this response, and its node must not be blamed for lacking the write.
-            let has_failed_for_client = self.group.policy.has_primary
-                && outcomes.iter().any(|outcome| outcome.is_told() && outcome.is_delivered());
-            let is_first = is_trusted && !has_earlier_vote && !has_failed_for_client;
+            // An earlier vote may be that of a node which was not in service, and so has added no probe.
+            let is_told = self.outcome(node, sequence).is_some_and(|own| own.is_told());
+            // An error may yet stand against this response, and its node must not be blamed for lacking the write.
+            let is_new = !has_earlier_vote && !self.group.has_failed_for_client(&outcomes);
+            let is_first = is_trusted && (is_told || is_new);
             if is_first {
                 self.group.newest_acknowledged = self.group.newest_acknowledged.max(sequence);
             }
