@@ -89,6 +89,7 @@ impl Step<'_> {
         Case {
             votes,
             awaited,
+            is_overdue,
             is_complete: coming().next().is_none(),
             is_built_on: self.group.newest_acknowledged > sequence || has_clone,
         }
@@ -140,7 +141,7 @@ impl Step<'_> {
             reuses_id: replica.writes.reused_id >= sequence,
             // In the other orders, concurrent writes may take their ids in any order.
             may_be_ahead: replica.may_have_counted_too_far(sequence) || !self.group.policy.is_one_order,
-            is_provisional: !is_overdue && self.is_provisional(replica, sequence),
+            is_provisional: self.is_provisional(replica, sequence),
         }
     }
 
@@ -155,7 +156,11 @@ impl Step<'_> {
         let cases = self.group.replicas.iter().filter_map(|other| other.writes.open.get(&sequence));
         let floor = cases.map(|case| case.floor).max().unwrap_or(self.group.floor);
 
-        let mut in_question = replica.writes.doubts.iter().chain(replica.writes.open.keys());
+        // If its case is about a write whose client got an error, it lacks nothing that was promised.
+        let is_promised = |other: &&u64| !self.group.has_failed_for_client(&self.outcomes(**other));
+        let open = replica.writes.open.range(..=floor).map(|(other, _)| other).filter(is_promised);
+
+        let mut in_question = replica.writes.doubts.iter().chain(open);
         replica.observed.applied_before <= floor
             || in_question.any(|other| *other <= floor && *other != sequence)
     }

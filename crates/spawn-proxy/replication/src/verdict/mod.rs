@@ -22,6 +22,8 @@ pub(crate) struct Case {
     pub(crate) votes: Votes,
     /// The number of nodes with a vote that are expected to respond soon.
     pub(crate) awaited: usize,
+    /// Whether the case has waited long enough for anything.
+    pub(crate) is_overdue: bool,
     /// Whether no node on probation is expected to respond either.
     pub(crate) is_complete: bool,
     /// Whether a later acknowledgement or a clone builds on the response that the client got.
@@ -142,7 +144,8 @@ fn verdict(case: &Case, policy: &Policy, index: usize, reference: Option<Referen
 
     // A plain contradiction may just as well be the fault of the reference.
     let is_contradiction = matches!(reason, Reason::Status | Reason::Ids | Reason::Body);
-    let support = if case.votes[reference].is_provisional { Support::Open } else { support };
+    let waits_for_reference = case.votes[reference].is_provisional && !case.is_overdue;
+    let support = if waits_for_reference { Support::Open } else { support };
     match support {
         Support::Open if !vote.is_dead_letter() => Verdict::Undecided,
         Support::Alone if is_contradiction && !vote.is_audited => Verdict::Disputed,

@@ -67,8 +67,9 @@ fn told_to_client(case: &Case, policy: &Policy, voters: &[usize], ids: Ids) -> O
         return Some(Reference { vote: told, support: Support::Open });
     }
 
+    // When the time is up, a node that may still lack what clients have seen overrules nothing.
     let rivals = unanimous_rivals(votes, told, ids);
-    match rivals.first() {
+    match rivals.iter().find(|rival| !case.is_overdue || !votes[**rival].is_provisional) {
         Some(&rival) if is_taken_back(case, policy, &votes[told], &rivals) => {
             Some(Reference { vote: rival, support: Support::Confirmed })
         }

@@ -36,6 +36,7 @@ fn ruling(votes: &[&str], awaited: usize, has_primary: bool) -> Ruling {
     let case = Case {
         votes: votes.iter().map(|text| vote(text)).collect(),
         awaited,
+        is_overdue: votes[0].contains("overdue"),
         is_complete: awaited == 0,
         is_built_on: votes[0].contains("went-on"),
     };
@@ -97,6 +98,16 @@ fn a_response_that_has_stood_speaks_for_the_client_once_that_one_is_gone() {
 }
 
 #[test]
+fn an_error_stands_against_a_node_that_has_not_caught_up_in_time() {
+    let table: &[(&[&str], usize, &str)] = &[
+        (&["500 a told", "200 b provisional"], 0, "?."),
+        (&["500 a told overdue", "200 b provisional"], 0, ".x"),
+        (&["500 a told overdue", "200 b"], 0, "x."),
+    ];
+    check(table, true);
+}
+
+#[test]
 fn nodes_that_refused_do_not_outvote_the_only_copy() {
     let table: &[(&[&str], usize, &str)] = &[
         (&[TOLD_ONE, "401 a", "401 a"], 0, ".xx"),
@@ -146,6 +157,7 @@ fn a_node_in_doubt_must_answer_as_one_without() {
         (&["200 7 told", "200 7 doubt"], 1, ".."),
         (&["200 7 told", "200 8 doubt"], 0, ".x"),
         (&["200 7 told provisional", "200 8 doubt"], 0, ".?"),
+        (&["200 7 told provisional overdue", "200 8 doubt"], 0, ".x"),
         (&["200 8 doubt"], 2, "?"),
         (&[r#"201 {"id":"3f2a9c1e"} told"#, r#"201 {"id":"b81d44e0"} doubt"#], 0, ".x"),
         (&["201 created told put", "200 replaced doubt put"], 0, ".."),
