@@ -141,6 +141,8 @@ impl Sample {
 /// One probe from two of the same target.
 fn merge(known: Probe, new: Probe) -> Probe {
     match new.kind {
+        // A later response to the same write comes without credentials.
+        ProbeKind::Made if known.kind == ProbeKind::Made && known.sequence == new.sequence => known,
         ProbeKind::Made => Probe { earlier_contents: known.earlier_contents, ..new },
         // A read brings fresh credentials, and does not make the resource any younger.
         ProbeKind::Read => Probe { host: new.host, headers: new.headers, ..known },
