@@ -5,7 +5,6 @@ use common::delivery::{DeliveryState, Evidence, Progress};
 use common::node::NodeId;
 
 use super::Step;
-use super::judging::harm_of;
 use super::outcome::{self, Outcome};
 use crate::event::Answer;
 use crate::finding::{Finding, Reason};
@@ -74,7 +73,7 @@ impl Step<'_> {
                 .and_then(|response| response.fingerprint.is_counter_lower_than(reference)),
             ..Finding::new(reason, Some(sequence))
         };
-        let harm = match harm_of(&finding, &self.group.replicas[own.node], reference) {
+        let harm = match self.harm_of(own.node, &finding, reference) {
             Harm::WrongData => Harm::WrongDataBesideAbsentNode,
             harm => harm,
         };

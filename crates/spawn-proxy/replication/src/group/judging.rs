@@ -9,7 +9,7 @@ use crate::finding::{Finding, Reason};
 use crate::fingerprint::Fingerprint;
 use crate::lineage::Lineage;
 use crate::record::Sign;
-use crate::replica::{OpenCase, Replica};
+use crate::replica::OpenCase;
 use crate::stay::Harm;
 use crate::verdict::{self, Case, Ruling, Verdict, Vote};
 
@@ -118,7 +118,7 @@ impl Step<'_> {
                 && !outcome.evidence().in_doubt,
             ..Finding::new(reason, Some(sequence))
         };
-        let harm = harm_of(&finding, replica, fingerprint(reference));
+        let harm = self.harm_of(outcome.node, &finding, fingerprint(reference));
         self.take_out(outcome.node, finding, harm);
     }
 
@@ -182,25 +182,40 @@ impl Step<'_> {
         let all: SmallVec<[usize; 4]> = group.nodes().collect();
         self.note_agreement(&all, Lineage::note_equal_counters);
     }
-}
 
-/// The worst that a node's response can mean. `reference` is the response that it should have given.
-pub(super) fn harm_of(finding: &Finding, replica: &Replica, reference: Fingerprint) -> Harm {
-    // Only a success shows that it has the write at all: a redirect may be the refusal of a form.
-    let is_success = matches!(finding.status, Some(200..300));
-    let is_client_error = matches!(finding.status, Some(400..500));
-    let is_server_error = matches!(finding.status, Some(500..));
+    /// The worst that a node's response can mean. `reference` is the response that it should have given.
+    pub(super) fn harm_of(&self, node: usize, finding: &Finding, reference: Fingerprint) -> Harm {
+        // Only a success shows that it has the write at all: a redirect may be the refusal of a form.
+        let is_success = matches!(finding.status, Some(200..300));
+        let is_client_error = matches!(finding.status, Some(400..500));
+        let is_server_error = matches!(finding.status, Some(500..));
 
-    // A second copy has a higher id. But so has the only copy, if the counter was off before.
-    let was_ahead = finding.sequence.is_some_and(|sequence| replica.may_have_counted_too_far(sequence));
-    let may_be_off = reference.has_counters() && (was_ahead || replica.record.sign().is_some());
-    let may_have_wrong_id = may_be_off || finding.is_counter_lower == Some(true);
+        match finding.reason {
+            Reason::Rejected => Harm::RejectedWrite,
+            Reason::Unproven if is_success || is_client_error => Harm::WriteTwice,
+            Reason::Unproven if is_server_error => Harm::RejectedWrite,
+            Reason::Repeated if is_success && !self.may_have_wrong_ids(node, finding, reference) => {
+                Harm::WriteTwice
+            }
+            _ => Harm::WrongData,
+        }
+    }
 
-    match finding.reason {
-        Reason::Rejected => Harm::RejectedWrite,
-        Reason::Unproven if is_success || is_client_error => Harm::WriteTwice,
-        Reason::Unproven if is_server_error => Harm::RejectedWrite,
-        Reason::Repeated if is_success && !may_have_wrong_id => Harm::WriteTwice,
-        _ => Harm::WrongData,
+    /// Whether a node that seems to have a row twice may give a row another id than its client was told.
+    fn may_have_wrong_ids(&self, node: usize, finding: &Finding, reference: Fingerprint) -> bool {
+        let replica = &self.group.replicas[node];
+
+        // A second copy has a higher id. But so has the only copy, if the counter was off before.
+        let was_ahead = finding.sequence.is_some_and(|sequence| replica.may_have_counted_too_far(sequence));
+        let was_off = was_ahead || replica.record.sign().is_some();
+
+        // A second copy also takes the id of the next row, which another node may have given out already.
+        let is_other_row = |(sequence, response): (u64, Outcome)| {
+            Some(sequence) != finding.sequence
+                && Vote::of_answer(response.progress.status, response.evidence()).has_counter()
+        };
+        let lacks_rows = || self.group.responses_to_match(node, self.ledger).any(is_other_row);
+
+        finding.is_counter_lower == Some(true) || reference.has_counters() && (was_off || lacks_rows())
     }
 }

@@ -44,15 +44,23 @@ impl Group {
     /// Whether the node has finished every write to which another one has responded, as `global` order always ensures.
     /// Otherwise two nodes could each acknowledge a write that the other then refuses, and neither could serve.
     fn has_caught_up(&self, node: usize, ledger: &dyn Ledger) -> bool {
-        let Replica { observed, writes, .. } = &self.replicas[node];
-        let lacks = |sequence: u64| {
-            let outcomes = self.outcomes(sequence, ledger);
-            outcome::of_node(&outcomes, node).is_some_and(|own| own.is_pending())
-                && reference(&outcomes).is_some()
-        };
+        self.policy.is_one_order || self.responses_to_match(node, ledger).next().is_none()
+    }
 
+    /// The other nodes' responses to the writes that this one has yet to finish, with their sequences, newest first.
+    pub(super) fn responses_to_match(
+        &self,
+        node: usize,
+        ledger: &dyn Ledger,
+    ) -> impl Iterator<Item = (u64, Outcome)> {
+        let Replica { observed, writes, .. } = &self.replicas[node];
         let newest = writes.newest_answered_elsewhere.min(observed.last);
-        self.policy.is_one_order || !(observed.applied_before..=newest).rev().any(lacks)
+
+        (observed.applied_before..=newest).rev().filter_map(move |sequence| {
+            let outcomes = self.outcomes(sequence, ledger);
+            outcome::of_node(&outcomes, node).filter(Outcome::is_pending)?;
+            Some((sequence, *reference(&outcomes)?))
+        })
     }
 
     /// The node's turn at a write. It may change while an attempt is in flight.

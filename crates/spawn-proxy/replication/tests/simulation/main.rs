@@ -211,6 +211,9 @@ fn rare_histories_that_have_found_faults_pass() {
         (695_732_111, Weather::Rough),
         (695_741_749, Weather::Rough),
         (695_776_395, Weather::Rough),
+        (38_023_746, Weather::Rough),
+        (37_918_230, Weather::Losses),
+        (38_088_605, Weather::Losses),
     ];
     for (seed, weather) in histories {
         history(seed, weather);

@@ -1,6 +1,8 @@
 //! The last node that is up stays in service if the worst case is that it has a write twice. In most of these
 //! histories it only seems so: the node lacks what a client was told, so reads must wait for the other one.
 
+use replication::Policy;
+
 use crate::faults::Weather;
 use crate::script::{A, B, C, Cluster, broadcast_mode, primary_mode};
 use crate::service::Write;
@@ -60,7 +62,7 @@ fn does_not_serve_if_a_failed_write_has_shifted_its_ids() {
 }
 
 #[test]
-fn does_not_serve_if_an_earlier_repeat_has_shifted_its_ids() {
+fn does_not_serve_if_a_repeat_has_taken_the_id_of_an_acknowledged_row() {
     let mut cluster = Cluster::new(2, primary_mode(), Weather::Rough);
 
     // A gives clients the ids 1 and 2 while B is busy, and goes down.
@@ -71,17 +73,12 @@ fn does_not_serve_if_an_earlier_repeat_has_shifted_its_ids() {
     cluster.stop(A);
     cluster.accept_writes(B);
 
-    // After a crash B has the first row twice, which alone does not take it out.
+    // After a crash B has the first row twice, so the id 2 names the wrong row.
     cluster.wait_until(|cluster| cluster.has_applied(B, first));
     cluster.crash_proxy();
     cluster.wait_for_response(B, first, 201);
-    assert!(!cluster.is_out_of_sync(B));
-
-    // After another crash, the id 3 looks like that of a second copy. But the id 2 names the wrong row.
-    cluster.crash_proxy();
-    assert!(cluster.is_in_doubt(B, second));
-    cluster.wait_for_response(B, second, 201);
-    assert_eq!(cluster.data(B).rows, [first, first, second]);
+    assert!(cluster.data(B).rows.starts_with(&[first, first]));
+    assert!(cluster.is_out_of_sync(B));
 
     assert_reads_wait_for_a(cluster);
 }
@@ -175,8 +172,8 @@ fn does_not_serve_if_it_alone_got_a_denial_that_used_up_an_id() {
 }
 
 #[test]
-fn serves_other_ids_if_the_only_node_with_the_acknowledged_ones_has_lost_its_data() {
-    let mut cluster = Cluster::new(2, broadcast_mode(), Weather::Losses);
+fn keeps_its_rows_if_the_only_node_with_the_acknowledged_ids_has_lost_its_data() {
+    let mut cluster = Cluster::new(2, Policy { heals: true, ..broadcast_mode() }, Weather::Losses);
     cluster.begin_maintenance(B);
     let first = cluster.write(Write::Create);
     let second = cluster.write(Write::Create);
@@ -192,6 +189,6 @@ fn serves_other_ids_if_the_only_node_with_the_acknowledged_ones_has_lost_its_dat
     cluster.write(Write::Create);
     cluster.settle();
 
-    assert_eq!(cluster.serving(), [B]);
-    assert_eq!(cluster.read().unwrap().rows[..3], [first, first, second]);
+    assert!(cluster.is_out_of_sync(B) && !cluster.is_in_sync(A));
+    assert_eq!(cluster.data(B).rows[..3], [first, first, second]);
 }
