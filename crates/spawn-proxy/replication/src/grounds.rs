@@ -243,9 +243,12 @@ fn is_explained_by_log(replicas: &[Replica], source: usize, target: Target<'_>) 
         Some(node) != target.node && other.is_some_and(|other| other.finding.sequence == finding.sequence)
     };
 
+    // An outage of the source may have caused the difference, and cost the source its data too.
+    if !replicas[source].has_stayed_since(finding) {
+        return false;
+    }
+
     match finding.reason {
-        // It is the source's delivery that went wrong. If an outage caused that, the source may have lost data in it.
-        _ if finding.has_write_once => replicas[source].has_stayed_since(finding),
         Reason::Repeated | Reason::Unproven | Reason::Rejected | Reason::TableFull => true,
         // Without a write, the log has lost the reason.
         Reason::Lost => finding.sequence.is_some(),

@@ -214,6 +214,8 @@ fn rare_histories_that_have_found_faults_pass() {
         (38_023_746, Weather::Rough),
         (37_918_230, Weather::Losses),
         (38_088_605, Weather::Losses),
+        (38_033_709, Weather::Losses),
+        (674_599_684, Weather::OneLoss),
     ];
     for (seed, weather) in histories {
         history(seed, weather);
