@@ -37,14 +37,21 @@ impl Group {
         match self.turn(now, delivery, ledger) {
             Turn::Waits => false,
             Turn::Follows => true,
-            Turn::Leads => self.find(delivery.node).is_none_or(|node| self.has_caught_up(node, ledger)),
+            Turn::Leads => self
+                .find(delivery.node)
+                .is_none_or(|node| self.has_caught_up(node, delivery.sequence, ledger)),
         }
     }
 
     /// Whether the node has finished every write to which another one has responded, as `global` order always ensures.
     /// Otherwise two nodes could each acknowledge a write that the other then refuses, and neither could serve.
-    fn has_caught_up(&self, node: usize, ledger: &dyn Ledger) -> bool {
-        self.policy.is_one_order || self.responses_to_match(node, ledger).next().is_none()
+    fn has_caught_up(&self, node: usize, sequence: u64, ledger: &dyn Ledger) -> bool {
+        // A later write may have to follow this one, unless it has overtaken it at the node that responded.
+        let can_go_first = |(other, response): (u64, Outcome)| {
+            let there = || outcome::of_node(&self.outcomes(sequence, ledger), response.node);
+            other < sequence || there().is_some_and(|outcome| outcome.is_pending())
+        };
+        self.policy.is_one_order || !self.responses_to_match(node, ledger).any(can_go_first)
     }
 
     /// The other nodes' responses to the writes that this one has yet to finish, with their sequences, newest first.

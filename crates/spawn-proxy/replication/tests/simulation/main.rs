@@ -216,6 +216,7 @@ fn rare_histories_that_have_found_faults_pass() {
         (38_088_605, Weather::Losses),
         (38_033_709, Weather::Losses),
         (674_599_684, Weather::OneLoss),
+        (329_956_469, Weather::NewNodes),
     ];
     for (seed, weather) in histories {
         history(seed, weather);
