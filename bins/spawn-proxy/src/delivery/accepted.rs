@@ -67,6 +67,8 @@ impl Attempt {
         let leads =
             has_primary && (broken && self.node_state.role.is_primary() || self.leads_in_the_end().await);
 
+        // While the role moves, both primaries may think that they lead. Only one of them may set the public ids.
+        let _alone = leads.then(|| self.shared().driver().lock_write(self.write.sequence));
         let sets_public_ids = leads && !self.has_had_a_primary();
         if has_primary && !sets_public_ids && status < 400 {
             self.learn(receiver);

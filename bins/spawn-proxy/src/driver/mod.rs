@@ -26,6 +26,9 @@ use crate::upstream::table::{NodeEntry, NodeTable};
 use ledger::LogLedger;
 use signals::Signals;
 
+/// Enough that concurrent writes seldom wait for each other.
+const WRITE_LOCKS: usize = 64;
+
 /// An effect that takes time. The state machine has few of each under way, which bounds their queue.
 pub enum Job {
     /// See [`Effect::Probe`].
@@ -51,6 +54,8 @@ pub struct Driver {
     jobs: mpsc::UnboundedSender<Job>,
     clock: Clock,
     state: Mutex<State>,
+    /// See [`Self::lock_write`]. Writes share them by their sequence.
+    write_locks: [Mutex<()>; WRITE_LOCKS],
 }
 
 /// The state machine's time, which counts from the Unix epoch and never goes back.
@@ -114,7 +119,19 @@ impl Driver {
         let state = Mutex::new(State { jobs: Some(receiver), ..State::default() });
         let resumed = watch::Sender::new(());
 
-        Self { log, resumed, config, floor, signals, metrics, jobs, clock: Clock::start(), state }
+        let write_locks = std::array::from_fn(|_| Mutex::default());
+        Self {
+            log,
+            resumed,
+            config,
+            floor,
+            signals,
+            metrics,
+            jobs,
+            clock: Clock::start(),
+            state,
+            write_locks,
+        }
     }
 
     /// The jobs, for the one task that runs them.
@@ -162,6 +179,12 @@ impl Driver {
     ) -> T {
         let mut state = self.refreshed();
         then(if state.has(node_state) { self.step(&mut state, event) } else { None })
+    }
+
+    /// Lets one node at a time decide whether its response to this write is the first, and report it.
+    pub fn lock_write(&self, sequence: Sequence) -> MutexGuard<'_, ()> {
+        let lock = &self.write_locks[sequence.0 as usize % WRITE_LOCKS];
+        lock.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Makes a write a dead letter of a node.
