@@ -15,12 +15,14 @@ use crate::lifecycle::{call, stderr};
 
 #[tokio::test]
 async fn reads_and_writes_come_by_both_versions_and_nodes_learn_which() {
-    let nodes = RecorderNode::start_many(2);
-    nodes.iter().for_each(RecorderNode::keep_headers);
-    let dir = TempDir::new();
-    let pki = Pki::new(&dir);
-    let proxy = Flags::new().nodes(&nodes).tls(&pki).start_in(dir).await;
     for (http2, via) in [(false, "1.1 spawn-proxy"), (true, "2 spawn-proxy")] {
+        // A proxy of its own, because after writes a read may go to whichever node has responded first.
+        let nodes = RecorderNode::start_many(2);
+        nodes.iter().for_each(RecorderNode::keep_headers);
+        let dir = TempDir::new();
+        let pki = Pki::new(&dir);
+        let proxy = Flags::new().nodes(&nodes).tls(&pki).start_in(dir).await;
+
         let mut client = pki.open(proxy.addr, http2, None).await.unwrap();
         let read = client.ask(ask("GET", "/seen").header("X-Mine", via)).await.unwrap();
         assert_eq!((read.status, read.text()), (200, "n1 /seen 0\n".to_owned()));
@@ -47,7 +49,6 @@ async fn reads_and_writes_come_by_both_versions_and_nodes_learn_which() {
                 (https && (small.length, large.length) == (9, 300_000)).then_some(())
             })
             .await;
-            node.forget();
         }
     }
 }
