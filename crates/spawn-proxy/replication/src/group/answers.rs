@@ -52,7 +52,7 @@ impl Step<'_> {
                 || self.absent_response(sequence).is_some_and(|(_, response)| response.status < 400);
         if answer.is_accepted() {
             // An earlier vote may be that of a node which was not in service, and so has added no probe.
-            let is_told = self.outcome(node, sequence).is_some_and(|own| own.is_told());
+            let is_told = self.recorded.get(&(sequence, node)).is_some_and(Outcome::is_told);
             // An error may yet stand against this response, and its node must not be blamed for lacking the write.
             let is_new = !has_earlier_vote && !self.group.has_failed_for_client(&outcomes);
             let is_first = is_trusted && (is_told || is_new);
