@@ -26,7 +26,7 @@ use world::{EXPIRY, World};
 /// In seconds. A standby that was slow again and again is kept out this long.
 const LONGEST_PROBATION: u64 = 600;
 
-fn histories(run: fn(&mut World)) {
+fn histories(run: impl Fn(&mut World)) {
     let seeds = testkit::seeds(500);
     let is_traced = seeds.end - seeds.start == 1;
 

@@ -1,8 +1,8 @@
 //! Machines whose link to the floating address's subnet is dead, while they reach each other over another one.
 
 use crate::faults::Fault;
-use crate::histories;
 use crate::world::{EXPIRY, World};
+use crate::{LONGEST_PROBATION, histories};
 
 /// The primary first.
 fn by_role(world: &mut World) -> [usize; 3] {
@@ -62,5 +62,18 @@ fn the_service_stays_while_all_uplinks_are_lost_and_return_one_by_one() {
         }
         world.run_for(10);
         assert_eq!(world.starts, starts);
+    });
+}
+
+#[test]
+fn lost_uplinks_among_other_faults_lose_nothing_and_need_no_person() {
+    // As often as all the others together, so that two machines lack theirs while the third has a fault.
+    let sparing_the_disks = &Fault::ALL[2..];
+    let faults: Vec<Fault> = sparing_the_disks.iter().flat_map(|fault| [*fault, Fault::UplinkLost]).collect();
+
+    histories(|world| {
+        world.storm(&faults);
+        world.expect("three copies again", 90 + LONGEST_PROBATION, World::is_whole);
+        assert_eq!(world.resumptions, 0);
     });
 }
