@@ -105,6 +105,15 @@ impl World {
     }
 
     pub(crate) fn serve_clients(&mut self) {
+        if !self.proxy.clients.writes.is_empty() {
+            self.answer_writes();
+        }
+        for (level, due) in std::mem::take(&mut self.proxy.clients.reads) {
+            self.route(level, due);
+        }
+    }
+
+    fn answer_writes(&mut self) {
         let recipient = |node: usize| Recipient {
             node: &IDS[node],
             access: self.proxy.links[node].role.access(),
@@ -123,9 +132,6 @@ impl World {
             ack == Ack::Wait
         });
         self.proxy.clients.writes = writes;
-        std::mem::take(&mut self.proxy.clients.reads)
-            .into_iter()
-            .for_each(|(level, due)| self.route(level, due));
     }
 
     fn route(&mut self, mut level: Level, due: BTreeSet<u64>) {

@@ -18,7 +18,8 @@ fn addresses(offset: u16) -> [NodeId; 6] {
 }
 
 pub(crate) fn index(node: &NodeId) -> usize {
-    usize::from(node.port() % 10 - 1)
+    let last_digit = node.as_str().as_bytes().last().unwrap();
+    usize::from(last_digit - b'1')
 }
 
 #[derive(Debug, Clone, Default)]
@@ -65,6 +66,10 @@ impl Queue {
     pub(crate) fn is_subscribed(&self) -> bool {
         matches!(self.listing, Listing::Listed | Listing::Leaving { .. })
     }
+
+    fn is_pending(&self, sequence: u64) -> bool {
+        self.writes.get(&sequence).is_some_and(|own| own.state == DeliveryState::Pending)
+    }
 }
 
 impl Log {
@@ -74,8 +79,8 @@ impl Log {
 
     /// The unfinished writes of a node, oldest first.
     pub(crate) fn pending(&self, node: usize) -> impl Iterator<Item = u64> {
-        let writes = self.queues[node].writes.range(self.first_pending(node)..);
-        writes.filter(|(_, own)| own.state == DeliveryState::Pending).map(|(sequence, _)| *sequence)
+        (self.first_pending(node)..self.tail())
+            .filter(move |sequence| self.queues[node].is_pending(*sequence))
     }
 
     /// The newest write that a node has finished, or that was before its time.
@@ -96,10 +101,8 @@ impl Log {
 
     pub(crate) fn first_pending(&self, node: usize) -> u64 {
         let queue = &self.queues[node];
-        let mut writes = queue.writes.range(queue.cursor.get()..);
-        let first = writes
-            .find(|(_, own)| own.state == DeliveryState::Pending)
-            .map_or(self.tail(), |(sequence, _)| *sequence);
+        let mut later = queue.cursor.get()..self.tail();
+        let first = later.find(|sequence| queue.is_pending(*sequence)).unwrap_or(self.tail());
         queue.cursor.set(first);
         first
     }

@@ -10,6 +10,7 @@ use common::node::NodeId;
 use replication::{
     Decision, Effect, Event, Floor, Group, Ledger, Observation, Policy, Probe, ProbeKind, Role, Seen,
 };
+use smallvec::SmallVec;
 
 use crate::chance::Chance;
 use crate::checks::Facts;
@@ -20,6 +21,7 @@ use crate::log::{IDS, Listing, Log, Queue, index};
 use crate::service::{ACTION, Data, Write};
 
 type Action = Box<dyn FnOnce(&mut World)>;
+type Observed = SmallVec<[(&'static NodeId, Observation); 6]>;
 
 pub(crate) struct World {
     pub(crate) chance: Chance,
@@ -70,7 +72,7 @@ pub(crate) struct Proxy {
     pub(crate) baton: Option<usize>,
     /// The writes of whose result no client can know yet.
     pub(crate) unknown_results: BTreeSet<u64>,
-    observed: Option<Vec<(NodeId, Observation)>>,
+    observed: Option<Observed>,
     wake_at: Duration,
     /// It crashes after so many more records, and leaves this log behind.
     pub(crate) records_left: Option<u32>,
@@ -225,32 +227,38 @@ impl World {
         self.writes.get(&sequence).is_some_and(|(_, received)| self.now > *received + Duration::from_secs(1))
     }
 
+    /// It runs several times for each event, so it allocates only if something has changed.
     fn observe(&mut self) {
-        let observe = |node: usize| {
-            let (link, applied_before) = (&self.proxy.links[node], self.log.first_pending(node));
-            link.role.applied_before.store(applied_before, SeqCst);
-            self.proxy
-                .floor
-                .advance(&link.role, |sequence| self.log.pending(node).all(|own| own != sequence));
+        let mut observed = Observed::new();
+        for node in (0..self.machines.len()).filter(|node| self.log.is_active(*node)) {
+            observed.push((self.log.id(node), self.observe_node(node)));
+        }
 
-            let observation = Observation {
-                is_up: !link.is_unhealthy,
-                in_maintenance: self.machines[node].in_maintenance,
-                absences: link.role.absences(),
-                is_draining: self.is_leaving(node),
-                is_copied: self.log.clone.is_some_and(|(from, ..)| from == node),
-                last: self.log.last_for(node),
-                applied_before,
-                is_behind: self.is_late(applied_before),
-                ..Observation::default()
-            };
-            (self.log.id(node).clone(), observation)
-        };
-        let observed: Vec<_> =
-            (0..self.machines.len()).filter(|node| self.log.is_active(*node)).map(observe).collect();
         if self.proxy.observed.as_ref() != Some(&observed) {
-            self.step(Event::Nodes(&observed));
+            let nodes: Vec<_> = observed.iter().map(|&(id, observation)| (id.clone(), observation)).collect();
+            self.step(Event::Nodes(&nodes));
             self.proxy.observed = Some(observed);
+        }
+    }
+
+    fn observe_node(&self, node: usize) -> Observation {
+        let link = &self.proxy.links[node];
+        let applied_before = self.log.first_pending(node);
+        if link.role.applied_before.load(SeqCst) != applied_before {
+            link.role.applied_before.store(applied_before, SeqCst);
+        }
+        self.proxy.floor.advance(&link.role, |sequence| self.log.pending(node).all(|own| own != sequence));
+
+        Observation {
+            is_up: !link.is_unhealthy,
+            in_maintenance: self.machines[node].in_maintenance,
+            absences: link.role.absences(),
+            is_draining: self.is_leaving(node),
+            is_copied: self.log.clone.is_some_and(|(from, ..)| from == node),
+            last: self.log.last_for(node),
+            applied_before,
+            is_behind: self.is_late(applied_before),
+            ..Observation::default()
         }
     }
 
