@@ -258,6 +258,11 @@ impl Replica {
         self.checks.returned.is_some_and(|returned| returned.time <= probe.confirmed)
     }
 
+    /// Whether it has been away since it finished this write.
+    pub(crate) fn has_been_away_with(&self, sequence: u64) -> bool {
+        self.record.left_at.is_some() && sequence <= self.checks.left_at
+    }
+
     /// The first write that it may have applied without a response, or whose verdict it waits for.
     pub(crate) fn first_doubt(&self) -> Option<u64> {
         self.writes.doubts.first().into_iter().chain(self.writes.open.keys().next()).min().copied()

@@ -42,8 +42,14 @@ impl Step<'_> {
             self.add_probe(made);
 
             // Nodes without a vote may have got the write before it had a probe, but no later than now.
-            for earlier in self.outcomes(sequence).iter().filter(|outcome| is_late && outcome.is_accepted()) {
-                self.group.sample.delivered_late(&self.group.replicas[earlier.node].id, sequence, answer.age);
+            for earlier in self.outcomes(sequence).iter().filter(|outcome| outcome.is_accepted()) {
+                let replica = &self.group.replicas[earlier.node];
+                if is_late {
+                    self.group.sample.delivered_late(&replica.id, sequence, answer.age);
+                }
+                if earlier.node != node && replica.has_been_away_with(sequence) {
+                    self.check_again(earlier.node);
+                }
             }
         }
 

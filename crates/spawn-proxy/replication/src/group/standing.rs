@@ -27,9 +27,18 @@ impl Step<'_> {
         replica.record.probation = true;
         replica.record.back_from = Some(NOT_BACK);
         replica.checks.returned = None;
-        replica.checks.left_at = left_at;
+        replica.checks.left_at = left_at.max(replica.writes.newest_answered);
         replica.writes.forget_strikes();
         self.leave_audit(node);
+    }
+
+    /// There is a new probe for something that the node may have lost, which no audit so far could ask for.
+    pub(super) fn check_again(&mut self, node: usize) {
+        let replica = &mut self.group.replicas[node];
+        if !replica.is_out_of_sync() {
+            replica.record.unchecked = true;
+            self.leave_audit(node);
+        }
     }
 
     /// The last write that the node has finished. It is 0 only if the node has not been sent any.

@@ -215,6 +215,7 @@ fn rare_histories_that_have_found_faults_pass() {
         (37_918_230, Weather::Losses),
         (38_088_605, Weather::Losses),
         (38_033_709, Weather::Losses),
+        (633_724_917, Weather::Losses),
         (674_599_684, Weather::OneLoss),
         (329_956_469, Weather::NewNodes),
     ];
