@@ -67,14 +67,18 @@ fn told_to_client(case: &Case, policy: &Policy, voters: &[usize], ids: Ids) -> O
         return Some(Reference { vote: told, support: Support::Open });
     }
 
-    // When the time is up, a node that may still lack what clients have seen overrules nothing.
     let rivals = unanimous_rivals(votes, told, ids);
-    match rivals.iter().find(|rival| !case.is_overdue || !votes[**rival].is_provisional) {
-        Some(&rival) if is_taken_back(case, policy, &votes[told], &rivals) => {
-            Some(Reference { vote: rival, support: Support::Confirmed })
-        }
-        _ => Some(Reference { vote: told, support: Support::Alone }),
+    if rivals.is_empty() || !is_taken_back(case, policy, &votes[told], &rivals) {
+        return Some(Reference { vote: told, support: Support::Alone });
     }
+
+    // A node that may still lack what clients have seen overrules nothing, not even for the time being: it would serve
+    // meanwhile, and clients would build on a verdict that can still turn.
+    Some(match rivals.into_iter().find(|rival| !votes[*rival].is_provisional) {
+        Some(rival) => Reference { vote: rival, support: Support::Confirmed },
+        None if case.is_overdue => Reference { vote: told, support: Support::Alone },
+        None => Reference { vote: told, support: Support::Open },
+    })
 }
 
 /// The response that the client got. Once its node is overwritten or gone, one that has agreed with it takes its place.
@@ -99,8 +103,7 @@ fn unanimous_rivals(votes: &[Vote], told: usize, ids: Ids) -> Indexes {
 fn is_taken_back(case: &Case, policy: &Policy, told: &Vote, rivals: &[usize]) -> bool {
     if told.is_server_error() || told.status.is_some_and(|status| policy.is_rejecting(status)) {
         // It has promised nothing with this response or since, as when its disk is full or it is being deployed.
-        // While its own case is open, it serves nobody, so what has been acknowledged since builds on the rivals' data.
-        !case.is_built_on || told.evidence.open
+        !case.is_built_on
     } else {
         shows_lost_rows(case, told, rivals)
     }

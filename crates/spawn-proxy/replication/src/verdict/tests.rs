@@ -13,7 +13,6 @@ fn vote(text: &str) -> Vote {
         in_doubt: has("doubt"),
         votes: has("confirmed") || !has("doubt") && !has("broken") && !has("probation"),
         told: has("told"),
-        open: has("open"),
         unchecked: has("unchecked"),
         broken: has("broken"),
         late: has("late"),
@@ -98,9 +97,11 @@ fn a_response_that_has_stood_speaks_for_the_client_once_that_one_is_gone() {
 }
 
 #[test]
-fn an_error_stands_against_a_node_that_has_not_caught_up_in_time() {
+fn an_error_stands_against_a_node_that_has_not_caught_up() {
     let table: &[(&[&str], usize, &str)] = &[
-        (&["500 a told", "200 b provisional"], 0, "?."),
+        (&["500 a told", "200 b provisional"], 0, ".?"),
+        (&["500 a told", "200 b provisional"], 1, ".?"),
+        (&["500 a told", "200 b provisional", "200 b"], 0, "x.."),
         (&["500 a told overdue", "200 b provisional"], 0, ".x"),
         (&["500 a told overdue", "200 b"], 0, "x."),
     ];
@@ -127,7 +128,6 @@ fn a_refusal_of_the_primary_stands_and_its_failure_does_not() {
         (&["500 a told", "500 b", ONE], 0, "..x"),
         (&["500 a told", ONE, ONE], 0, "x.."),
         (&["500 a told went-on", ONE, ONE], 0, ".xx"),
-        (&["500 a told went-on open", ONE, ONE], 0, "x.."),
         (&["dead - told", "dead -", ONE], 0, "..x"),
     ];
     check(table, true);
