@@ -105,6 +105,8 @@ pub(crate) struct Checks {
     pub(crate) returned: Option<Return>,
     /// The last write that it had when it last left.
     pub(crate) left_at: u64,
+    /// It cannot have applied a later write before it last left. Zero if it has never left.
+    pub(crate) newest_at_risk: u64,
     pub(crate) differences: Vec<NotedDifference>,
     /// The beginning of its last audit; zero if it has had none since it left.
     pub(crate) audited: Duration,
@@ -256,11 +258,6 @@ impl Replica {
     /// node cannot have got the target back from a backup.
     pub(crate) fn has_been_present_since(&self, probe: &Probe) -> bool {
         self.checks.returned.is_some_and(|returned| returned.time <= probe.confirmed)
-    }
-
-    /// Whether it has been away since it finished this write.
-    pub(crate) fn has_been_away_with(&self, sequence: u64) -> bool {
-        self.record.left_at.is_some() && sequence <= self.checks.left_at
     }
 
     /// The first write that it may have applied without a response, or whose verdict it waits for.

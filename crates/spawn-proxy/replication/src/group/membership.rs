@@ -109,6 +109,7 @@ impl Step<'_> {
         let replica = &mut self.group.replicas[node];
         replica.writes.newest_answered = shown;
         replica.checks.left_at = newest;
+        replica.checks.newest_at_risk = if replica.record.left_at.is_some() { newest } else { 0 };
 
         if is_start {
             self.resume_service(node, oldest_pending);

@@ -41,14 +41,17 @@ impl Step<'_> {
         if let Some(made) = answer.made.filter(|made| is_first && is_new(made)) {
             self.add_probe(made);
 
-            // Nodes without a vote may have got the write before it had a probe, but no later than now.
-            for earlier in self.outcomes(sequence).iter().filter(|outcome| outcome.is_accepted()) {
-                let replica = &self.group.replicas[earlier.node];
-                if is_late {
+            for outcome in &self.outcomes(sequence) {
+                let replica = &self.group.replicas[outcome.node];
+                // Nodes without a vote may have got the write before it had a probe, but no later than now.
+                if is_late && outcome.is_accepted() {
                     self.group.sample.delivered_late(&replica.id, sequence, answer.age);
                 }
-                if earlier.node != node && replica.has_been_away_with(sequence) {
-                    self.check_again(earlier.node);
+
+                // An attempt is also in flight while its response waits for the primary's.
+                let may_have_applied = outcome.is_accepted() || outcome.in_flight;
+                if outcome.node != node && may_have_applied && sequence <= replica.checks.newest_at_risk {
+                    self.check_again(outcome.node, sequence);
                 }
             }
         }

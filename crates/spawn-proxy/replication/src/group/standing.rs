@@ -27,18 +27,25 @@ impl Step<'_> {
         replica.record.probation = true;
         replica.record.back_from = Some(NOT_BACK);
         replica.checks.returned = None;
-        replica.checks.left_at = left_at.max(replica.writes.newest_answered);
+        replica.checks.left_at = left_at;
+        replica.checks.newest_at_risk = self.ledger.tail() - 1;
         replica.writes.forget_strikes();
         self.leave_audit(node);
     }
 
-    /// There is a new probe for something that the node may have lost, which no audit so far could ask for.
-    pub(super) fn check_again(&mut self, node: usize) {
+    /// The node may have lost this write in an absence, and it has only now got a probe. So no audit has asked for it,
+    /// and the next one must wait until the node has finished it.
+    pub(super) fn check_again(&mut self, node: usize, sequence: u64) {
         let replica = &mut self.group.replicas[node];
-        if !replica.is_out_of_sync() {
-            replica.record.unchecked = true;
-            self.leave_audit(node);
+        if replica.is_out_of_sync() {
+            return;
         }
+
+        replica.record.unchecked = true;
+        if let Some(returned) = &mut replica.checks.returned {
+            returned.floor = returned.floor.max(sequence);
+        }
+        self.leave_audit(node);
     }
 
     /// The last write that the node has finished. It is 0 only if the node has not been sent any.
