@@ -33,6 +33,8 @@ pub(crate) struct Writes {
     pub(crate) failures: BTreeMap<u64, Failure>,
     /// Pending writes that it gets again in spite of a denial, each with the beginning of that grace.
     pub(crate) denied_since: BTreeMap<u64, Duration>,
+    /// The beginning of the one grace that all its doubts share.
+    pub(crate) doubts_denied_since: Option<Duration>,
     /// Writes whose answers wait for a verdict.
     pub(crate) open: BTreeMap<u64, OpenCase>,
     /// For each path, the answers in a row in which it alone had a different body.

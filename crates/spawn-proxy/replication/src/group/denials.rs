@@ -72,7 +72,7 @@ impl Step<'_> {
     /// A node denies a write that another one has finished with the status `settled`.
     fn is_asked_again(&mut self, settled: u16, sequence: u64, status: u16, denied: &Outcome) -> bool {
         if settled < 400 && self.may_pass_for_deleted(status, denied) {
-            return self.is_within_grace(sequence, denied.node);
+            return self.is_within_grace_of_doubts(denied.node);
         }
 
         let had_effect = settled < 400 || may_have_changed_data(settled);
@@ -80,13 +80,16 @@ impl Step<'_> {
         (had_effect || is_deploy_likely) && self.gets_another_try(sequence, denied)
     }
 
-    /// A 404 to a repeated DELETE counts as agreement, but may as well come from a deploy. A power cut puts a whole
-    /// backlog in doubt, which would take hours if each of its writes waited, so only a node's last doubt does.
+    /// A 404 to a repeated DELETE counts as agreement, but may as well come from a deploy.
     fn may_pass_for_deleted(&self, status: u16, denied: &Outcome) -> bool {
-        let replica = &self.group.replicas[denied.node];
-        let is_last_doubt = denied.evidence().in_doubt && replica.writes.doubts.len() == 1;
+        let is_repeat = denied.evidence().in_doubt && !denied.evidence().resent;
+        status == NOT_FOUND && is_repeat && !self.group.replicas[denied.node].is_out_of_sync()
+    }
 
-        status == NOT_FOUND && is_last_doubt && !denied.evidence().resent && !replica.is_out_of_sync()
+    /// A power cut puts a whole backlog in doubt, which would take hours if each of its writes had a grace of its own.
+    fn is_within_grace_of_doubts(&mut self, node: usize) -> bool {
+        let since = *self.group.replicas[node].writes.doubts_denied_since.get_or_insert(self.now);
+        self.now < since + self.group.policy.grace
     }
 
     fn gets_another_try(&mut self, sequence: u64, denied: &Outcome) -> bool {

@@ -40,7 +40,9 @@ impl Step<'_> {
             return self.denied(sequence, status, &refused, &outcomes, client_waits);
         }
         // A later denial is another deploy, with a grace of its own.
-        self.group.replicas[node].writes.denied_since.remove(&sequence);
+        let writes = &mut self.group.replicas[node].writes;
+        writes.denied_since.remove(&sequence);
+        writes.doubts_denied_since = None;
 
         let decision = match self.settled_status(sequence, &outcomes) {
             Some(settled) => self.refused_after(settled, node, status),
@@ -276,5 +278,8 @@ impl Step<'_> {
         failures.retain(|sequence, _| *sequence >= replica.observed.applied_before);
         replica.writes.failures = failures;
         replica.writes.denied_since.retain(|sequence, _| *sequence >= replica.observed.applied_before);
+        if replica.writes.doubts.is_empty() {
+            replica.writes.doubts_denied_since = None;
+        }
     }
 }

@@ -103,6 +103,25 @@ fn the_404_of_a_deploy_does_not_pass_for_that_of_a_repeated_delete() {
 }
 
 #[test]
+fn a_repeated_delete_outlasts_a_deploy_also_beside_other_writes_in_doubt() {
+    let mut cluster = Cluster::new(2, Policy { is_one_order: false, ..primary_mode() }, Weather::Rough);
+    cluster.write(Write::Put(1));
+    cluster.settle();
+
+    let delete = cluster.write(Write::Delete(1));
+    let note = cluster.write(Write::Put(2));
+    cluster.wait_until(|cluster| cluster.is_at_work(B, delete) && cluster.is_at_work(B, note));
+    cluster.crash_proxy();
+    assert!(cluster.is_in_doubt(B, delete) && cluster.is_in_doubt(B, note));
+
+    deny_once(&mut cluster, B, delete);
+
+    cluster.finish();
+    assert!(cluster.has_applied(B, delete));
+    assert_eq!(cluster.serving(), [A, B]);
+}
+
+#[test]
 fn an_earlier_429_does_not_use_up_the_grace_for_a_denial() {
     let mut cluster = Cluster::new(2, primary_mode(), Weather::Calm);
 
