@@ -39,6 +39,8 @@ impl Step<'_> {
         // A PATCH does not make a resource any younger.
         let is_new = |made: &Probe| answer.method != "PATCH" || !self.group.sample.has_earlier(made);
         if let Some(made) = answer.made.filter(|made| is_first && is_new(made)) {
+            // A response that was held back from the client may have named another resource.
+            self.group.sample.remove(|probe| is_made_by(probe, sequence) && probe.target != made.target);
             self.add_probe(made);
 
             for outcome in &self.outcomes(sequence) {
@@ -64,7 +66,7 @@ impl Step<'_> {
     /// A crash can keep the probe of a write, and lose the response that it came from. If the write then fails, an
     /// audit would blame the node that has failed it for lacking the resource.
     pub(super) fn forget_probe_of_failed_write(&mut self, sequence: u64) {
-        self.group.sample.remove(|probe| probe.kind == ProbeKind::Made && probe.sequence == sequence);
+        self.group.sample.remove(|probe| is_made_by(probe, sequence));
     }
 
     /// Whether a new resource has got the number of an earlier one, as it does after a loss of rows.
@@ -130,6 +132,10 @@ impl Step<'_> {
         }
         self.group.sample.probes = probes;
     }
+}
+
+fn is_made_by(probe: &Probe, sequence: u64) -> bool {
+    probe.kind == ProbeKind::Made && probe.sequence == sequence
 }
 
 /// The write up to which the newest probes must stay in the sample, for the sake of one replica. The evidence against it

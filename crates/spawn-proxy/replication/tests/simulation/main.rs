@@ -220,6 +220,7 @@ fn rare_histories_that_have_found_faults_pass() {
         (38_033_709, Weather::Losses),
         (633_724_917, Weather::Losses),
         (6_823_308, Weather::Losses),
+        (116_201_984, Weather::Losses),
         (674_599_684, Weather::OneLoss),
         (329_956_469, Weather::NewNodes),
     ];
