@@ -142,9 +142,6 @@ impl Finding {
                 format!("Its response to write {write} has a different body than that of {other}")
             }
             Reason::DeadLetter => format!("Write {write} is a dead letter here, and {other} accepted it"),
-            Reason::Unproven if self.has_write_once && theirs == 0 => {
-                format!("It has failed write {write}, which {other} may have applied without a response")
-            }
             Reason::Repeated | Reason::Unproven if self.has_write_once => format!(
                 "It has applied write {write} once, but {other} may have applied it twice, and has served \
                  clients since"

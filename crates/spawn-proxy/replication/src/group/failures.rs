@@ -14,9 +14,9 @@ use crate::finding::{Finding, Reason};
 use crate::replica::{Failure, OpenCase, may_have_changed_data};
 use crate::stay::Harm;
 
-/// Attempts without a response after which a node gives up a write that no node has accepted.
+/// Attempts without a response after which a node gives up a write to which no node has responded.
 const MAX_UNANSWERED: u32 = 2;
-/// The same for a write that another node has accepted, where giving up costs the node.
+/// The same if another node has responded. Giving up then costs the node, or hides that only it has the write.
 const MAX_UNANSWERED_ALONE: u32 = 10;
 const PRECONDITION_FAILED: u16 = 412;
 /// What the client of a write gets that no node has responded to.
@@ -174,7 +174,7 @@ impl Step<'_> {
     /// A request that crashes its handler would otherwise be sent for ever, and hold up all later writes.
     fn has_dropped_too_often(&self, node: usize, sequence: u64, outcomes: &[Outcome]) -> bool {
         let limit =
-            if outcomes.iter().any(Outcome::is_accepted) { MAX_UNANSWERED_ALONE } else { MAX_UNANSWERED };
+            if outcomes.iter().any(Outcome::is_delivered) { MAX_UNANSWERED_ALONE } else { MAX_UNANSWERED };
         let failure = self.group.failure(node, sequence);
         self.group.policy.fails_writes && failure.is_some_and(|failure| failure.unanswered >= limit)
     }

@@ -156,12 +156,10 @@ fn verdict(case: &Case, policy: &Policy, index: usize, reference: Option<Referen
 /// Why a vote does not show that its node has the same data as that of the reference.
 fn objection(policy: &Policy, vote: &Vote, reference: &Vote, ids: Ids) -> Option<Reason> {
     if vote.is_dead_letter() {
-        let may_have_more = may_have_applied_alone(vote, reference).then_some(Reason::Rejected);
-        return reference.may_have_applied().then_some(Reason::DeadLetter).or(may_have_more);
+        return reference.may_have_applied().then_some(Reason::DeadLetter);
     }
     if reference.is_dead_letter() {
-        let may_have_less = may_have_applied_alone(reference, vote).then_some(Reason::Unproven);
-        return vote.may_have_applied().then_some(Reason::Rejected).or(may_have_less);
+        return vote.may_have_applied().then_some(Reason::Rejected);
     }
 
     // If no node was free of doubt, the reference itself may have the write twice, and then those that have it once differ.
@@ -186,12 +184,6 @@ fn objection(policy: &Policy, vote: &Vote, reference: &Vote, ids: Ids) -> Option
     } else {
         None
     }
-}
-
-/// Giving up does not undo what an attempt without a response has stored. But if the other node has lost a response too,
-/// the write may crash its handler everywhere, which costs no node (invariant 5).
-fn may_have_applied_alone(dead_letter: &Vote, other: &Vote) -> bool {
-    dead_letter.evidence.in_doubt && !other.evidence.in_doubt && !other.is_dead_letter()
 }
 
 /// Whether the response is to a repeat, after an attempt that may have done harm.

@@ -81,9 +81,6 @@ fn the_answer_that_the_client_got_stands_unless_it_shows_lost_rows() {
         (&["404 a told", ONE], 0, ".x"),
         (&[TOLD_ONE, "dead -"], 1, ".x"),
         (&["404 a told", "dead -"], 0, ".."),
-        (&["500 a told", "dead - doubt"], 0, ".x"),
-        (&["dead - told doubt", "500 a"], 0, ".x"),
-        (&["dead - told doubt", "dead - doubt", "502 a doubt"], 0, "..."),
     ];
     check(table, false);
     check(table, true);
