@@ -64,6 +64,12 @@ impl Step<'_> {
             self.forget_probe_of_failed_write(sequence);
         }
 
+        // Also if the node is not in service, since its response can become the reference once it is.
+        for other in outcomes.iter().filter(|other| other.node != node && other.is_pending()) {
+            let newest = &mut self.group.replicas[other.node].writes.newest_answered_elsewhere;
+            *newest = sequence.max(*newest);
+        }
+
         if is_trusted {
             self.show_to_reads(node, sequence, &outcomes);
         }
@@ -135,19 +141,14 @@ impl Step<'_> {
 
     /// A client may learn of the write from now on, so later reads must see it.
     fn show_to_reads(&mut self, node: usize, sequence: u64, outcomes: &[Outcome]) {
-        let lacking = || outcomes.iter().filter(|other| other.node != node && other.is_pending());
-        for other in lacking() {
-            let newest = &mut self.group.replicas[other.node].writes.newest_answered_elsewhere;
-            *newest = sequence.max(*newest);
-        }
-
         let has_all_earlier = self.group.replicas[node].observed.applied_before >= sequence;
         if self.group.policy.is_one_order || has_all_earlier {
             return self.raise_floor(sequence);
         }
 
         // Reads need this write, and should not wait for the unrelated ones before it.
-        let lacking = lacking().map(|other| self.group.replicas[other.node].id.clone()).collect();
+        let lacking = outcomes.iter().filter(|other| other.node != node && other.is_pending());
+        let lacking = lacking.map(|other| self.group.replicas[other.node].id.clone()).collect();
         self.group.floor = self.group.floor.max(sequence);
         self.effects.push(Effect::AddToFloor { sequence, lacking });
     }

@@ -216,6 +216,10 @@ impl Step<'_> {
         };
         let lacks_rows = || self.group.responses_to_match(node, self.ledger).any(is_other_row);
 
-        finding.is_counter_lower == Some(true) || reference.has_counters() && (was_off || lacks_rows())
+        // Without a primary, the client may get this very response, with an id that only the second copy has.
+        let may_reach_client = !self.group.policy.has_primary;
+
+        finding.is_counter_lower == Some(true)
+            || reference.has_counters() && (was_off || may_reach_client || lacks_rows())
     }
 }
