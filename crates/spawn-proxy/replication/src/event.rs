@@ -352,7 +352,8 @@ pub trait Ledger {
     /// What is stored for a node.
     fn stored(&self, node: &NodeId) -> Stored;
 
-    /// A node without a queue that finished a write while it had a vote, and how.
+    /// A node without a queue that finished a write while it had a vote, and how. The one whose response the client got
+    /// comes first.
     fn response_of_absent_node(&self, sequence: u64) -> Option<(NodeId, Progress)>;
 
     /// Whether the log still has the writes from this sequence on, and none of them has been sent to the node.

@@ -47,15 +47,13 @@ impl Step<'_> {
         own: &Outcome,
         response: Option<Response>,
     ) {
-        let Some((other, accepted)) =
-            self.absent_response(sequence).filter(|(_, response)| response.status < 400)
-        else {
-            return;
-        };
+        let stands =
+            |(_, theirs): &(NodeId, Progress)| theirs.status < 400 || self.is_error_built_on(sequence);
+        let Some((other, theirs)) = self.absent_response(sequence).filter(stands) else { return };
         if self.group.replicas[own.node].is_out_of_sync() || self.has_listed_reference(sequence, own.node) {
             return;
         }
-        let Some(reason) = difference(response, own.evidence(), &accepted, self.group.policy.has_primary)
+        let Some(reason) = difference(response, own.evidence(), &theirs, self.group.policy.has_primary)
         else {
             return;
         };
@@ -65,10 +63,10 @@ impl Step<'_> {
             return;
         }
 
-        let reference = Fingerprint(accepted.evidence.fingerprint);
+        let reference = Fingerprint(theirs.evidence.fingerprint);
         let finding = Finding {
             status: response.map(|response| response.status),
-            other: Some((other.to_string(), accepted.status)),
+            other: Some((other.to_string(), theirs.status)),
             is_counter_lower: response
                 .and_then(|response| response.fingerprint.is_counter_lower_than(reference)),
             ..Finding::new(reason, Some(sequence))
@@ -78,6 +76,11 @@ impl Step<'_> {
             harm => harm,
         };
         self.take_out(own.node, finding, harm);
+    }
+
+    /// A primary's error promises nothing, until a later write is acknowledged on data without this one.
+    fn is_error_built_on(&self, sequence: u64) -> bool {
+        self.group.policy.has_primary && self.group.newest_acknowledged > sequence
     }
 
     /// Whether an ordinary case can judge the node, by another one in the list.
@@ -107,13 +110,17 @@ impl Response {
     }
 }
 
-/// How a node's end of a write differs from that of one that accepted it.
+/// How a node's end of a write differs from the response of an absent one.
 fn difference(
     response: Option<Response>,
     evidence: Evidence,
-    accepted: &Progress,
+    theirs: &Progress,
     has_primary: bool,
 ) -> Option<Reason> {
+    if theirs.status >= 400 {
+        return response.is_some_and(|response| response.status < 400).then_some(Reason::Status);
+    }
+
     let Some(response) = response else { return Some(Reason::DeadLetter) };
     let is_repeat = evidence.in_doubt || evidence.resent;
     if is_repeat && response.fingerprint.is_idempotent() {
@@ -126,6 +133,6 @@ fn difference(
     // Without a primary, only a third node could show that the service generates its ids.
     let are_comparable = !response.is_broken && (has_primary || response.fingerprint.has_counters());
     let has_other_ids =
-        response.fingerprint.same_ids(Fingerprint(accepted.evidence.fingerprint)) == Some(false);
+        response.fingerprint.same_ids(Fingerprint(theirs.evidence.fingerprint)) == Some(false);
     (are_comparable && has_other_ids).then_some(if is_repeat { Reason::Repeated } else { Reason::Ids })
 }

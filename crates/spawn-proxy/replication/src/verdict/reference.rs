@@ -84,7 +84,9 @@ fn told_to_client(case: &Case, policy: &Policy, voters: &[usize], ids: Ids) -> O
 /// The response that the client got. Once its node is overwritten or gone, one that has agreed with it takes its place.
 fn speaker_for_client(votes: &[Vote], voters: &[usize]) -> Option<usize> {
     let find = |test: fn(&Vote) -> bool| voters.iter().copied().find(|voter| test(&votes[*voter]));
-    find(|vote| vote.evidence.told).or_else(|| find(|vote| vote.has_stood))
+    // There can be two, if a node has taken over from an absent one whose error nothing was built on.
+    let acknowledgement = find(|vote| vote.evidence.told && vote.is_accepted());
+    acknowledgement.or_else(|| find(|vote| vote.evidence.told)).or_else(|| find(|vote| vote.has_stood))
 }
 
 /// The other reliable votes, if they have all accepted the write in the same way.

@@ -128,6 +128,7 @@ fn a_refusal_of_the_primary_stands_and_its_failure_does_not() {
         (&["500 a told", "500 b", ONE], 0, "..x"),
         (&["500 a told", ONE, ONE], 0, "x.."),
         (&["500 a told went-on", ONE, ONE], 0, ".xx"),
+        (&["500 a told went-on", TOLD_ONE, ONE], 0, "x.."),
         (&["dead - told", "dead -", ONE], 0, "..x"),
     ];
     check(table, true);

@@ -186,7 +186,8 @@ impl Ledger for Log {
 
     fn response_of_absent_node(&self, sequence: u64) -> Option<(NodeId, Progress)> {
         let has_voted = |own: &Progress| own.state == DeliveryState::Delivered && own.evidence.votes;
-        self.at_absent_nodes(sequence).find(|(_, own)| has_voted(own)).map(|(node, own)| (node.clone(), *own))
+        let responses = self.at_absent_nodes(sequence).filter(|(_, own)| has_voted(own));
+        responses.max_by_key(|(_, own)| own.evidence.told).map(|(node, own)| (node.clone(), *own))
     }
 
     fn can_send_once(&self, _: &NodeId, _: u64) -> bool {

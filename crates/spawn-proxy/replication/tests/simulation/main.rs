@@ -225,6 +225,7 @@ fn rare_histories_that_have_found_faults_pass() {
         (116_201_984, Weather::Losses),
         (674_599_684, Weather::OneLoss),
         (329_956_469, Weather::NewNodes),
+        (781_801_546, Weather::NewNodes),
     ];
     for (seed, weather) in histories {
         history(seed, weather);

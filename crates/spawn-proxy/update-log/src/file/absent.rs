@@ -105,11 +105,12 @@ impl State {
 
     /// See [`FileLog::response_of_absent_node`](crate::FileLog::response_of_absent_node).
     pub(super) fn response_of_absent_node(&self, sequence: u64) -> Option<(NodeId, Progress)> {
-        self.nodes_of(sequence).find_map(|(slot, progress)| {
+        let responses = self.nodes_of(sequence).filter_map(|(slot, progress)| {
             let name = &self.node(slot)?.name;
             let has_voted = progress.state == DeliveryState::Delivered && progress.evidence.votes;
             (has_voted && self.slot(name).is_none()).then(|| (name.clone(), progress))
-        })
+        });
+        responses.max_by_key(|(_, progress)| progress.evidence.told)
     }
 }
 

@@ -277,3 +277,25 @@ fn a_newcomer_that_is_ahead_does_not_pass_the_probe_of_an_earlier_write() {
     cluster.settle();
     assert!(cluster.serving() == [C] && !cluster.is_in_sync(C));
 }
+
+#[test]
+fn the_error_of_an_absent_primary_stands_once_a_later_write_is_acknowledged() {
+    for is_built_on in [true, false] {
+        let mut cluster = Cluster::new(2, primary_mode(), Weather::NewNodes);
+        cluster.begin_maintenance(B);
+        cluster.refuse_writes(A, 500);
+        let failed = write_and_settle(&mut cluster, Write::Claim(1));
+        cluster.accept_writes(A);
+        if is_built_on {
+            write_and_settle(&mut cluster, Write::Put(1));
+        }
+
+        // B catches up alone, and accepts the write that has failed.
+        cluster.unlist(A);
+        cluster.end_maintenance(B);
+        cluster.settle();
+
+        assert!(cluster.has_applied(B, failed));
+        assert_eq!(cluster.is_out_of_sync(B), is_built_on);
+    }
+}

@@ -24,7 +24,7 @@ impl FileLog {
         self.shared.core().state.is_answered_by_absent_node(sequence.0)
     }
 
-    /// An absent node that finished a write while it had a vote, and how.
+    /// An absent node that finished a write while it had a vote, and how. The one whose response the client got comes first.
     pub fn response_of_absent_node(&self, sequence: Sequence) -> Option<(NodeId, Progress)> {
         self.shared.core().state.response_of_absent_node(sequence.0)
     }
