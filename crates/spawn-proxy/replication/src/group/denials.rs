@@ -10,7 +10,7 @@
 //! Another node holds up nobody. So if it may have skipped an effect, it is asked again until the grace is over.
 
 use super::Step;
-use super::outcome::Outcome;
+use super::outcome::{self, Outcome};
 use crate::event::Decision;
 use crate::probe::may_show_loss;
 use crate::replica::may_have_changed_data;
@@ -33,7 +33,7 @@ impl Step<'_> {
         client_waits: bool,
     ) -> Option<Decision> {
         let has_failed = match self.settled_status(sequence, outcomes) {
-            Some(settled) => self.is_asked_again(settled, sequence, status, denied),
+            Some(settled) => self.is_asked_again(settled, sequence, status, denied, outcomes),
             None if self.denial_rejects(status, client_waits) => {
                 self.may_yet_be_rejected(sequence, denied, outcomes)
             }
@@ -70,12 +70,21 @@ impl Step<'_> {
     }
 
     /// A node denies a write that another one has finished with the status `settled`.
-    fn is_asked_again(&mut self, settled: u16, sequence: u64, status: u16, denied: &Outcome) -> bool {
+    fn is_asked_again(
+        &mut self,
+        settled: u16,
+        sequence: u64,
+        status: u16,
+        denied: &Outcome,
+        outcomes: &[Outcome],
+    ) -> bool {
         if settled < 400 && self.may_pass_for_deleted(status, denied) {
             return self.is_within_grace_of_doubts(denied.node);
         }
 
-        let had_effect = settled < 400 || may_have_changed_data(settled);
+        // Whatever a repeat has got, the first attempt may have had an effect.
+        let is_settled_by_repeat = outcome::reference(outcomes).is_some_and(|own| own.evidence().in_doubt);
+        let had_effect = settled < 400 || may_have_changed_data(settled) || is_settled_by_repeat;
         let is_deploy_likely = self.group.policy.is_rejecting(status) && status != settled;
         (had_effect || is_deploy_likely) && self.gets_another_try(sequence, denied)
     }

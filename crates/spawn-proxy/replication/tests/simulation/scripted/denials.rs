@@ -122,6 +122,26 @@ fn a_repeated_delete_outlasts_a_deploy_also_beside_other_writes_in_doubt() {
 }
 
 #[test]
+fn the_404_of_a_deploy_does_not_agree_with_that_of_the_primarys_repeated_delete() {
+    let mut cluster = Cluster::new(2, primary_mode(), Weather::Rough);
+    cluster.write(Write::Put(1));
+    cluster.settle();
+
+    cluster.begin_maintenance(B);
+    cluster.lose_next_response(A);
+    let delete = cluster.write(Write::Delete(1));
+    cluster.settle();
+    assert!(cluster.has_applied(A, delete) && !cluster.is_acknowledged(delete));
+
+    cluster.end_maintenance(B);
+    deny_once(&mut cluster, B, delete);
+
+    cluster.finish();
+    assert!(cluster.has_applied(B, delete));
+    assert_eq!(cluster.serving(), [A, B]);
+}
+
+#[test]
 fn an_earlier_429_does_not_use_up_the_grace_for_a_denial() {
     let mut cluster = Cluster::new(2, primary_mode(), Weather::Calm);
 
