@@ -171,9 +171,8 @@ impl World {
         }
         // A form that only one node takes is lost with that node, unless it has answered.
         if self.policy.is_one_order {
-            facts
-                .seen
-                .extend(data.applied.iter().filter(|own| !matches!(self.writes[own].0, Write::Form(_))));
+            let unseen: Vec<u64> = data.applied.difference(&facts.seen).copied().collect();
+            facts.seen.extend(unseen.iter().filter(|own| !matches!(self.writes[own].0, Write::Form(_))));
         }
         facts.last_read_at = Some(node);
         facts.counts.reads += 1;

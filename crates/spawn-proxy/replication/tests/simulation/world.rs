@@ -21,7 +21,8 @@ use crate::log::{IDS, Listing, Log, Queue, index};
 use crate::service::{ACTION, Data, Write};
 
 type Action = Box<dyn FnOnce(&mut World)>;
-type Observed = SmallVec<[(&'static NodeId, Observation); 6]>;
+/// Each active node, with the number of its renames.
+type Observed = SmallVec<[(usize, usize, Observation); 6]>;
 
 pub(crate) struct World {
     pub(crate) chance: Chance,
@@ -231,11 +232,12 @@ impl World {
     fn observe(&mut self) {
         let mut observed = Observed::new();
         for node in (0..self.machines.len()).filter(|node| self.log.is_active(*node)) {
-            observed.push((self.log.id(node), self.observe_node(node)));
+            observed.push((node, self.log.queues[node].renames, self.observe_node(node)));
         }
 
         if self.proxy.observed.as_ref() != Some(&observed) {
-            let nodes: Vec<_> = observed.iter().map(|&(id, observation)| (id.clone(), observation)).collect();
+            let named = |&(node, _, observation)| (self.log.id(node).clone(), observation);
+            let nodes: Vec<_> = observed.iter().map(named).collect();
             self.step(Event::Nodes(&nodes));
             self.proxy.observed = Some(observed);
         }
@@ -257,7 +259,7 @@ impl World {
             is_copied: self.log.clone.is_some_and(|(from, ..)| from == node),
             last: self.log.last_for(node),
             applied_before,
-            is_behind: self.is_late(applied_before),
+            is_behind: applied_before < self.log.tail() && self.is_late(applied_before),
             ..Observation::default()
         }
     }
