@@ -376,6 +376,7 @@ impl Deliverer {
             received,
             last_status: progress.status,
             last_error: String::new(),
+            is_kept: false,
         });
         self.read_from = sequence.next();
     }

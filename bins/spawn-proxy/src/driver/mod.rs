@@ -218,6 +218,11 @@ impl Driver {
         self.inspect(|group| group.may_send(self.clock.now(), delivery, &LogLedger(&self.log)))
     }
 
+    /// See [`Group::may_give_up`].
+    pub fn may_give_up(&self, delivery: Delivery<'_>) -> bool {
+        self.inspect(|group| group.may_give_up(delivery, &LogLedger(&self.log)))
+    }
+
     /// Rejects a write. With `overrules` also if a node may yet apply it, which is then in doubt.
     pub async fn reject(&self, sequence: Sequence, refusal: Arc<WriteResponse>, overrules: bool) -> bool {
         let members = self.lock().members.clone();

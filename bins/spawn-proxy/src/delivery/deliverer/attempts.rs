@@ -47,11 +47,7 @@ impl Deliverer {
 
             match self.schedule.next(now, node_state.outcome_counts(), may_go) {
                 NextAction::Send(sequence, number) => self.send(sequence, number, Vec::new()),
-                NextAction::Instead(sequence, number) => {
-                    let before = self.schedule.unfinished().take_while(|earlier| *earlier < sequence);
-                    let refused = before.filter_map(|earlier| self.as_dead_letter(earlier)).collect();
-                    self.send(sequence, number, refused);
-                }
+                NextAction::Instead(sequence, number) => self.send_instead(sequence, number),
                 NextAction::Wait(until) => return until.map(|until| until.saturating_sub(now)),
             }
         }
@@ -68,6 +64,18 @@ impl Deliverer {
         let newest = driver.inspect(|group| group.newest_tried());
         let answered = self.schedule.unfinished().take_while(|sequence| sequence.0 <= newest);
         answered.filter(|sequence| driver.log.reference(*sequence).is_some()).collect()
+    }
+
+    /// Sends a write ahead of those that the node keeps refusing, unless one of them must not become a dead letter.
+    fn send_instead(&mut self, sequence: Sequence, number: u32) {
+        let before = Vec::from_iter(self.schedule.unfinished().take_while(|earlier| *earlier < sequence));
+
+        if before.iter().all(|earlier| self.may_give_up(*earlier)) {
+            let refused = before.into_iter().filter_map(|earlier| self.as_dead_letter(earlier)).collect();
+            self.send(sequence, number, refused);
+        } else {
+            self.schedule.done(sequence, AttemptOutcome::Unsent, self.now(), &mut self.rng);
+        }
     }
 
     /// Sends a write. If the node accepts it, the `refused` ones become dead letters.
@@ -166,7 +174,27 @@ impl Deliverer {
         Some(first.last_error.clone()).filter(|error| !error.is_empty())
     }
 
+    /// For a write that has failed too often. If the answer is no, it tells the operator once.
+    fn may_give_up(&mut self, sequence: Sequence) -> bool {
+        let delivery = Delivery { node: &self.node_state.id, sequence: sequence.0 };
+        if self.worker.shared.driver().may_give_up(delivery) {
+            return true;
+        }
+
+        if self.window.note_kept(sequence) {
+            tracing::error!(node = %self.node_state.id, %sequence,
+                "the node keeps failing an acknowledged write, and has the only copy of another one, so reads wait \
+                 for it: repair what makes it fail, or let it serve without its pending writes (DELETE /queues/{})",
+                self.node_state.id);
+        }
+        false
+    }
+
     fn record_dead_letter(&mut self, sequence: Sequence) {
+        if !self.may_give_up(sequence) {
+            return;
+        }
+
         if let Some((write, dead)) = self.as_dead_letter(sequence) {
             self.worker.shared.driver().give_up(&self.node_state, &write, dead);
         }

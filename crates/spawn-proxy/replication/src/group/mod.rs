@@ -15,6 +15,7 @@ mod heal;
 mod invariants;
 mod judging;
 mod membership;
+mod only_copy;
 mod outcome;
 mod report;
 mod sampling;

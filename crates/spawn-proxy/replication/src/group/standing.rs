@@ -1,13 +1,11 @@
 //! How a node leaves service, on probation or out of sync, and how it gets back.
 
 use super::Step;
-use super::outcome::{self, Outcome};
 use crate::event::Effect;
 use crate::finding::{Finding, OutOfSync, Reason};
 use crate::record::{NOT_BACK, Sign};
 use crate::replica::{Replica, Return};
 use crate::stay::{Alternatives, Harm, Stay, reason_to_stay};
-use crate::verdict::Vote;
 
 impl Step<'_> {
     /// The node may have different data from now on, so it serves nobody until an audit has compared it.
@@ -120,40 +118,13 @@ impl Step<'_> {
     fn alternatives_to(&self, node: usize) -> Alternatives {
         let others = self.group.nodes().filter(|other| *other != node);
         let in_sync = others.map(|other| &self.group.replicas[other]).filter(|other| !other.is_out_of_sync());
+        let outcomes_of = |sequence| self.outcomes(sequence);
 
         Alternatives {
             in_sync: in_sync.clone().count(),
             up: in_sync.filter(|other| other.is_present()).count(),
-            lack_acknowledged_write: self.has_only_copy_of_a_write(node),
+            lack_acknowledged_write: self.group.has_only_copy_of_a_write(node, outcomes_of),
         }
-    }
-
-    /// Other nodes can count as in sync without that write, because their verdict or their response is yet to come.
-    fn has_only_copy_of_a_write(&self, node: usize) -> bool {
-        let mut contested = self.group.replicas.iter().flat_map(|replica| {
-            let decided = replica.record.out_of_sync.as_ref().and_then(|out| out.finding.sequence);
-            replica.writes.open.keys().copied().chain(decided)
-        });
-        contested.any(|sequence| self.has_only_copy_of(node, sequence))
-    }
-
-    /// Whether the node has acknowledged the write, another one has refused it, and none in sync has stored it.
-    fn has_only_copy_of(&self, node: usize, sequence: u64) -> bool {
-        let outcomes = self.outcomes(sequence);
-        let own = outcome::of_node(&outcomes, node).filter(|own| own.is_told() && own.is_accepted());
-        let Some(own) = own else { return false };
-
-        let vote = |outcome: &Outcome| Vote::of_answer(outcome.progress.status, outcome.evidence());
-        let has_refused = |outcome: &Outcome| outcome.is_delivered() && vote(outcome).refuses(&vote(&own));
-        let has_stored = |other: usize| match outcome::of_node(&outcomes, other) {
-            Some(outcome) => outcome.is_delivered() && !has_refused(&outcome),
-            // It has joined since, as a clone or empty.
-            None => self.group.replicas[other].record.holdings.include(sequence),
-        };
-        let has_another_copy =
-            |other: usize| other != node && !self.group.replicas[other].is_out_of_sync() && has_stored(other);
-
-        outcomes.iter().any(has_refused) && !self.group.nodes().any(has_another_copy)
     }
 
     fn keep_in_service(&mut self, node: usize, finding: &Finding, stay: Stay) {

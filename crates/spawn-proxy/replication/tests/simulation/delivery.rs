@@ -186,9 +186,10 @@ impl World {
         let is_rejected = decision == Some(Decision::Reject);
         let is_stuck = is_rejected && self.log.at_absent_nodes(sequence).next().is_some();
         let is_hopeless = (response.status == 500 || is_stuck && response.status != 429) && attempts >= 10;
+        let has_failed_too_often = decision == Some(Decision::GiveUp) || is_hopeless;
         if is_rejected && !is_stuck {
             self.reject(node, sequence, response);
-        } else if decision == Some(Decision::GiveUp) || is_hopeless {
+        } else if has_failed_too_often && self.proxy.group.may_give_up(delivery, &self.log) {
             self.give_up(node, sequence);
         }
         self.check_health(node);
