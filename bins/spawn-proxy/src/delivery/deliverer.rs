@@ -307,7 +307,15 @@ impl Deliverer {
                 self.reach_end(end, paused_since);
                 break;
             }
-            pending.into_iter().for_each(|pending| self.insert(pending));
+
+            // The limit must not depend on where a batch ends. A new primary may have to finish a write first that has
+            // overtaken others at its predecessor, so that write must fit into its window too.
+            for pending in pending {
+                if !self.window.has_capacity() {
+                    break;
+                }
+                self.insert(pending);
+            }
         }
         true
     }
