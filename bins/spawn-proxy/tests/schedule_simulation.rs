@@ -338,6 +338,32 @@ fn no_write_goes_ahead_of_a_conflicting_one_that_is_in_flight() {
     assert_eq!(next_after_refusals([2, 1])[1], NextAction::Instead(Sequence(3), 1));
 }
 
+/// It would become a dead letter if the node accepted the later write.
+#[test]
+fn no_write_goes_ahead_of_one_that_the_node_has_asked_to_wait_with() {
+    let backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
+    let mut schedule = Schedule::new(DeliveryPolicy { concurrency: 64, max_attempts: 2, backoff });
+    let orders = OrderingRules { general: Ordering::Path, apart: Vec::new() };
+    let mut now = Duration::ZERO;
+    let mut rng = SmallRng::seed_from_u64(1);
+    for (sequence, target) in [(1, "/a/1"), (2, "/a/2"), (3, "/a")] {
+        schedule.insert(Sequence(sequence), orders.key_of(target, Unanswered::NONE), 0, 0, now);
+    }
+
+    for _ in 0..3 {
+        now += Duration::from_secs(10);
+        for _ in 0..2 {
+            let next = schedule.next(now, OutcomeCounts::default(), |_| true);
+            assert!(matches!(next, NextAction::Send(Sequence(1 | 2), _)), "{next:?}");
+        }
+
+        schedule.done(Sequence(2), AttemptOutcome::Throttled { retry_after: None }, now, &mut rng);
+        schedule.done(Sequence(1), AttemptOutcome::Failed { retry_after: None }, now, &mut rng);
+        let next = schedule.next(now, OutcomeCounts::default(), |_| true);
+        assert!(matches!(next, NextAction::Wait(_)), "{next:?}");
+    }
+}
+
 #[test]
 fn a_write_that_is_entered_twice_does_not_wait_for_itself() {
     let backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));

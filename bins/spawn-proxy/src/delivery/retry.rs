@@ -104,12 +104,14 @@ pub(super) struct Attempts {
     suspected: Option<SuspectedFailures>,
     /// No attempt before this time: the node sent `Retry-After`.
     not_before: Duration,
+    /// The node has responded to the last attempt with 429.
+    is_throttled: bool,
 }
 
 impl Attempts {
     /// Starts with the numbers that the log has stored.
     pub(super) fn new(sent: u32, failures: u32) -> Self {
-        Self { sent, failures, in_a_row: 0, suspected: None, not_before: Duration::ZERO }
+        Self { sent, failures, in_a_row: 0, suspected: None, not_before: Duration::ZERO, is_throttled: false }
     }
 
     /// An attempt begins. `outcome_counts` are the node's counts so far.
@@ -137,6 +139,7 @@ impl Attempts {
 
         let pause = backoff.pause(self.in_a_row, rng.random());
         self.in_a_row = self.in_a_row.saturating_add(1);
+        self.is_throttled = false;
         if let Some(suspected) = &mut self.suspected {
             suspected.failures += 1;
         }
@@ -147,6 +150,7 @@ impl Attempts {
     /// The last attempt was throttled, so the failures that do not count yet never will.
     pub(super) fn throttled(&mut self) {
         self.suspected = None;
+        self.is_throttled = true;
     }
 
     /// Records a failed attempt that was made ahead of earlier writes. This write still waits for those.
@@ -156,7 +160,7 @@ impl Attempts {
 
     /// Whether `max_attempts` consecutive attempts have failed. The cause may be the write or the node.
     pub(super) fn are_suspect(&self, max_attempts: u32) -> bool {
-        self.in_a_row >= max_attempts
+        self.in_a_row >= max_attempts && !self.is_throttled
     }
 
     /// Whether the node's recovery may cut the back-off short: not before the node's `Retry-After` has
