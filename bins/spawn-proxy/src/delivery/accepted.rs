@@ -12,6 +12,7 @@ use super::attempt::{Attempt, AttemptResult, RECORD_RETRY_DELAY, is_lasting};
 use super::receive::{Ending, Receiver};
 use super::retry::AttemptOutcome;
 use crate::config::Mode;
+use crate::config::ordering::Ordering;
 use crate::config::rules::{Class, path};
 use crate::driver::probes;
 
@@ -144,8 +145,10 @@ impl Attempt {
         };
         let probe = Probe::made_by(write.sequence.0, exchange)?;
 
-        // Only the first answer adds the probe.
-        let is_known = write.appended.is_some() && write.sequence.0 <= self.shared().floor.sequence();
+        // Only the first answer adds the probe. In the other orders, a later write may have raised the floor.
+        let is_known = self.ordering == Ordering::Global
+            && write.appended.is_some()
+            && write.sequence.0 <= self.shared().floor.sequence();
         probes::is_allowed(&self.config, probe.kind, &probe.target)
             .then(|| if is_known { probe } else { probes::with_fields(probe, &write.headers) })
     }
