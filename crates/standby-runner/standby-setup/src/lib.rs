@@ -64,6 +64,7 @@ mod protocol;
 mod put_back;
 mod reachability;
 mod recover;
+mod regular_file;
 mod requirements;
 mod restore;
 mod runner;

@@ -277,11 +277,12 @@ fn own_place_in_etc(file: &Path) -> Option<PathBuf> {
 
 fn checksums(description: &Description, mirrored: &[PathBuf]) -> BTreeMap<PathBuf, String> {
     let checksum = |(path, file): (PathBuf, fs::Metadata)| {
-        let content = match file.is_symlink() {
-            true => path.read_link().ok()?.into_os_string().into_encoded_bytes(),
-            false => {
-                (file.is_file() && file.len() <= LARGEST_SETTINGS_FILE).then(|| fs::read(&path).ok())??
-            }
+        let content = if file.is_symlink() {
+            path.read_link().ok()?.into_os_string().into_encoded_bytes()
+        } else if file.is_file() && file.len() <= LARGEST_SETTINGS_FILE {
+            crate::regular_file::read(&path, LARGEST_SETTINGS_FILE).ok()?
+        } else {
+            return None;
         };
         Some((path, Sha256::digest(content).iter().map(|byte| format!("{byte:02x}")).collect()))
     };

@@ -2,13 +2,15 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, VecDeque};
-use std::fs::{self, File};
-use std::io::{self, ErrorKind, Read};
+use std::fs;
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use managed_service::Tool;
+
+use crate::regular_file;
 
 /// A larger file is data or a program, and has no settings.
 const LARGEST_TEXT: u64 = 1 << 20;
@@ -133,12 +135,9 @@ impl Files for LocalFiles {
     }
 
     fn text(&self, file: &Path) -> Option<String> {
-        // Opening a pipe would block.
         self.entry(file).filter(|entry| entry.kind == Kind::File && entry.bytes <= LARGEST_TEXT)?;
 
-        let mut bytes = Vec::new();
-        let read = File::open(file).and_then(|opened| opened.take(LARGEST_TEXT).read_to_end(&mut bytes));
-        self.if_present(file, read)?;
+        let bytes = self.if_present(file, regular_file::read(file, LARGEST_TEXT))?;
         (!bytes.contains(&0)).then(|| String::from_utf8_lossy(&bytes).into_owned())
     }
 
