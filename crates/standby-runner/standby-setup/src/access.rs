@@ -11,12 +11,27 @@ use crate::settings::Settings;
 const MOST_COMMANDS: usize = 100;
 const MOST_NAMED_CHANGES: usize = 4;
 
-/// `model` is what the machine admits on which the service has run so far, if that is another one.
-pub(crate) fn check_stays_the_same(
+/// For the machine on which the service has run so far.
+pub(crate) fn check_stays_the_same(host: &Host, settings: &Settings) -> anyhow::Result<()> {
+    check(host, settings, None)
+}
+
+/// For any other machine. `model` is what the one admits on which the service has run so far.
+pub(crate) fn check_is_like(
     host: &Host,
     settings: &Settings,
     model: Option<&Admission>,
 ) -> anyhow::Result<()> {
+    if model.is_none() {
+        host.say(
+            "The firewall cannot be compared with that of the machine where the service has run. Check that it admits \
+             the same clients.",
+        );
+    }
+    check(host, settings, model)
+}
+
+fn check(host: &Host, settings: &Settings, model: Option<&Admission>) -> anyhow::Result<()> {
     let judgement = host
         .network
         .judge_firewall(settings, model)

@@ -79,7 +79,7 @@ pub fn setup_from(host: &Host, backup: &Backup<'_>) -> anyhow::Result<()> {
 
     let comparison = check(&home, &candidate, earlier.is_some())?;
     if !backup.ignores_firewall {
-        access::check_stays_the_same(host, &settings, description.requirements.admission.as_ref())?;
+        access::check_is_like(host, &settings, description.requirements.admission.as_ref())?;
     }
     show_plan(&home, &old, &settings, backup, &comparison)?;
     host.operator.confirm()?;

@@ -183,7 +183,7 @@ impl Joining<'_> {
             bail!("another program listens on port {port}, which is the service's: stop it");
         }
         if !self.options.ignores_firewall {
-            access::check_stays_the_same(&home.host, settings, self.offer.requirements.admission.as_ref())?;
+            access::check_is_like(&home.host, settings, self.offer.requirements.admission.as_ref())?;
         }
         Ok(comparison)
     }

@@ -87,7 +87,7 @@ pub fn setup(host: &Host, options: &SetupOptions) -> anyhow::Result<()> {
 
     check(&home, &settings, earlier.as_ref(), &survey)?;
     if !options.ignores_firewall {
-        access::check_stays_the_same(host, &settings, None)?;
+        access::check_stays_the_same(host, &settings)?;
     }
     show_plan(&home, &settings, &survey)?;
     host.operator.confirm()?;
