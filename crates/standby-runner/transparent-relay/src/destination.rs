@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::fallback::best_connection;
 use crate::network::Network;
-use crate::rebind::PUBLIC_LOOPBACK;
+use crate::rebind::{PUBLIC_LOOPBACK, PrivatePort};
 use crate::return_path::{self, Family};
 use crate::sources::{Attempt, DUMMY, attempts};
 
@@ -71,8 +71,7 @@ impl Destination {
     /// # Errors
     /// As [`Self::on_loopback`].
     pub fn rebound(port: u16, client_address: ClientAddress) -> io::Result<Self> {
-        let addresses = [PUBLIC_LOOPBACK.into(), Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
-        Self::on_loopback(&addresses, port, client_address)
+        Self::on_loopback(&PrivatePort::ADDRESSES, port, client_address)
     }
 
     /// A service in a container. The connections are made inside its network namespace, so no route on the host is

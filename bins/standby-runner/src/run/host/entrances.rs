@@ -74,8 +74,8 @@ pub(crate) struct Entrances {
 }
 
 enum Prepared {
-    /// With the address that must be free before the service starts.
-    OnHost(Entrance, Address),
+    /// With the addresses that must be free before the service starts.
+    OnHost(Entrance, Vec<Address>),
     /// Each run has new containers, so only the published number is known.
     InContainer(u16),
 }
@@ -107,18 +107,20 @@ impl Entrances {
 
     fn prepare_port(&mut self, port: &Port, plan: &Plan) -> io::Result<Prepared> {
         let public = port.public.port();
-        let (address, dialer) = match &port.service {
-            Some(service) => (service.clone(), self.dialer_for(service)?),
+        let (addresses, dialer) = match &port.service {
+            Some(service) => (vec![service.clone()], self.dialer_for(service)?),
             None if plan.publishes(public) => return Ok(Prepared::InContainer(public)),
             None => {
                 let Rebound { private, destination, .. } = self.rebind(public)?;
-                (Address::new("127.0.0.1", private.number()), Dialer::Redirected(destination.clone()))
+                let addresses =
+                    PrivatePort::ADDRESSES.map(|ip| Address::new(&ip.to_string(), private.number()));
+                (addresses.to_vec(), Dialer::Redirected(destination.clone()))
             }
         };
 
         let entrance =
-            Entrance { name: port.service_name(), number: address.port(), container: None, dialer };
-        Ok(Prepared::OnHost(entrance, address))
+            Entrance { name: port.service_name(), number: addresses[0].port(), container: None, dialer };
+        Ok(Prepared::OnHost(entrance, addresses))
     }
 
     fn dialer_for(&self, service: &Address) -> io::Result<Dialer> {
@@ -155,10 +157,10 @@ impl Entrances {
     /// The addresses of this machine at which the service will listen.
     pub(crate) fn host_addresses(&self) -> Vec<Address> {
         let on_host = |prepared: &Prepared| match prepared {
-            Prepared::OnHost(_, address) => Some(address.clone()),
-            Prepared::InContainer(_) => None,
+            Prepared::OnHost(_, addresses) => addresses.clone(),
+            Prepared::InContainer(_) => Vec::new(),
         };
-        self.prepared.iter().filter_map(on_host).collect()
+        self.prepared.iter().flat_map(on_host).collect()
     }
 
     /// Whether this is the port to which a service that keeps its own was moved.

@@ -9,7 +9,7 @@ mod sys;
 
 use std::fs::File;
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener};
 use std::ops::RangeInclusive;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::linux::net::SocketAddrExt;
@@ -34,6 +34,9 @@ pub struct PrivatePort {
 impl PrivatePort {
     /// The numbers that it can have.
     pub const RANGE: RangeInclusive<u16> = FIRST_PRIVATE_PORT..=u16::MAX;
+    /// Where the service may listen. Clients are passed to whichever program listens at one of these.
+    pub const ADDRESSES: [IpAddr; 3] =
+        [IpAddr::V4(PUBLIC_LOOPBACK), IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
 
     /// Prefers a number that an operator can recognise, such as 61080 for 80.
     ///
@@ -50,7 +53,14 @@ impl PrivatePort {
         // The port itself has to stay free for the service. This name exists once in a network namespace, like a port.
         let reservation =
             UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(format!("muster-port-{number}"))?)?;
-        TcpListener::bind((Ipv4Addr::LOCALHOST, number))?;
+
+        // A machine without IPv6 fails in another way.
+        let is_taken = |address| {
+            TcpListener::bind((address, number)).is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse)
+        };
+        if Self::ADDRESSES.into_iter().any(is_taken) {
+            return Err(io::ErrorKind::AddrInUse.into());
+        }
         Ok(Self { number, _reservation: reservation })
     }
 
@@ -175,5 +185,15 @@ mod tests {
         let first = PrivatePort::reserve(80).unwrap();
         let second = PrivatePort::reserve(8080).unwrap();
         assert!((61080..second.number()).contains(&first.number()));
+    }
+
+    #[test]
+    fn a_port_is_passed_over_if_another_program_has_it_at_any_of_its_addresses() {
+        let free = PrivatePort::reserve(443).unwrap().number();
+
+        for address in PrivatePort::ADDRESSES {
+            let Ok(_stranger) = TcpListener::bind((address, free)) else { continue };
+            assert_ne!(PrivatePort::reserve(443).unwrap().number(), free, "{address}");
+        }
     }
 }
