@@ -187,7 +187,7 @@ impl Step<'_> {
     }
 
     /// Whether a node in sync, other than `refuser`, may have applied the write or be at work on it. A read may then have
-    /// shown the write, for example at a former primary.
+    /// shown the write, for example at a former primary. Even a final error may have used up an id.
     pub(super) fn may_another_have_applied(
         &self,
         sequence: u64,
@@ -197,7 +197,7 @@ impl Step<'_> {
         let may_have_it = |outcome: &Outcome| {
             let failure = self.group.failure(outcome.node, sequence);
             let is_at_work = outcome.in_flight && failure.is_none_or(Failure::may_have_changed_data);
-            is_at_work || outcome.evidence().in_doubt || outcome.is_accepted()
+            is_at_work || outcome.evidence().in_doubt || outcome.is_delivered()
         };
         let is_other_in_sync = |outcome: &&Outcome| {
             outcome.node != refuser && !self.group.replicas[outcome.node].is_out_of_sync()

@@ -199,6 +199,33 @@ fn a_denial_that_uses_up_an_id_does_so_once_on_every_node() {
 }
 
 #[test]
+fn a_write_that_a_former_primary_has_denied_for_good_is_not_rejected() {
+    let mut cluster = Cluster::new(2, primary_mode(), Weather::Returns);
+    cluster.refuse_writes(B, 429);
+    let note = cluster.write(Write::Put(1));
+    cluster.wait_for_response(B, note, 429);
+    cluster.unlist(B);
+
+    // B becomes the primary while it leaves, so A's response is not the client's.
+    let denied = cluster.write(Write::Forbidden);
+    cluster.wait_until(|cluster| cluster.is_at_work(A, denied));
+    cluster.begin_maintenance(A);
+    cluster.accept_writes(B);
+    cluster.wait_until(|cluster| !cluster.is_at_work(A, denied));
+
+    cluster.refuse_writes(B, 429);
+    cluster.list(B);
+    cluster.wait_for_response(B, denied, 429);
+    cluster.accept_writes(B);
+    cluster.end_maintenance(A);
+
+    cluster.settle();
+    assert_eq!(cluster.data(A).rows, [denied]);
+    assert_eq!(cluster.data(B).rows, [denied]);
+    cluster.finish();
+}
+
+#[test]
 fn the_advice_names_the_setting_for_a_rejected_write_that_has_used_up_an_id() {
     let mut cluster = Cluster::new(3, primary_mode(), Weather::Rough);
     cluster.write(Write::Orphan);
