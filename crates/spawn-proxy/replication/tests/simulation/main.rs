@@ -204,6 +204,7 @@ fn no_edit_of_the_list_lets_healing_destroy_a_last_copy_or_doubles_a_write() {
 fn rare_histories_that_have_found_faults_pass() {
     let histories = [
         (2_680_410_534, Weather::UnseenLosses),
+        (654_011_081, Weather::UnseenLosses),
         (653_945_213, Weather::Returns),
         (1_958_506_962, Weather::Rough),
         (838_160_882, Weather::Rough),

@@ -182,12 +182,24 @@ impl World {
         }
     }
 
+    /// The stored sample lacks the writes after its newest one, and may lack those which that one has overtaken.
+    fn note_lost_probes(&mut self) {
+        let stored: Vec<u64> = self.log.stored(&IDS[0]).probes.iter().map(|probe| probe.sequence).collect();
+        let newest = stored.last().copied().unwrap_or(0);
+        let overtaken = self.log.concurrent.get(&newest).filter(|_| !self.policy.is_one_order);
+
+        let is_lost = |sequence: &u64| {
+            *sequence > newest
+                || overtaken.is_some_and(|all| all.contains(sequence)) && !stored.contains(sequence)
+        };
+        self.facts.unsampled.extend(self.facts.acknowledged.keys().copied().filter(is_lost));
+    }
+
     pub(crate) fn start_proxy(&mut self, log: Log) {
         self.trace(format_args!("the proxy starts"));
         self.log = log;
         self.facts.unanswered.extend(self.log.queues.iter().flat_map(|queue| &queue.in_flight));
-        let stored = self.log.stored(&IDS[0]).probes.last().map_or(0, |probe| probe.sequence);
-        self.facts.unsampled.extend(self.facts.acknowledged.range(stored + 1..).map(|own| *own.0));
+        self.note_lost_probes();
         self.log.reopen();
         let links = self.machines.iter().map(|_| Link::default()).collect();
         self.proxy =
