@@ -16,7 +16,7 @@ pub(crate) fn check_stays_the_same(host: &Host, settings: &Settings) -> anyhow::
     check(host, settings, None)
 }
 
-/// For any other machine. `model` is what the one admits on which the service has run so far.
+/// For any other machine. `model` says which clients the service's present or former machine admits.
 pub(crate) fn check_is_like(
     host: &Host,
     settings: &Settings,
