@@ -230,6 +230,7 @@ fn rare_histories_that_have_found_faults_pass() {
         (674_599_684, Weather::OneLoss),
         (329_956_469, Weather::NewNodes),
         (781_801_546, Weather::NewNodes),
+        (177_878_626, Weather::Machines),
     ];
     for (seed, weather) in histories {
         history(seed, weather);

@@ -7,7 +7,6 @@ use crate::comparison::{Comparison, Difference};
 use crate::finding::Finding;
 use crate::group::Step;
 use crate::lineage::Lineage;
-use crate::record::NOT_BACK;
 use crate::replica::{NotedDifference, Replica};
 use crate::row::Row;
 use crate::stay::Harm;
@@ -124,9 +123,10 @@ impl Step<'_> {
     }
 
     /// A node that has returned alone is its own reference, so its absence is over only once it has met another node.
+    /// One that was only [suspended](Self::suspend_during_grace) has had no absence to end.
     fn end_absence(&mut self, node: usize, audit: &Audit) {
-        if audit.participants().any(|other| other != node && audit.is_answered_by(other)) {
-            let back_from = self.group.replicas[node].record.back_from.get_or_insert(NOT_BACK);
+        let has_met_other = audit.participants().any(|other| other != node && audit.is_answered_by(other));
+        if has_met_other && let Some(back_from) = &mut self.group.replicas[node].record.back_from {
             *back_from = self.ledger.tail().min(*back_from);
         }
     }
