@@ -4,7 +4,7 @@
 //!
 //! | module | what it does |
 //! | --- | --- |
-//! | `mark`, `moment` | the states that can be restored; times as people type them |
+//! | `mark`, `moment`, `time_words` | the states that can be restored; times as people type them |
 //! | `log` | the files of changes: their format, their reader and their writer |
 //! | `archive`, `checksums`, `disk` | the directory and its copies; notices damage in a copy; durable files |
 //! | `timeline`, `restore` | which seconds a backup has; writes the files of one |
@@ -23,6 +23,7 @@ mod mark;
 mod moment;
 mod restore;
 mod retention;
+mod time_words;
 mod timeline;
 mod upkeep;
 

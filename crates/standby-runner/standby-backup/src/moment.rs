@@ -3,12 +3,13 @@
 use std::ops::Range;
 use std::time::SystemTime;
 
-use jiff::civil::{Date, DateTime, Time};
+use jiff::civil::{Date, DateTime};
 use jiff::fmt::temporal::DateTimeParser;
 use jiff::tz::{AmbiguousOffset, TimeZone};
-use jiff::{Span, Timestamp, Zoned};
+use jiff::{Timestamp, Zoned};
 
 use crate::mark::milliseconds;
+use crate::time_words::{TimeWords, span_ago};
 
 /// The name of a copy. It has no colons, which some tools take for the end of a host's name.
 const NAME_FORMAT: &str = "%Y-%m-%dT%H-%M-%SZ";
@@ -49,7 +50,8 @@ impl Clock {
         self.0.timestamp().duration_since(timestamp(time)).as_secs().max(0).unsigned_abs()
     }
 
-    /// Reads a date, a time of day or both, each with a zone or without, or a time such as `10 minutes ago`.
+    /// Reads a date, a time of day or both, each with a zone or without, or a time such as `10 minutes ago`. That
+    /// includes what `date` and journalctl print in English.
     ///
     /// # Errors
     /// What to write instead.
@@ -68,31 +70,33 @@ impl Clock {
                  or '10 minutes ago'"
             )
         };
-        let (civil, zone_word) = split_off_zone(text);
-        let named_zone = zone_word.and_then(zone_named);
+        let words = TimeWords::of(text).ok_or_else(unknown)?;
+        let named_zone = words.zone.and_then(zone_named);
         let now = self.0.with_time_zone(named_zone.clone().unwrap_or_else(|| self.0.time_zone().clone()));
-        let abbreviation = zone_word.filter(|_| named_zone.is_none());
+        let abbreviation = words.zone.filter(|_| named_zone.is_none());
 
-        match date_and_time(civil, &now).ok_or_else(unknown)? {
-            (date, Some(time)) => {
-                in_zone(date.to_datetime(time), now.time_zone(), abbreviation).map(Wanted::At)
-            }
-            (_, None) if abbreviation.is_some() => Err(unknown()),
-            (date, None) => whole_day(date, now.time_zone()).ok_or_else(unknown),
+        let date = words.date(now.datetime()).ok_or_else(unknown)?;
+        match words.time {
+            Some(time) => in_zone(date.to_datetime(time), now.time_zone(), abbreviation).map(Wanted::At),
+            None if abbreviation.is_some() => Err(unknown()),
+            None => whole_day(date, now.time_zone()).ok_or_else(unknown),
         }
     }
 
     /// With an offset, as the name of a copy, or in seconds since 1970.
     fn absolute(&self, text: &str) -> Option<Timestamp> {
-        let since_1970 = || Timestamp::from_second(text.strip_prefix('@')?.parse().ok()?).ok();
+        let since_1970 = || {
+            let number = text.strip_prefix('@')?;
+            let seconds = number.split_once('.').map_or(number, |(whole, _)| whole);
+            Timestamp::from_second(seconds.parse().ok()?).ok()
+        };
         let as_name =
             || Some(DateTime::strptime(NAME_FORMAT, text).ok()?.to_zoned(TimeZone::UTC).ok()?.timestamp());
         text.parse().ok().or_else(since_1970).or_else(as_name)
     }
 
     fn relative(&self, text: &str) -> Option<Timestamp> {
-        let span: Span = text.to_lowercase().parse().ok()?;
-        span.is_negative().then(|| self.0.checked_add(span).ok())?.map(|then| then.timestamp())
+        Some(self.0.checked_add(span_ago(text)?).ok()?.timestamp())
     }
 }
 
@@ -104,16 +108,6 @@ fn timestamp(time: i64) -> Timestamp {
     Timestamp::from_millisecond(time).unwrap_or_default()
 }
 
-/// A last word that does not begin with a digit, such as `UTC` or `+01:00`.
-fn split_off_zone(text: &str) -> (&str, Option<&str>) {
-    match text.rsplit_once(' ') {
-        Some((rest, word)) if !word.starts_with(|sign: char| sign.is_ascii_digit()) => {
-            (rest.trim(), Some(word))
-        }
-        _ => (text, None),
-    }
-}
-
 /// `CET` is the name of a zone too, but one that people use for the offset of its winter.
 fn zone_named(word: &str) -> Option<TimeZone> {
     if ["utc", "gmt", "z"].iter().any(|name| word.eq_ignore_ascii_case(name)) {
@@ -122,29 +116,6 @@ fn zone_named(word: &str) -> Option<TimeZone> {
 
     let is_name_or_offset = word.contains('/') || word.starts_with(['+', '-']);
     is_name_or_offset.then(|| DateTimeParser::new().parse_time_zone(word).ok())?
-}
-
-/// A time of day alone means the last time that the clock has shown it.
-fn date_and_time(text: &str, now: &Zoned) -> Option<(Date, Option<Time>)> {
-    let date_of = |word: &str| match word.to_lowercase().as_str() {
-        "today" => Some(now.date()),
-        "yesterday" => now.date().yesterday().ok(),
-        _ => Date::strptime("%F", word).ok(),
-    };
-    let time_of = |word: &str| {
-        ["%H:%M:%S%.f", "%H:%M"].iter().find_map(|format| Time::strptime(format, word.trim()).ok())
-    };
-
-    if let Some(date) = date_of(text) {
-        return Some((date, None));
-    }
-    if let Some(time) = time_of(text) {
-        let date = if time <= now.time() { now.date() } else { now.date().yesterday().ok()? };
-        return Some((date, Some(time)));
-    }
-
-    let (date, time) = text.split_once(' ').or_else(|| text.split_once('T'))?;
-    Some((date_of(date)?, Some(time_of(time)?)))
 }
 
 /// An abbreviation such as `CEST` must be one that the zone has at that time, and settles which of two hours is meant.
@@ -210,6 +181,14 @@ mod tests {
             ("10 minutes ago", "2027-01-05T13:50:00Z"),
             ("1h 30m ago", "2027-01-05T12:30:00Z"),
             ("@1799150400", "2027-01-05T12:00:00Z"),
+            ("2pm", "2027-01-05T13:00:00Z"),
+            ("4 PM", "2027-01-04T15:00:00Z"),
+            ("yesterday at 12:30am", "2027-01-03T23:30:00Z"),
+            ("2027-01-05 2:03 pm", "2027-01-05T13:03:00Z"),
+            ("Saturday noon", "2027-01-02T11:00:00Z"),
+            ("an hour ago", "2027-01-05T13:00:00Z"),
+            ("half an hour ago", "2027-01-05T13:30:00Z"),
+            ("a day and 2 hours ago", "2027-01-04T12:00:00Z"),
         ] {
             assert_eq!(clock().parse(text), Ok(Wanted::At(time(expected))), "{text}");
         }
@@ -220,12 +199,35 @@ mod tests {
     }
 
     #[test]
+    fn times_are_read_as_date_and_journalctl_print_them() {
+        for text in [
+            "Tue Jan  5 14:03:20 CET 2027",
+            "Tue Jan  5 01:03:20 PM UTC 2027",
+            "Tue 05 Jan 2027 02:03:20 PM CET",
+            "Tue  5 Jan 13:03:20 GMT 2027",
+            "Tue, 05 Jan 2027 14:03:20 +0100",
+            "2027-01-05 14:03:20+01:00",
+            "Jan 05 14:03:20",
+            "Jan 05 14:03:20.000000",
+            "Tue 2027-01-05 14:03:20 CET",
+            "2027-01-05T14:03:20+0100",
+            "@1799154200.000123",
+        ] {
+            assert_eq!(clock().parse(text), Ok(Wanted::At(time("2027-01-05T13:03:20Z"))), "{text}");
+        }
+        assert_eq!(clock().parse("Dec 31 23:00:00"), Ok(Wanted::At(time("2026-12-31T22:00:00Z"))));
+    }
+
+    #[test]
     fn nothing_is_guessed() {
         for (text, reason) in [
             ("2026-10-25 02:30", "twice"),
             ("2027-03-28 02:30", "skipped"),
             ("2027-01-05 14:03 EST", "not this machine's zone"),
-            ("2027-01-05 2:03 pm", "not this machine's zone"),
+            ("2027-01-05 14:03 pm", "is not a time"),
+            ("Mon Jan  5 14:03:20 CET 2027", "is not a time"),
+            ("5 14:03", "is not a time"),
+            ("14:03 15:03", "is not a time"),
             ("05/01/2027 14:03", "is not a time"),
             ("10 minutes", "is not a time"),
             ("", "is not a time"),
