@@ -183,19 +183,19 @@ fn setup_from_backup(
 
     let directory = real_path(&values.path(key!("from")))?;
     let chosen = Chosen::find(&directory, values)?;
-    let description = chosen.state.description().ok_or(Failure::running(
+    let description = chosen.archive.description(&chosen.state)?.ok_or(Failure::running(
         "the backup does not say how to run its service, probably because the group was set up by hand: \
          create a new group from it with `standby-runner init --from`",
     ))?;
 
     let backup = Backup {
-        description,
+        description: &description,
         time_in_words: chosen.time_in_words(),
         arguments_of_init: vec![
             "--from".into(),
             text_of(&directory),
             "--at".into(),
-            chosen.state.mark().exact_time(),
+            chosen.state.name().to_string(),
         ],
         address: config.address.or(advertised.map(|address| address.ip())),
         first_port: advertised.map(|address| address.port()),

@@ -99,7 +99,7 @@ impl Runner for OwnProgram {
     }
 
     fn backup_time(&self, directory: &Path) -> Option<i64> {
-        Some(Archive::open(directory).ok()?.timeline().ok()?.newest()?.mark().time)
+        Some(Archive::open(directory).ok()?.newest_mark().ok()??.time)
     }
 
     fn forget_followed_group(&self, directory: &Path) -> anyhow::Result<()> {

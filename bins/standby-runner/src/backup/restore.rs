@@ -64,7 +64,7 @@ impl Chosen {
 
         let archive = Archive::open(backup)?;
         let held = archive.hold()?;
-        let state = archive.find(&wanted, &clock)?;
+        let state = archive.timeline()?.find(&wanted, &clock)?;
         Ok(Self { archive, state, clock, _held: held })
     }
 
@@ -145,7 +145,7 @@ fn table(timeline: &Timeline, backup: &Path, clock: &Clock) -> String {
         word(backup),
         word(newest.copy().name()),
         clock.zone(),
-        timeline.seconds().map(row).collect::<String>(),
+        timeline.seconds().into_iter().map(row).collect::<String>(),
         age_in_words(clock.age(newest.mark().time)),
     )
 }

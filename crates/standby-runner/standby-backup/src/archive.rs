@@ -1,12 +1,13 @@
 //! A backup's directory, and the copies in it.
 
-use std::fs::{self, File, TryLockError};
-use std::io;
+use std::fs::{File, TryLockError};
+use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use daemon::private;
-use serde::{Deserialize, Serialize};
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::{Deserialize, Deserializer, Serialize};
 use standby::Id;
 
 use crate::log::Cursor;
@@ -36,10 +37,32 @@ pub(crate) struct Point {
     pub(crate) made: i64,
     /// Where the changes after it begin.
     pub(crate) next_change: Cursor,
-    /// What a machine needs to run the service. Only a group that `setup` has made has it.
+    /// What a machine needs to run the service. Only [`Copy::description`] reads it, because version 0.5 has stored
+    /// whole programs in it.
+    #[serde(default, deserialize_with = "pass_over")]
     pub(crate) description: Option<String>,
     /// See [`mirror::sockets`].
     pub(crate) sockets: Vec<Vec<u8>>,
+}
+
+fn pass_over<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+    IgnoredAny::deserialize(deserializer).map(|_| None)
+}
+
+/// The part of a [`Point`] that every version has.
+#[derive(Deserialize)]
+struct Versioned {
+    format: u64,
+}
+
+#[derive(Deserialize)]
+struct Described {
+    description: Option<String>,
+}
+
+/// Holds only those fields in memory that are asked for.
+fn read_json<T: DeserializeOwned>(file: &Path) -> anyhow::Result<T> {
+    Ok(serde_json::from_reader(BufReader::new(File::open(file)?))?)
 }
 
 /// The service's files at one mark, as a plain directory.
@@ -53,13 +76,24 @@ impl Copy {
     fn read(path: PathBuf) -> anyhow::Result<Self> {
         let file = path.join(POINT);
         let read = || {
-            let json: serde_json::Value = serde_json::from_slice(&fs::read(&file)?)?;
-            ensure!(json["format"] == FORMAT, "it has format {}, and needs a newer version", json["format"]);
-            Ok(serde_json::from_value(json)?)
+            let point: anyhow::Result<Point> = read_json(&file);
+            let format = match &point {
+                Ok(point) => point.format,
+                Err(_) => read_json::<Versioned>(&file)?.format,
+            };
+            ensure!(format == FORMAT, "it has format {format}, and needs a newer version");
+            point
         };
 
         let point = read().with_context(|| format!("{} cannot be read", file.display()))?;
         Ok(Self { path, point })
+    }
+
+    pub(crate) fn description(&self) -> anyhow::Result<Option<String>> {
+        let file = self.path.join(POINT);
+        let described: Described =
+            read_json(&file).with_context(|| format!("{} cannot be read", file.display()))?;
+        Ok(described.description)
     }
 
     /// The directory with the service's files.
@@ -201,6 +235,7 @@ fn lock_shared(file: &File) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::os::unix::fs::PermissionsExt;
 
     use testkit::TempDir;

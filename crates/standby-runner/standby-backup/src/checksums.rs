@@ -42,6 +42,10 @@ impl Copy {
         self.checksums().exists()
     }
 
+    pub(crate) fn is_condemned(&self) -> bool {
+        self.path.join(CONDEMNED).exists()
+    }
+
     /// Keeps it from being restored unasked. Its checksums may be those of the damaged files.
     ///
     /// # Errors

@@ -14,7 +14,7 @@ use standby::{Id, Position};
 
 use crate::archive::{Archive, CHANGES, COPIES, Copy, FILES, FORMAT, LOCK, POINT, Point};
 use crate::draft::Draft;
-use crate::log::{self, Cursor, Writer};
+use crate::log::{self, Cursor, Depth, Writer};
 use crate::mark::{Mark, milliseconds};
 use crate::restore::ReplayError;
 use crate::timeline::State;
@@ -46,7 +46,7 @@ pub(crate) struct Tip {
     writer: Option<Writer>,
     /// Changes have been passed to the writer since the last mark.
     has_unmarked: bool,
-    /// It is stored with the next mark, if it is news.
+    /// It is stored with the next mark.
     description: Option<String>,
 }
 
@@ -293,7 +293,7 @@ impl Follower {
             path.as_mut_os_string().push("+");
         }
         disk::rename(&next.path, &path)?;
-        Ok(Copy { path, point })
+        Ok(Copy { path, point: Point { description: None, ..point } })
     }
 }
 
@@ -332,12 +332,10 @@ impl Tip {
     }
 
     fn mark(&mut self, archive: &Archive, mark: Mark) -> io::Result<Cursor> {
-        let stored = self.newest.as_ref().and_then(|newest| newest.description.as_ref());
-        let news = self.description.as_ref().filter(|description| stored != Some(description)).cloned();
-
-        let end = self.write(archive, |writer| {
-            news.as_deref().map_or(Ok(()), |description| writer.describe(description))?;
-            writer.mark(mark)
+        let news = self.description.clone();
+        let (described_at, end) = self.write(archive, |writer| {
+            let described_at = news.map(|description| writer.describe(&description)).transpose()?;
+            Ok((described_at, writer.mark(mark)?))
         })?;
 
         self.has_unmarked = false;
@@ -345,7 +343,7 @@ impl Tip {
         if let Some(newest) = &mut self.newest {
             newest.mark = mark;
             newest.end = end;
-            newest.description = news.or(newest.description.take());
+            newest.described_at = described_at.or(newest.described_at);
         }
         Ok(end)
     }
@@ -429,7 +427,8 @@ impl CatchUp<'_> {
         let tip = follower.tip.lock();
         let last_used =
             log::numbers(&changes)?.last().copied().max(tip.newest.as_ref().map(|newest| newest.end.file));
-        let description = tip.description.clone().or_else(|| tip.newest.as_ref()?.description.clone());
+        let last_description = || follower.archive.description(tip.newest.as_ref()?).ok()?;
+        let description = tip.description.clone().or_else(last_description);
         drop(tip);
 
         let writer = Writer::begin(&changes, last_used.unwrap_or_default() + 1)?;
@@ -479,7 +478,7 @@ fn create_lock_file(path: &Path) -> io::Result<File> {
 fn find_tip(archive: &Archive) -> anyhow::Result<Tip> {
     let Some(copy) = archive.newest_copy()? else { return Ok(Tip::default()) };
 
-    let ending = archive.walk(&copy, None, |_, _| {});
+    let ending = archive.walk(&copy, None, Depth::Marks, |_| {});
     if let Some(damage) = &ending.damage {
         tracing::error!("{damage}; check the disk; the backup goes on with a new copy");
     }

@@ -7,8 +7,6 @@ use standby::Position;
 
 /// In milliseconds, like all times here.
 pub(crate) const SECOND: i64 = 1000;
-/// A mark stands for the time until the next, if that is no longer than this. They come every second, and one may be late.
-const REACH: i64 = 2 * SECOND;
 /// A mark is taken this long before a full second, so that it counts for that second even if it is a little late.
 const LEAD: i64 = 30;
 
@@ -33,20 +31,6 @@ impl Mark {
         Duration::from_millis((SECOND - since_due).unsigned_abs())
     }
 
-    /// The time before which it shows the files, given the mark after it. If nothing has changed between the two, it
-    /// does not matter whether the backup was following.
-    pub(crate) fn holds_until(self, next: Option<Self>) -> i64 {
-        match next.filter(|next| next.time > self.time) {
-            Some(next) if next.position == self.position || next.time - self.time <= REACH => next.time,
-            _ => self.second() + 1,
-        }
-    }
-
-    /// Its time as a text that finds exactly this state.
-    pub fn exact_time(self) -> String {
-        jiff::Timestamp::from_millisecond(self.time).unwrap_or_default().to_string()
-    }
-
     /// The first full second for which it counts.
     pub fn second(self) -> i64 {
         (self.time + SECOND - 1).div_euclid(SECOND) * SECOND
@@ -63,15 +47,6 @@ mod tests {
 
     fn mark(number: u64, time: i64) -> Mark {
         Mark { position: Position { epoch: 1, number }, time }
-    }
-
-    #[test]
-    fn a_mark_bridges_a_gap_only_if_nothing_has_changed() {
-        assert_eq!(mark(5, 970).holds_until(Some(mark(6, 1970))), 1970);
-        assert_eq!(mark(5, 970).holds_until(Some(mark(6, 2100))), 2100, "the next one was late");
-        assert_eq!(mark(5, 970).holds_until(Some(mark(6, 60_000))), 1001);
-        assert_eq!(mark(5, 970).holds_until(Some(mark(5, 60_000))), 60_000);
-        assert_eq!(mark(5, 970).holds_until(Some(mark(5, 100))), 1001, "the clock was set back");
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Times as people type and read them.
 
+use std::fmt;
 use std::ops::Range;
 use std::time::SystemTime;
 
@@ -8,6 +9,7 @@ use jiff::fmt::temporal::DateTimeParser;
 use jiff::tz::{AmbiguousOffset, TimeZone};
 use jiff::{Timestamp, Zoned};
 
+use crate::log::Cursor;
 use crate::mark::milliseconds;
 use crate::time_words::{TimeWords, span_ago};
 
@@ -23,6 +25,25 @@ pub enum Wanted {
     At(i64),
     /// The first one of a day.
     FirstWithin(Range<i64>),
+    /// The one with this name, whatever its time.
+    Named(StateName),
+}
+
+/// Tells states apart that have the same time. It is the place of the state's mark among the changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StateName(pub(crate) Cursor);
+
+impl StateName {
+    fn parse(text: &str) -> Option<Self> {
+        let (file, offset) = text.strip_prefix("state-")?.split_once('-')?;
+        Some(Self(Cursor { file: file.parse().ok()?, offset: offset.parse().ok()? }))
+    }
+}
+
+impl fmt::Display for StateName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "state-{}-{}", self.0.file, self.0.offset)
+    }
 }
 
 /// The present, in the zone that counts for times without one.
@@ -59,6 +80,9 @@ impl Clock {
         let text = text.trim();
         if ["now", "latest"].iter().any(|word| text.eq_ignore_ascii_case(word)) {
             return Ok(Wanted::Newest);
+        }
+        if let Some(name) = StateName::parse(text) {
+            return Ok(Wanted::Named(name));
         }
         if let Some(time) = self.absolute(text).or_else(|| self.relative(text)) {
             return Ok(Wanted::At(time.as_millisecond()));

@@ -9,7 +9,7 @@ use safe_path::Handle;
 
 use crate::archive::Archive;
 use crate::disk;
-use crate::log::{Cursor, Entry, Reader};
+use crate::log::{Cursor, Depth, Entry, Reader};
 use crate::mark::Mark;
 use crate::moment::Clock;
 use crate::timeline::State;
@@ -35,8 +35,8 @@ impl Archive {
 
         let mut reached = None;
         let damage = |what: String, reached| ReplayError::Damage(what, reached);
-        let mut reader =
-            Reader::open(&self.changes(), from).map_err(|error| damage(error.to_string(), None))?;
+        let mut reader = Reader::open(&self.changes(), from, Depth::Content)
+            .map_err(|error| damage(error.to_string(), None))?;
 
         while reader.cursor() < to {
             match reader.next().map_err(|error| damage(error.to_string(), reached))? {

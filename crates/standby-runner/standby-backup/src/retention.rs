@@ -1,10 +1,13 @@
 //! When a copy is made, and what a backup no longer keeps. No I/O.
+//!
+//! Nothing expires by its date. A copy grows old only as later copies are made, so neither an absence nor a wrong
+//! clock can make many of them old at once.
 
 use std::time::Duration;
 
 use crate::mark::SECOND;
 
-const DAY: i64 = 86_400 * SECOND;
+pub(crate) const DAY: i64 = 86_400 * SECOND;
 
 /// How much of its history a backup keeps.
 #[derive(Clone, Copy, Debug)]
@@ -13,7 +16,7 @@ pub struct Retention {
     pub copy_every: Duration,
     /// Every second of this time can be restored.
     pub changes: Duration,
-    /// One copy of each of so many days is kept.
+    /// One copy of each of so many earlier days is kept. A day without a copy does not count.
     pub days: u32,
 }
 
@@ -22,6 +25,13 @@ pub struct Retention {
 pub(crate) struct Times {
     pub(crate) of_primary: i64,
     pub(crate) of_follower: i64,
+}
+
+/// What counts of a copy.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Candidate {
+    pub(crate) times: Times,
+    pub(crate) is_damaged: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -33,33 +43,65 @@ pub(crate) struct Expiry {
 }
 
 impl Retention {
+    fn period(&self) -> i64 {
+        (self.copy_every.as_millis() as i64).max(1)
+    }
+
     pub(crate) fn is_copy_due(&self, last_copy: i64, newest_mark: i64) -> bool {
-        let period = (self.copy_every.as_millis() as i64).max(1);
-        last_copy.div_euclid(period) != newest_mark.div_euclid(period)
+        last_copy.div_euclid(self.period()) != newest_mark.div_euclid(self.period())
     }
 
     /// `copies` are in the order of the history, and `now` has the time of the newest mark.
     ///
-    /// Both clocks must agree that a copy is old. So one wrong clock deletes nothing, and nothing goes while the
-    /// service is away.
-    pub(crate) fn expiry(&self, copies: &[Times], now: Times) -> Expiry {
-        let age =
-            |copy: &Times| (now.of_primary - copy.of_primary).abs().min(now.of_follower - copy.of_follower);
+    /// Only sound copies count, so a damaged one never takes the place of a good one. It stays until the sound daily
+    /// copy after it goes.
+    pub(crate) fn expiry(&self, copies: &[Candidate], now: Times) -> Expiry {
+        let sound: Vec<usize> = (0..copies.len()).filter(|index| !copies[*index].is_damaged).collect();
+        let times_of =
+            |indexes: &[usize]| indexes.iter().map(|index| copies[*index].times).collect::<Vec<_>>();
 
         let old_enough =
-            copies.iter().take_while(|copy| age(copy) >= self.changes.as_millis() as i64).count();
-        let first_with_changes = old_enough.saturating_sub(1);
+            count_as_old_as(self.changes.as_millis() as i64, &times_of(&sound), now, self.period());
+        let first_with_changes = sound[..old_enough].last().copied().unwrap_or(0);
 
-        let day_of = |index: usize| copies[index].of_primary.div_euclid(DAY);
-        let is_first_of_its_day = |index: usize| index == 0 || day_of(index - 1) != day_of(index);
+        let mut daily = sound.clone();
+        daily.dedup_by_key(|index| copies[*index].times.of_primary.div_euclid(DAY));
+        // No step is longer than a day, so the newest copy and those of so many days before it never reach this age.
+        let beyond_last_day = (i64::from(self.days) + 1) * DAY + 1;
+        let too_old = count_as_old_as(beyond_last_day, &times_of(&daily), now, DAY);
+
+        let last_too_old = daily[..too_old].last().copied();
         let is_kept = |index: usize| {
-            is_first_of_its_day(index) && age(&copies[index]) < (i64::from(self.days) + 1) * DAY
+            let is_recent = last_too_old.is_none_or(|last| index > last);
+            is_recent && (copies[index].is_damaged || daily.binary_search(&index).is_ok())
         };
         Expiry {
             first_with_changes,
             copies: (0..first_with_changes).filter(|index| !is_kept(*index)).collect(),
         }
     }
+}
+
+/// How many of the first copies have reached this age. An age is the sum of the steps from copy to copy.
+fn count_as_old_as(age: i64, copies: &[Times], now: Times, longest_step: i64) -> usize {
+    let mut later = now;
+    let mut sum = 0;
+
+    for (index, copy) in copies.iter().enumerate().rev() {
+        sum += step_between(*copy, later, longest_step);
+        if sum >= age {
+            return index + 1;
+        }
+        later = *copy;
+    }
+    0
+}
+
+/// The time that has passed by both clocks. What exceeds the usual step was an absence, and does not count.
+fn step_between(earlier: Times, later: Times, longest: i64) -> i64 {
+    let by_primary = later.of_primary - earlier.of_primary;
+    let by_follower = later.of_follower - earlier.of_follower;
+    by_primary.min(by_follower).clamp(0, longest)
 }
 
 #[cfg(test)]
@@ -76,8 +118,12 @@ mod tests {
         Times { of_primary: time, of_follower: time }
     }
 
-    fn daily(days: i64) -> Vec<Times> {
-        (0..days).map(|day| at(day * DAY)).collect()
+    fn copy_at(time: i64) -> Candidate {
+        Candidate { times: at(time), is_damaged: false }
+    }
+
+    fn daily(days: i64) -> Vec<Candidate> {
+        (0..days).map(|day| copy_at(day * DAY)).collect()
     }
 
     #[test]
@@ -88,8 +134,8 @@ mod tests {
 
     #[test]
     fn of_older_days_only_the_first_copy_stays() {
-        let copies = [0, DAY / 2, DAY, DAY + 1, 3 * DAY, 5 * DAY].map(at);
-        assert_eq!(USUAL.expiry(&copies, at(5 * DAY)), Expiry { first_with_changes: 4, copies: vec![1, 3] });
+        let copies = [0, DAY / 2, DAY, DAY + 1, 2 * DAY, 3 * DAY, 4 * DAY].map(copy_at);
+        assert_eq!(USUAL.expiry(&copies, at(4 * DAY)), Expiry { first_with_changes: 4, copies: vec![1, 3] });
     }
 
     #[test]
@@ -100,8 +146,18 @@ mod tests {
     }
 
     #[test]
-    fn the_last_copy_stays_however_old() {
-        assert_eq!(USUAL.expiry(&daily(2), at(900 * DAY)), Expiry { first_with_changes: 1, copies: vec![0] });
+    fn an_absence_counts_as_one_day() {
+        let mut copies = daily(31);
+        copies.push(copy_at(900 * DAY));
+        let expiry = USUAL.expiry(&copies, at(900 * DAY + SECOND));
+        assert_eq!(expiry, Expiry { first_with_changes: 29, copies: vec![0] });
+    }
+
+    #[test]
+    fn damaged_copies_take_the_place_of_no_good_one() {
+        let mut copies = daily(90);
+        copies[10..].iter_mut().for_each(|copy| copy.is_damaged = true);
+        assert!(USUAL.expiry(&copies, at(89 * DAY)).copies.is_empty());
     }
 
     #[test]

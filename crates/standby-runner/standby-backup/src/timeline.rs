@@ -1,13 +1,14 @@
-//! Which seconds a backup has, and where the files of each one are.
+//! Which states a backup has, and where the files of each one are.
 
-use std::ops::{Range, RangeInclusive};
+use std::ops::RangeInclusive;
 
-use anyhow::{anyhow, bail};
+use anyhow::{Context, anyhow, bail};
 
 use crate::archive::{Archive, Copy};
-use crate::log::{self, Cursor, Damage, Entry, Reader};
+use crate::chronology::{Chronology, Sighting};
+use crate::log::{self, Cursor, Damage, Depth, Entry, Reader};
 use crate::mark::{Mark, SECOND};
-use crate::moment::{Clock, Wanted};
+use crate::moment::{Clock, StateName, Wanted};
 
 /// A state that can be restored: a copy, and the changes from there up to a mark.
 #[derive(Clone, Debug)]
@@ -16,17 +17,13 @@ pub struct State {
     /// The place after the mark.
     pub(crate) end: Cursor,
     pub(crate) mark: Mark,
-    pub(crate) description: Option<String>,
+    /// The place of the last description among its changes. Without one, that of the copy holds.
+    pub(crate) described_at: Option<Cursor>,
 }
 
 impl State {
     pub(crate) fn of(copy: Copy) -> Self {
-        Self {
-            end: copy.point.next_change,
-            mark: copy.point.mark,
-            description: copy.point.description.clone(),
-            copy,
-        }
+        Self { end: copy.point.next_change, mark: copy.point.mark, described_at: None, copy }
     }
 
     /// Its time and its position.
@@ -34,14 +31,14 @@ impl State {
         self.mark
     }
 
+    /// What finds exactly this state again.
+    pub fn name(&self) -> StateName {
+        StateName(self.end)
+    }
+
     /// The copy from which it is made.
     pub fn copy(&self) -> &Copy {
         &self.copy
-    }
-
-    /// What a machine needed to run the service at that time.
-    pub fn description(&self) -> Option<&str> {
-        self.description.as_deref()
     }
 }
 
@@ -53,39 +50,42 @@ pub(crate) struct Ending {
     pub(crate) is_end_of_log: bool,
 }
 
+/// Where one state is.
+#[derive(Debug)]
+struct Place {
+    copy: usize,
+    end: Cursor,
+    described_at: Option<Cursor>,
+}
+
 /// All that a backup can restore.
 #[derive(Debug, Default)]
 pub struct Timeline {
-    /// In the order of the history. Every time within each can be restored.
-    periods: Vec<Range<i64>>,
+    copies: Vec<Copy>,
+    /// Of the states of the chronology.
+    places: Vec<Place>,
+    chronology: Chronology,
     /// The time of the last mark before each damage, and a sentence about it.
     damage: Vec<(i64, String)>,
     unreadable_copies: Vec<String>,
-    newest: Option<State>,
-    /// Damage may hide later states than `newest`.
+    /// Damage that may hide later states than the last one here.
     hidden_by: Option<String>,
 }
 
 impl Timeline {
-    fn add(&mut self, period: Range<i64>) {
-        match self.periods.last_mut() {
-            Some(last) if (last.start..=last.end).contains(&period.start) => last.end = period.end,
-            _ => self.periods.push(period),
-        }
+    fn state(&self, index: usize) -> State {
+        let Place { copy, end, described_at } = self.places[index];
+        State { copy: self.copies[copy].clone(), end, mark: self.chronology.mark(index), described_at }
     }
 
-    /// The first and the last second of each time in which nothing is missing.
-    pub fn seconds(&self) -> impl Iterator<Item = RangeInclusive<i64>> {
-        let full_seconds = |period: &Range<i64>| {
-            (period.start + SECOND - 1).div_euclid(SECOND) * SECOND
-                ..=(period.end - 1).div_euclid(SECOND) * SECOND
-        };
-        self.periods.iter().map(full_seconds).filter(|seconds| !seconds.is_empty())
+    /// The first and the last second of each time in which nothing is missing, in the order of the history.
+    pub fn seconds(&self) -> Vec<RangeInclusive<i64>> {
+        self.chronology.seconds()
     }
 
     /// The last state that can be read.
-    pub fn newest(&self) -> Option<&State> {
-        self.newest.as_ref()
+    pub fn newest(&self) -> Option<State> {
+        Some(self.state(self.places.len().checked_sub(1)?))
     }
 
     /// A sentence for each damage that has been found.
@@ -97,10 +97,54 @@ impl Timeline {
         self.unreadable_copies.iter().cloned().chain(in_changes).collect()
     }
 
+    /// # Errors
+    /// Unless the backup has exactly one such state. The message names the nearest times, or the candidates.
+    pub fn find(&self, wanted: &Wanted, clock: &Clock) -> anyhow::Result<State> {
+        let Some(newest) = self.newest() else {
+            bail!("{}", self.hidden_by.as_deref().unwrap_or("the backup has no copy"))
+        };
+
+        match (wanted, &self.hidden_by) {
+            (Wanted::Newest, None) => Ok(newest),
+            (Wanted::Newest, Some(damage)) => {
+                bail!(
+                    "{damage}; the last good time is '{}', which --at restores",
+                    clock.show(newest.mark.second())
+                )
+            }
+            (Wanted::At(time), _) => self.find_at(*time, clock),
+            (Wanted::FirstWithin(day), _) => {
+                self.find_at(self.chronology.first_time_within(day).unwrap_or(day.start), clock)
+            }
+            (Wanted::Named(name), _) => {
+                let index = self.places.iter().rposition(|place| place.end == name.0);
+                Ok(self.state(index.with_context(|| format!("the backup has no {name}: name a time"))?))
+            }
+        }
+    }
+
+    fn find_at(&self, time: i64, clock: &Clock) -> anyhow::Result<State> {
+        match self.chronology.states_at(time)[..] {
+            [] => Err(self.explain_gap(time, clock)),
+            [only] => Ok(self.state(only)),
+            ref several => {
+                let flags: Vec<String> =
+                    several.iter().map(|index| format!("`--at {}`", self.state(*index).name())).collect();
+                bail!(
+                    "the server's clock has shown {} more than once, with other files each time: choose among {}, of \
+                     which the first is the oldest",
+                    clock.show(time),
+                    flags.join(" and ")
+                )
+            }
+        }
+    }
+
     /// Why this time cannot be restored, and which can.
     fn explain_gap(&self, time: i64, clock: &Clock) -> anyhow::Error {
-        let before = self.seconds().map(|seconds| *seconds.end()).filter(|end| *end <= time).max();
-        let after = self.seconds().map(|seconds| *seconds.start()).filter(|start| *start > time).min();
+        let seconds = self.seconds();
+        let before = seconds.iter().map(|seconds| *seconds.end()).filter(|end| *end <= time).max();
+        let after = seconds.iter().map(|seconds| *seconds.start()).filter(|start| *start > time).min();
         let is_just_before =
             |(good, _): &&(i64, String)| before.is_some_and(|before| (before - good).abs() <= 2 * SECOND);
 
@@ -118,28 +162,31 @@ impl Timeline {
 }
 
 impl Archive {
-    /// Calls `visit` with each state from a copy on, and the time before which it holds. It stops at the place `limit`.
+    /// Calls `visit` with each state from a copy on. It stops at the place `limit`.
     pub(crate) fn walk(
         &self,
         copy: &Copy,
         limit: Option<Cursor>,
-        mut visit: impl FnMut(&State, i64),
+        depth: Depth,
+        mut visit: impl FnMut(&State),
     ) -> Ending {
         let mut state = State::of(copy.clone());
-        let mut description = None;
+        let mut described_at = None;
+        visit(&state);
 
         let mut read = || {
-            let mut reader = Reader::open(&self.changes(), state.end)?.skimming();
+            let mut reader = Reader::open(&self.changes(), state.end, depth)?;
             while limit.is_none_or(|limit| reader.cursor() < limit) {
+                let place = reader.cursor();
                 match reader.next()? {
                     None => return Ok(reader.is_in_last_file()),
                     Some(Entry::Changes(_)) => {}
-                    Some(Entry::Description(text)) => description = Some(text),
+                    Some(Entry::Description(_)) => described_at = Some(place),
                     Some(Entry::Mark(mark)) => {
-                        visit(&state, state.mark.holds_until(Some(mark)));
                         state.mark = mark;
                         state.end = reader.cursor();
-                        state.description = description.take().or(state.description.take());
+                        state.described_at = described_at;
+                        visit(&state);
                     }
                 }
             }
@@ -147,34 +194,13 @@ impl Archive {
         };
         let ended: Result<bool, Damage> = read();
 
-        visit(&state, state.mark.holds_until(None));
         Ending { last: state, is_end_of_log: matches!(ended, Ok(true)), damage: ended.err() }
     }
 
-    /// Reads all marks. `visit` is as in [`Self::walk`].
-    fn survey(&self, mut visit: impl FnMut(&State, i64)) -> anyhow::Result<Timeline> {
-        let copies = self.copies()?;
+    /// Whether the changes after this copy are gone because they were old.
+    pub(crate) fn have_changes_expired(&self, copy: &Copy, is_newest: bool) -> std::io::Result<bool> {
         let first_file = log::numbers(&self.changes())?.first().copied();
-        let mut timeline = Timeline { hidden_by: copies.unreadable.first().cloned(), ..Timeline::default() };
-
-        for (index, copy) in copies.usable.iter().enumerate() {
-            let next = copies.usable.get(index + 1).map(|next| next.point.next_change);
-            let ending = self.walk(copy, next, |state, until| {
-                timeline.add(state.mark.time..until);
-                visit(state, until);
-            });
-
-            let has_expired =
-                next.is_some() && first_file.is_none_or(|first| copy.point.next_change.file < first);
-            if let Some(damage) = ending.damage.filter(|damage| !(damage.is_missing && has_expired)) {
-                timeline.damage.push((ending.last.mark.second(), damage.to_string()));
-                if next.is_none() {
-                    timeline.hidden_by = Some(damage.to_string());
-                }
-            }
-            timeline.newest = Some(ending.last);
-        }
-        Ok(Timeline { unreadable_copies: copies.unreadable, ..timeline })
+        Ok(!is_newest && first_file.is_none_or(|first| copy.point.next_change.file < first))
     }
 
     /// It reads the marks, and not the changes between them, so a restore can still find damage in those.
@@ -182,41 +208,63 @@ impl Archive {
     /// # Errors
     /// If the directory cannot be read.
     pub fn timeline(&self) -> anyhow::Result<Timeline> {
-        self.survey(|_, _| {})
+        let copies = self.copies()?;
+        let mut timeline = Timeline { hidden_by: copies.unreadable.first().cloned(), ..Timeline::default() };
+        let mut sightings: Vec<Sighting> = Vec::new();
+        let mut chain = 0;
+
+        for (index, copy) in copies.usable.iter().enumerate() {
+            // The copy has the last state of the changes before it, and saves replaying them.
+            match timeline.places.pop_if(|place| place.end == copy.point.next_change) {
+                Some(_) => _ = sightings.pop(),
+                None => chain += 1,
+            }
+
+            let next = copies.usable.get(index + 1).map(|next| next.point.next_change);
+            let ending = self.walk(copy, next, Depth::Marks, |state| {
+                sightings.push(Sighting { mark: state.mark, chain });
+                timeline.places.push(Place { copy: index, end: state.end, described_at: state.described_at });
+            });
+
+            if ending.is_end_of_log {
+                timeline.hidden_by = None;
+            }
+            if let Some(damage) = ending.damage
+                && !self.have_changes_expired(copy, next.is_none())?
+            {
+                timeline.damage.push((ending.last.mark.second(), damage.to_string()));
+                if next.is_none() {
+                    timeline.hidden_by = Some(damage.to_string());
+                }
+            }
+        }
+
+        Ok(Timeline {
+            copies: copies.usable,
+            unreadable_copies: copies.unreadable,
+            chronology: Chronology::of(sightings),
+            ..timeline
+        })
     }
 
+    /// The time of the last state, which this finds without reading the earlier days.
+    ///
     /// # Errors
-    /// If the backup does not have that state. The message names the nearest times that it has.
-    pub fn find(&self, wanted: &Wanted, clock: &Clock) -> anyhow::Result<State> {
-        let mut found = None;
-        let timeline = self.survey(|state, until| {
-            let holds = state.mark.time..until;
-            let fits = match wanted {
-                Wanted::Newest => false,
-                // A later copy with the same state saves replaying.
-                Wanted::At(time) => holds.contains(time),
-                Wanted::FirstWithin(day) => found.is_none() && holds.start < day.end && day.start < holds.end,
-            };
-            if fits {
-                found = Some(state.clone());
-            }
-        })?;
+    /// If the directory cannot be read.
+    pub fn newest_mark(&self) -> anyhow::Result<Option<Mark>> {
+        Ok(self.newest_copy()?.map(|copy| self.walk(&copy, None, Depth::Marks, |_| {}).last.mark))
+    }
 
-        match (wanted, found, &timeline.newest, &timeline.hidden_by) {
-            (_, Some(state), ..) => Ok(state),
-            (_, None, None, hidden_by) => {
-                bail!("{}", hidden_by.as_deref().unwrap_or("the backup has no copy"))
-            }
-            (Wanted::Newest, None, Some(newest), None) => Ok(newest.clone()),
-            (Wanted::Newest, None, Some(newest), Some(damage)) => {
-                bail!(
-                    "{damage}; the last good time is '{}', which --at restores",
-                    clock.show(newest.mark.second())
-                )
-            }
-            (Wanted::At(time) | Wanted::FirstWithin(Range { start: time, .. }), ..) => {
-                Err(timeline.explain_gap(*time, clock))
-            }
+    /// What a machine needed to run the service in this state. Only a group that `setup` has made has it.
+    ///
+    /// # Errors
+    /// If it is damaged.
+    pub fn description(&self, state: &State) -> anyhow::Result<Option<String>> {
+        let Some(place) = state.described_at else { return state.copy.description() };
+
+        match Reader::open(&self.changes(), place, Depth::Content)?.next()? {
+            Some(Entry::Description(text)) => Ok(Some(text)),
+            _ => bail!("{} has lost a description of the service", self.changes().display()),
         }
     }
 }

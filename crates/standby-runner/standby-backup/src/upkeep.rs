@@ -10,7 +10,7 @@ use mirror::Tree;
 use crate::archive::{COPIES, Copy, LATEST, LOCK, POINT, Point};
 use crate::follower::{Course, Follower};
 use crate::mark::milliseconds;
-use crate::retention::{Retention, Times};
+use crate::retention::{Candidate, Retention, Times};
 use crate::{disk, log};
 
 /// A copy is moved here before it is deleted, so that half a copy is never taken for a whole one.
@@ -46,12 +46,13 @@ impl Follower {
         let point = Point {
             mark: state.mark,
             next_change: state.end,
-            description: state.description,
+            description: self.archive.description(&state).map_err(io::Error::other)?,
             ..state.copy.point
         };
         let copy = self.publish(&next, point)?;
         if let Some(newest) = &mut self.tip.lock().newest {
             newest.copy = copy.clone();
+            newest.described_at.take_if(|place| *place < state.end);
         }
         Ok(Some(copy))
     }
@@ -114,8 +115,11 @@ impl Follower {
     }
 
     fn delete_expired(&self, copies: &[Copy], retention: &Retention, now: Times) -> io::Result<()> {
-        let times_of = |copy: &Copy| Times { of_primary: copy.mark().second(), of_follower: copy.point.made };
-        let expiry = retention.expiry(&copies.iter().map(times_of).collect::<Vec<_>>(), now);
+        let candidate = |copy: &Copy| Candidate {
+            times: Times { of_primary: copy.mark().second(), of_follower: copy.point.made },
+            is_damaged: copy.is_condemned(),
+        };
+        let expiry = retention.expiry(&copies.iter().map(candidate).collect::<Vec<_>>(), now);
 
         let changes = self.archive.changes();
         let first_needed = copies[expiry.first_with_changes].point.next_change.file;

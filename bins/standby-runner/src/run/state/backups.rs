@@ -32,7 +32,11 @@ impl BackupReports {
                 Some((report, _)) => report.problem.clone(),
                 None => Some(SILENT.to_owned()),
             };
-            Backup { name: name.clone(), age_seconds: time.map(|time| now.saturating_sub(time)), problem }
+
+            // If this machine's clock was set back, the last state of a silent backup lies in the future.
+            let silence = heard.map_or(0, |(_, at)| at.elapsed().as_secs());
+            let age_seconds = time.map(|time| now.abs_diff(time).max(silence));
+            Backup { name: name.clone(), age_seconds, problem }
         };
         record.backups.iter().map(describe).collect()
     }
@@ -78,6 +82,12 @@ mod tests {
         reports.hear(report(Some(1999)), &record(Some(100)));
         let heard = &reports.describe(&record(Some(100)), 2000)[0];
         assert!(heard.age_seconds == Some(1) && heard.problem.is_none());
+    }
+
+    #[test]
+    fn a_clock_that_was_set_back_makes_no_backup_current() {
+        let described = BackupReports::default().describe(&record(Some(9000)), 2000);
+        assert_eq!(described[0].age_seconds, Some(7000));
     }
 
     #[test]

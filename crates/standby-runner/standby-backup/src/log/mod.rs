@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use reader::{Damage, Entry, Reader};
+pub(crate) use reader::{Damage, Depth, Entry, Reader};
 pub(crate) use writer::Writer;
 
 /// A place between two records.

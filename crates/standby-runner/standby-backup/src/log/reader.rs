@@ -19,17 +19,16 @@ pub(crate) struct Damage {
     file: PathBuf,
     /// The end of a sentence about the file.
     what: String,
-    pub(crate) is_missing: bool,
 }
 
 impl Damage {
     fn new(file: &Path, what: impl Into<String>) -> Self {
-        Self { file: file.to_owned(), what: what.into(), is_missing: false }
+        Self { file: file.to_owned(), what: what.into() }
     }
 
     fn unreadable(file: &Path, error: &io::Error) -> Self {
         match error.kind() {
-            io::ErrorKind::NotFound => Self { is_missing: true, ..Self::new(file, "is missing") },
+            io::ErrorKind::NotFound => Self::new(file, "is missing"),
             _ => Self::new(file, format!("cannot be read ({error})")),
         }
     }
@@ -43,11 +42,20 @@ impl fmt::Display for Damage {
 
 impl std::error::Error for Damage {}
 
+/// How much of each record is read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Depth {
+    /// It passes over the payloads, and so over damage in them, except where a power cut may have left it.
+    Marks,
+    Content,
+}
+
 pub(crate) enum Entry {
-    /// Empty if the reader only skims.
+    /// Empty unless the reader reads the content.
     Changes(Changes),
-    Mark(Mark),
+    /// Likewise.
     Description(String),
+    Mark(Mark),
 }
 
 pub(crate) struct Changes(Vec<u8>);
@@ -132,7 +140,7 @@ enum Sequel {
 pub(crate) struct Reader {
     directory: PathBuf,
     highest_number: u64,
-    reads_changes: bool,
+    depth: Depth,
     part: Part,
     /// How much of the file counts. The follower may be appending more.
     length: u64,
@@ -141,12 +149,12 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
-    pub(crate) fn open(directory: &Path, cursor: Cursor) -> Result<Self, Damage> {
+    pub(crate) fn open(directory: &Path, cursor: Cursor, depth: Depth) -> Result<Self, Damage> {
         let numbers = numbers(directory).map_err(|error| Damage::unreadable(directory, &error))?;
         let mut reader = Self {
             directory: directory.to_owned(),
             highest_number: numbers.last().copied().unwrap_or_default(),
-            reads_changes: true,
+            depth,
             part: Part::open(directory, cursor.file)?,
             length: 0,
             sequel: Sequel::None,
@@ -154,11 +162,6 @@ impl Reader {
         };
         reader.look_ahead()?;
         Ok(reader)
-    }
-
-    /// Passes over the changes, and so over damage in them, except where a power cut may have left it.
-    pub(crate) fn skimming(self) -> Self {
-        Self { reads_changes: false, ..self }
     }
 
     /// The place after the last entry.
@@ -227,14 +230,7 @@ impl Reader {
         let entry = match header.kind {
             Kind::Start { .. } => None,
             Kind::Mark(mark) => Some(Entry::Mark(mark)),
-            Kind::Changes if self.reads_changes => {
-                self.content(&header, start)?.map(Changes).map(Entry::Changes)
-            }
-            Kind::Changes => {
-                let is_whole =
-                    matches!(self.sequel, Sequel::Next(_)) || self.payload(&header, start)?.is_some();
-                is_whole.then(|| Entry::Changes(Changes(Vec::new())))
-            }
+            Kind::Changes => self.content(&header, start)?.map(Changes).map(Entry::Changes),
             Kind::Description => self
                 .content(&header, start)?
                 .and_then(|text| String::from_utf8(text).ok())
@@ -261,6 +257,11 @@ impl Reader {
             decoder.take(LARGEST_PAYLOAD as u64).read_to_end(&mut content).ok()?;
             Some(content)
         };
-        Ok(self.payload(header, start)?.and_then(decompress))
+
+        match (self.depth, &self.sequel) {
+            (Depth::Marks, Sequel::Next(_)) => Ok(Some(Vec::new())),
+            (Depth::Marks, _) => Ok(self.payload(header, start)?.map(|_| Vec::new())),
+            (Depth::Content, _) => Ok(self.payload(header, start)?.and_then(decompress)),
+        }
     }
 }

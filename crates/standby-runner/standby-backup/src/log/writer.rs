@@ -75,8 +75,11 @@ impl Writer {
         if self.collected.len() < RECORD_BYTES { Ok(()) } else { self.write_changes() }
     }
 
-    pub(crate) fn describe(&mut self, description: &str) -> io::Result<()> {
-        self.write_compressed(Kind::Description, description.as_bytes())
+    /// Returns the place of the description.
+    pub(crate) fn describe(&mut self, description: &str) -> io::Result<Cursor> {
+        let place = self.end;
+        self.write_compressed(Kind::Description, description.as_bytes())?;
+        Ok(place)
     }
 
     /// Returns the place after the mark, once all changes before it are on the disk.
