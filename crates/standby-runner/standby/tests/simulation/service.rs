@@ -79,7 +79,8 @@ fn a_service_that_exits_is_restarted_in_place_once_on_each_primary() {
         for _ in 0..3 {
             let epoch = world.record.epoch;
             assert!(world.restarts_in_place());
-            world.expect_answer(2);
+            world.expect("the service to run again", 1, |world| !world.is_service_stopped());
+            world.expect_answer_at_once();
             assert_eq!(world.record.epoch, epoch);
 
             assert!(!world.restarts_in_place());

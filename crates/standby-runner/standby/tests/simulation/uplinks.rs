@@ -21,10 +21,7 @@ fn a_primary_without_its_uplink_hands_over_to_the_standby_that_has_one() {
         world.expect("the connected standby to lead", 12, |world| world.primary() == connected);
         world.run_for(20);
 
-        // The client sends at random times, and now and then nothing for a second.
-        let earlier_writes = world.writes;
-        world.expect("a new write", 5, |world| world.writes > earlier_writes);
-        world.expect("its answer", 1, |world| world.seen.last() > Some(&earlier_writes));
+        world.expect_answer_at_once();
         assert_eq!(world.starts, starts + 1);
     });
 }

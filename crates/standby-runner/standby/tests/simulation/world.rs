@@ -165,6 +165,13 @@ impl World {
         self.expect("a new write to be answered", seconds, |world| world.seen.last() > Some(&before));
     }
 
+    /// The time counts from the write, because the client sends at random, and now and then nothing for seconds.
+    pub(crate) fn expect_answer_at_once(&mut self) {
+        let before = self.writes;
+        self.expect("a new write", 5, |world| world.writes > before);
+        self.expect("its answer", 1, |world| world.seen.last() > Some(&before));
+    }
+
     pub(crate) fn is_whole(&self) -> bool {
         let runners = self.hosts.iter().flat_map(|host| &host.runner);
         runners
