@@ -4,10 +4,12 @@ use std::io;
 
 use standby::Position;
 
+use crate::change::Change;
 use crate::compare::{Difference, compare};
+use crate::parts::copy_part;
 use crate::path::RelativePath;
 use crate::scan::{Checksums, Scan};
-use crate::scope::Scope;
+use crate::scope::{Region, Scope};
 use crate::source::Source;
 use crate::trail::Point;
 
@@ -47,6 +49,20 @@ pub fn audit(
     let changed = read_trail()?;
     let unexplained = suspects.into_iter().find(|difference| !explains(&changed, difference));
     Ok(unexplained.map(|(Difference::Replaced(path, _) | Difference::Edited(path, ..))| path))
+}
+
+/// Passes on the changes that create the primary's version of this path in an empty directory. Of a directory, they
+/// leave out the content.
+pub fn send_version(
+    source: &Source,
+    path: &RelativePath,
+    send: impl FnMut(&Change<'_>) -> io::Result<()>,
+) -> io::Result<()> {
+    let scope = Scope::from_iter([Region::Bytes(path.clone(), 0..0)]);
+    match copy_part(&source.tree, scope, send)?.first() {
+        None => Ok(()),
+        Some(unreadable) => Err(unreadable.blame(io::Error::other("the disk cannot read it"))),
+    }
 }
 
 fn explains(changed: &Scope, difference: &Difference) -> bool {

@@ -23,6 +23,7 @@ mod identity;
 mod inventory;
 mod journal;
 mod live_copy;
+mod parts;
 mod path;
 mod ranges;
 mod refill;
@@ -42,7 +43,7 @@ mod verdict;
 
 pub use apply::{Applied, Applier};
 pub use aside::{UNFINISHED, keep_aside};
-pub use audit::audit;
+pub use audit::{audit, send_version};
 pub use change::{Attributes, Change, Edit, Operation, Time};
 pub use compare::{Mismatch, verify};
 pub use copy::{copy_tree, link_tree};
@@ -50,9 +51,10 @@ pub use fuse::{
     Mount, MountInfo, MountWatch, PendingSync, abort_mount, abort_mount_at, mounts, mounts_of,
     remove_stale_mount,
 };
-pub use inventory::{outline, sockets, visit_contents};
+pub use inventory::{ContentReader, hard_links, outline, sockets, totals, visit_contents};
 pub use journal::{Journal, Reader, Spent};
 pub use live_copy::LiveCopy;
+pub use parts::{copy_part, link_part, remove_unless, take_over};
 pub use path::RelativePath;
 pub use refill::refill;
 pub use rescue::rescue;

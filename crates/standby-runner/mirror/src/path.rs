@@ -3,7 +3,7 @@
 use std::borrow::Borrow;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -38,17 +38,25 @@ impl RelativePath {
         Ok((Self(parent.into()), name))
     }
 
-    pub(crate) fn parent(&self) -> Option<Self> {
+    /// The directory that it is in. The root has none.
+    pub fn parent(&self) -> Option<Self> {
         self.0.parent().map(|parent| Self(parent.into()))
     }
 
     /// Whether this is `other` or lies below it.
-    pub(crate) fn is_within(&self, other: &Self) -> bool {
+    pub fn is_within(&self, other: &Self) -> bool {
         let rest = self.as_bytes().strip_prefix(other.as_bytes());
         other.as_bytes().is_empty() || matches!(rest, Some([] | [b'/', ..]))
     }
 
-    pub(crate) fn ancestors(&self) -> impl Iterator<Item = &Path> {
+    /// Its path after `from` was renamed. `None` unless it lies within `from`.
+    pub fn moved(&self, from: &Self, to: &Self) -> Option<Self> {
+        let rest = self.0.strip_prefix(&from.0).ok()?;
+        Some(Self(to.0.iter().chain(rest).collect::<PathBuf>().into()))
+    }
+
+    /// Itself, and each directory above it.
+    pub fn ancestors(&self) -> impl Iterator<Item = &Path> {
         self.0.ancestors()
     }
 

@@ -49,13 +49,16 @@ pub struct Scan {
     pub(crate) links: Links,
     /// Files whose further names all lie in other trees.
     single_names: HashSet<InodeId>,
+    /// If this is set, the blocks of all other files count as unreadable.
+    with_content: Option<HashSet<InodeId>>,
 }
 
 #[derive(Debug)]
 struct Reading {
     path: RelativePath,
     id: InodeId,
-    file: File,
+    /// `None` if its content is unknown.
+    file: Option<File>,
     unread: Range<u64>,
     later: std::vec::IntoIter<Range<u64>>,
     /// There is no hole before this offset.
@@ -78,11 +81,16 @@ impl Scan {
             reading: None,
             links: Links::new(),
             single_names: HashSet::new(),
+            with_content: None,
         }
     }
 
     pub(crate) fn with_single_names(self, single_names: HashSet<InodeId>) -> Self {
         Self { single_names, ..self }
+    }
+
+    pub(crate) fn with_content_only_in(self, with_content: Option<HashSet<InodeId>>) -> Self {
+        Self { with_content, ..self }
     }
 
     /// Leaves out the content of the file or directory that was described last.
@@ -122,7 +130,8 @@ impl Scan {
         let size = if found.is_file() { found.len() } else { 0 };
         let ranges: Vec<_> = bytes.below(size).collect();
         if !ranges.is_empty() && same_as.is_none() {
-            let file = inode.open(false)?;
+            let has_content = self.with_content.as_ref().is_none_or(|files| files.contains(&inode.id));
+            let file = has_content.then(|| inode.open(false)).transpose()?;
             let later = ranges.into_iter();
             self.reading =
                 Some(Reading { path: path.clone(), id: inode.id, file, unread: 0..0, later, data_until: 0 });
@@ -139,7 +148,7 @@ impl Scan {
 impl Reading {
     fn next_block(&mut self) -> io::Result<Option<Checksum>> {
         while self.unread.start >= self.data_until {
-            if let Some(data) = next_data(&self.file, self.unread.clone())? {
+            if let Some(data) = self.next_data()? {
                 self.unread.start = data.start;
                 self.data_until = data.end;
             } else {
@@ -151,8 +160,19 @@ impl Reading {
 
         let block = self.unread.start / BLOCK;
         self.unread.start = (block + 1) * BLOCK;
-        let value = block_value(&self.file, block)?.unwrap_or(UNREADABLE);
+        let value = match &self.file {
+            Some(file) => block_value(file, block)?.unwrap_or(UNREADABLE),
+            None => UNREADABLE,
+        };
         Ok(Some(Checksum { path: self.path.clone(), block: Some(block), value, shape: 0, same_as: None }))
+    }
+
+    /// Unknown content has no holes.
+    fn next_data(&self) -> io::Result<Option<Range<u64>>> {
+        match &self.file {
+            Some(file) => next_data(file, self.unread.clone()),
+            None => Ok(Some(self.unread.clone()).filter(|unread| !unread.is_empty())),
+        }
     }
 }
 

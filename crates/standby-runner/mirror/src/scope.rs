@@ -62,6 +62,11 @@ impl Scope {
         Self::from_iter([Region::everything()])
     }
 
+    /// These paths, with everything below them.
+    pub fn of_trees<'a>(tops: impl IntoIterator<Item = &'a RelativePath>) -> Self {
+        tops.into_iter().cloned().map(Region::Tree).collect()
+    }
+
     /// Whether it is the whole tree.
     pub fn is_everything(&self) -> bool {
         self.paths.get(&RelativePath::root()).is_some_and(|top| top.is_whole)
@@ -149,7 +154,7 @@ impl Scope {
     }
 
     /// Whether a comparison looks at the attributes of this path.
-    pub(crate) fn has_path(&self, path: &RelativePath) -> bool {
+    pub fn has_path(&self, path: &RelativePath) -> bool {
         self.has_all_names
             || self.has_all_after(path)
             || self.covers(&Region::Bytes(path.clone(), 0..0))

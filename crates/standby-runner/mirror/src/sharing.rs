@@ -4,10 +4,13 @@ use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
 use std::io;
 
+use rustix::fs::FallocateFlags;
+
 use crate::apply::Applier;
-use crate::change::{Change, Operation};
+use crate::change::{Change, Edit, Operation};
 use crate::copy::Copier;
 use crate::path::RelativePath;
+use crate::ranges::BLOCK;
 use crate::scan::{Links, Scan};
 use crate::scope::Scope;
 use crate::tree::{Inode, InodeId, Tree};
@@ -20,12 +23,14 @@ pub struct SharedCopy {
     single: HashSet<InodeId>,
     /// Those that the service has given several.
     linked: HashSet<InodeId>,
+    /// See [`Self::hollow`].
+    is_hollow: bool,
 }
 
 impl SharedCopy {
     /// A copy that shares nothing, whatever it holds.
     pub fn of_its_own(tree: Tree) -> Self {
-        Self { tree, single: HashSet::new(), linked: HashSet::new() }
+        Self { tree, single: HashSet::new(), linked: HashSet::new(), is_hollow: false }
     }
 
     /// Makes an empty directory equal to the earlier copy.
@@ -45,6 +50,12 @@ impl SharedCopy {
         Ok(copy)
     }
 
+    /// From now on, a file that changes keeps its size and its attributes, but not its content, so it takes no room. A
+    /// scan calls its blocks unreadable, and a refill then sends those that it compares.
+    pub fn hollow(self) -> Self {
+        Self { is_hollow: true, ..self }
+    }
+
     fn count_name(&mut self, id: InodeId) {
         if !self.linked.contains(&id) && !self.single.insert(id) {
             self.single.remove(&id);
@@ -54,7 +65,10 @@ impl SharedCopy {
 
     /// Like [`Scan::within`], but a name in another copy does not make a file a hard link.
     pub fn scan(&self, scope: Scope) -> Scan {
-        Scan::within(&self.tree, scope).with_single_names(self.single.clone())
+        let with_content = self.is_hollow.then(|| self.single.union(&self.linked).copied().collect());
+        Scan::within(&self.tree, scope)
+            .with_single_names(self.single.clone())
+            .with_content_only_in(with_content)
     }
 
     /// Applies a change. A shared file that it would alter is replaced by a copy first.
@@ -70,6 +84,9 @@ impl SharedCopy {
                     self.count_name(id);
                 }
                 Ok(())
+            }
+            Operation::Edit(Edit::Write { .. } | Edit::Allocate { .. }) if self.is_hollow => {
+                drop_content(&change.path, applier)
             }
             _ => Ok(()),
         }
@@ -128,7 +145,9 @@ impl SharedCopy {
         Copier::new(&self.tree, &mut Links::new(), applier).create_with(path, file, std::iter::empty())?;
 
         // XFS and Btrfs can share the blocks, so that a large file costs only what changes in it.
-        if rustix::fs::ioctl_ficlone(applier.inode(path)?.file()?, file.open(false)?).is_ok() {
+        if self.is_hollow
+            || rustix::fs::ioctl_ficlone(applier.inode(path)?.file()?, file.open(false)?).is_ok()
+        {
             Copier::new(&self.tree, &mut Links::new(), applier).attributes(path, file)?;
         } else {
             applier.apply(&remove)?;
@@ -144,4 +163,10 @@ impl SharedCopy {
         self.linked.remove(&id);
         Ok(())
     }
+}
+
+fn drop_content(path: &RelativePath, applier: &mut Applier) -> io::Result<()> {
+    let length = (applier.inode(path)?.metadata()?.len() + 1).next_multiple_of(BLOCK);
+    let mode = (FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE).bits();
+    applier.apply(&Change::keeping_time(path, Operation::Edit(Edit::Allocate { offset: 0, length, mode })))
 }

@@ -82,6 +82,11 @@ impl Tree {
         Ok(self.find(path)?.is_some_and(|inode| inode.kind().is_dir()))
     }
 
+    /// What is at this path, if anything. A symbolic link is not followed.
+    pub fn metadata(&self, path: &RelativePath) -> io::Result<Option<Metadata>> {
+        self.find(path)?.map(|inode| inode.metadata()).transpose()
+    }
+
     /// The ctime of the directory itself, which no program can set.
     pub fn changed(&self) -> io::Result<SystemTime> {
         self.0.metadata().map(|found| ctime(&found))

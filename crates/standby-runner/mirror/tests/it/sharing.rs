@@ -110,3 +110,63 @@ fn no_change_reaches_the_earlier_backup() {
         earlier = new;
     }
 }
+
+/// A hollow copy is compared, and a whole one gets the same changes.
+struct HollowBackup {
+    hollow: Backup,
+    whole: Applier,
+}
+
+impl Target for HollowBackup {
+    fn scan(&mut self, scope: &Scope) -> io::Result<Checksums> {
+        Ok(Box::new(self.hollow.shared.scan(scope.clone())))
+    }
+
+    fn send(&mut self, change: Bytes) -> io::Result<()> {
+        self.whole.apply(&Change::decode(&change)?)?;
+        self.hollow.send(change)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn compared(&mut self, _: u64) {}
+
+    fn ask_third_copy(&mut self, _: &RelativePath, _: Vec<u64>) -> Vec<Option<u128>> {
+        Vec::new()
+    }
+
+    fn keep_aside(&mut self, _: &RelativePath, _: Vec<u64>) -> io::Result<Result<(), String>> {
+        Ok(Ok(()))
+    }
+}
+
+#[test]
+fn a_hollow_copy_takes_no_room_and_gets_all_the_changes_that_a_whole_one_needs() {
+    let primary = &Primary::new();
+    shell(&primary.at, "seq 300000 >table");
+    let mut workload = Workload::new(&primary.at, Rng::from_env().number());
+    workload.run(100);
+    let (earlier, _) = back_up(primary, &TempDir::new());
+    let before = snapshot(&earlier);
+
+    let [hollow, whole] = [TempDir::new(), TempDir::new()];
+    let [earlier_tree, tree, whole_tree] = [&earlier, &hollow, &whole].map(|dir| Tree::open(dir).unwrap());
+    mirror::copy_tree(&earlier_tree, &whole_tree).unwrap();
+    let shared = SharedCopy::begin(&earlier_tree, tree.clone()).unwrap().hollow();
+    let mut backup = HollowBackup {
+        hollow: Backup { applier: Applier::new(tree.clone()), tree, shared, sent: 0 },
+        whole: Applier::new(whole_tree),
+    };
+
+    // Zeros are what a hollow file seems to have already.
+    for source in ["urandom", "zero"].repeat(rounds() as usize) {
+        workload.run(50);
+        shell(&primary.at, &format!("dd if=/dev/{source} of=table bs=64K count=3 conv=notrunc"));
+        mirror::refill(&primary.source, &mut backup).unwrap();
+        snapshot(&whole).assert_equals(&snapshot(&primary.data));
+    }
+    assert!(hollow.join("table").metadata().unwrap().blocks() < 64);
+    snapshot(&earlier).assert_equals(&before);
+}
