@@ -252,6 +252,12 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "the backup {{ $labels.backup }} of {{ $labels.job }} is not current: standby-runner status says why"
+      - alert: StandbyBackupDamaged
+        expr: standby_runner_backup_damaged == 1
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "the backup {{ $labels.backup }} of {{ $labels.job }} is damaged or incomplete: standby-runner status says how"
       - alert: StandbyOutOfSync
         expr: standby_runner_in_sync == 0
         for: 30m

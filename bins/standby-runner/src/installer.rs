@@ -122,8 +122,8 @@ fn setup_options(config: &Config, values: &Values) -> anyhow::Result<SetupOption
         .clone()
         .ok_or(Failure::usage("name the service with --unit or --compose, or its backup with --from"))?;
     ensure!(
-        !values.is_set(key!("at")),
-        Failure::usage("--at needs a backup: name its directory with --from")
+        !values.is_set(key!("at")) && !values.switch(key!("partial")),
+        Failure::usage("--at and --partial need a backup: name its directory with --from")
     );
 
     let is_alone = values.switch(key!("alone"));
@@ -188,15 +188,14 @@ fn setup_from_backup(
          create a new group from it with `standby-runner init --from`",
     ))?;
 
+    let mut arguments_of_init =
+        vec!["--from".into(), text_of(&directory), "--at".into(), chosen.state.name().to_string()];
+    arguments_of_init.extend(chosen.request.is_partial.then(|| "--partial".to_owned()));
+
     let backup = Backup {
         description: &description,
         time_in_words: chosen.time_in_words(),
-        arguments_of_init: vec![
-            "--from".into(),
-            text_of(&directory),
-            "--at".into(),
-            chosen.state.name().to_string(),
-        ],
+        arguments_of_init,
         address: config.address.or(advertised.map(|address| address.ip())),
         first_port: advertised.map(|address| address.port()),
         choices: choices_of_machine(values)?,

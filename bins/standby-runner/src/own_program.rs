@@ -14,7 +14,7 @@ use standby_backup::{Archive, Follower};
 use standby_setup::{CopyState, Host, Runner};
 use tokio::runtime::Handle;
 
-use crate::commands::ask_machine;
+use crate::commands::{ask_machine, init};
 use crate::copy::{self, LocalCopy};
 use crate::peer::Keys;
 use crate::store::{COMMAND_TIMEOUT, Store};
@@ -35,14 +35,13 @@ impl Runner for OwnProgram {
     }
 
     fn call(&self, settings_file: &Path, words: &[&str]) -> anyhow::Result<()> {
-        let output = run(settings_file, words)?;
-        if output.status.success() {
-            return Ok(());
-        }
+        output_of(settings_file, words).map(drop)
+    }
 
-        let said = String::from_utf8_lossy(&output.stderr);
-        let reason = said.lines().last().unwrap_or("it was killed");
-        bail!("`{}` failed: {}", words[0], reason.trim_start_matches("standby-runner: "))
+    fn restore(&self, settings_file: &Path, words: &[&str]) -> anyhow::Result<Vec<String>> {
+        let output = output_of(settings_file, words)?;
+        let remarks = output.lines().take_while(|line| !line.starts_with(init::RESTORED));
+        Ok(remarks.map(str::to_owned).collect())
     }
 
     fn status(&self, settings_file: &Path) -> anyhow::Result<Status> {
@@ -95,14 +94,16 @@ impl Runner for OwnProgram {
 
     fn check_backup_directory(&self, id: &str, directory: &Path) -> anyhow::Result<()> {
         backup::follow::check_is_not_mirrored(directory)?;
-        Follower::check_directory(directory, id)
+        Follower::check_directory(directory, id)?;
+        standby_backup::check_file_system(directory)
     }
 
     fn backup_time(&self, directory: &Path) -> Option<i64> {
         Some(Archive::open(directory).ok()?.newest_mark().ok()??.time)
     }
 
-    fn forget_followed_group(&self, directory: &Path) -> anyhow::Result<()> {
+    fn begin_backup(&self, directory: &Path) -> anyhow::Result<()> {
+        Follower::begin(directory)?;
         backup::known::forget_group(directory)
             .with_context(|| format!("cannot write to {}", directory.display()))
     }
@@ -134,6 +135,17 @@ impl Runner for OwnProgram {
         let name = name.trim_end_matches(".new");
         copy::BOOKKEEPING.contains(&name) || ["lock", "standby-runner.format"].contains(&name)
     }
+}
+
+fn output_of(settings_file: &Path, words: &[&str]) -> anyhow::Result<String> {
+    let output = run(settings_file, words)?;
+    if output.status.success() {
+        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+    }
+
+    let said = String::from_utf8_lossy(&output.stderr);
+    let reason = said.lines().last().unwrap_or("it was killed");
+    bail!("`{}` failed: {}", words[0], reason.trim_start_matches("standby-runner: "))
 }
 
 fn run(settings_file: &Path, words: &[&str]) -> anyhow::Result<Output> {

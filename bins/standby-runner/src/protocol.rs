@@ -94,7 +94,8 @@ pub enum Feed {
     CatchUp,
     /// The changes after this position, and their marks.
     Resume(Position),
-    /// A comparison with a copy of this position. It ends with `Discard` if that is damaged, and else with `Follow`.
+    /// A comparison with a copy of this position. It ends with `Follow` if they are equal. Otherwise `Discard` names a
+    /// path, and the changes up to a `Flush` create the primary's version of it, except from version 0.5.
     Audit(Position),
 }
 
@@ -107,6 +108,9 @@ pub struct BackupReport {
     /// That of its newest state, in milliseconds since 1970.
     pub time: Option<i64>,
     pub problem: Option<String>,
+    /// See [`Backup::faults`]. Version 0.5 does not send it.
+    #[serde(default)]
+    pub faults: Vec<String>,
 }
 
 /// A machine's answer to a [`BackupReport`].

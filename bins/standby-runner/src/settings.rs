@@ -172,6 +172,12 @@ const AT: Setting = option(
 .value_name("TIME")
 .default_note("the latest time in the backup");
 
+const PARTIAL: Setting = option(
+    "partial",
+    Kind::Switch,
+    "If some files of the backup are damaged, restore all others, and name those that are missing",
+);
+
 const RUN: Subcommand = Subcommand {
     uses: Uses::ALL,
     settings: &[

@@ -17,17 +17,17 @@ use crate::peer::{Keys, Peer, Purpose, within};
 use crate::protocol::{Backup, BackupReport, Call, Details, Heard, Introduction, OTHER_GROUP};
 
 /// The primary may write its record before it answers.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 /// Describing a service reads its whole directory tree.
 const INTRODUCTION_TIMEOUT: Duration = Duration::from_secs(300);
 const LARGEST_DESCRIPTION: usize = 200 << 20;
 /// Packages and single files change without the primary's knowledge.
 const INTRODUCE_EVERY: Duration = Duration::from_secs(6 * 3600);
-const SEARCH_EVERY: Duration = Duration::from_secs(1);
+pub(super) const SEARCH_EVERY: Duration = Duration::from_secs(1);
 /// A report follows each mark, but no sooner and no later than this.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(500);
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
-const MOST_MACHINES: usize = 32;
+pub(super) const MOST_MACHINES: usize = 32;
 
 struct Contact {
     shared: Arc<Following>,
@@ -61,16 +61,16 @@ pub(super) async fn keep(shared: Arc<Following>, given: Vec<String>, known: Opti
 impl Contact {
     async fn report(&self, peer: &Peer) -> io::Result<Heard> {
         let shared = self.shared.clone();
-        let newest = threads::blocking(move || shared.follower.newest()).await;
+        let (newest, faults) = threads::blocking(move || (shared.follower.newest(), shared.faults())).await;
 
-        // That it has not found the primary is over when the primary hears this.
-        let problem =
-            self.shared.problems.lock().range(Topic::Receiving..).next().map(|(_, text)| text.clone());
+        // That it has not found the primary is over when the primary hears this. Version 0.5 shows no faults.
+        let problem = self.shared.problems.lock().get(&Topic::Receiving).or(faults.first()).cloned();
         let report = BackupReport {
             group: self.known.as_ref().map(|known| known.group),
             name: self.name.clone(),
             time: newest.map(|mark| mark.time),
             problem,
+            faults,
         };
         Ok(within(ANSWER_TIMEOUT, peer.call(&Call::ReportBackup(report))).await?.0)
     }
@@ -97,22 +97,7 @@ impl Contact {
                 Err(error) => reasons.push(format!("{address}: {error}")),
             }
         }
-        Err(format!("cannot find the primary ({}){}", reasons.join("; "), self.way_out(&reasons)))
-    }
-
-    fn way_out(&self, reasons: &[String]) -> String {
-        let says = |text: &str| reasons.iter().any(|reason| reason.contains(text));
-        if says(OTHER_GROUP) {
-            let file = self.shared.directory.join(known::FILE_NAME);
-            format!(
-                ": to follow that group from now on, run `join --backup` again, or delete {} and start this again",
-                file.display()
-            )
-        } else if says(Keys::OTHER_SECRET) {
-            ": if the group was set up anew or recovered, run `join --backup` again".to_owned()
-        } else {
-            String::new()
-        }
+        Err(failure_to_find(&reasons, &self.shared.directory))
     }
 
     async fn keep_reporting(&mut self, address: &str, peer: &Peer) -> io::Result<Infallible> {
@@ -165,6 +150,22 @@ impl Contact {
             tracing::info!(primary = address, "found the primary");
         }
     }
+}
+
+/// There is one reason for each machine that was asked.
+pub(super) fn failure_to_find(reasons: &[String], directory: &Path) -> String {
+    let says = |text: &str| reasons.iter().any(|reason| reason.contains(text));
+    let way_out = if says(OTHER_GROUP) {
+        format!(
+            ": to follow that group from now on, run `join --backup` again, or delete {} and start this again",
+            directory.join(known::FILE_NAME).display()
+        )
+    } else if says(Keys::OTHER_SECRET) {
+        ": if the group was set up anew or recovered, run `join --backup` again".to_owned()
+    } else {
+        String::new()
+    };
+    format!("cannot find the primary ({}){way_out}", reasons.join("; "))
 }
 
 /// Has the group forget the backup in this directory, whose follower has stopped. Returns whether a machine has done so.

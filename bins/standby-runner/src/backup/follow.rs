@@ -2,10 +2,12 @@
 //!
 //! It can be killed at any moment, and so has no way of stopping in order.
 
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::Arc;
 
-use anyhow::ensure;
+use anyhow::{anyhow, ensure};
 use daemon::settings::{Address, Problems, Values, key};
 use daemon::{Failure, Start};
 use gone::lock::Id;
@@ -15,7 +17,7 @@ use tokio::sync::{Notify, watch};
 
 use super::following::Following;
 use super::known::Known;
-use super::{contact, receiving, upkeep};
+use super::{contact, missing_disk, receiving, upkeep, verifying};
 use crate::peer::Keys;
 
 /// The settings of `backup --follow`.
@@ -82,6 +84,12 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
     check_is_not_mirrored(&directory)?;
 
     let keys = Keys::read(secret_file, id).map_err(|error| Failure::configuration(error.to_string()))?;
+    let runtime = threads::runtime(1)?;
+    if !Follower::has_begun(&directory) {
+        Follower::check_directory(&directory, id.as_str())?;
+        runtime.block_on(missing_disk::until_backup_may_begin(&keys, &directory, machines));
+    }
+
     let follower = Follower::open(&directory, id.as_str())?;
     let known = Known::read(&directory)?;
     let shared = Arc::new(Following {
@@ -95,9 +103,9 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
         problems: Default::default(),
     });
 
-    let runtime = threads::runtime(1)?;
     let receiver = shared.clone();
     let keeper = shared.clone();
+    let verifier = shared.clone();
 
     // A panic in one part must end the others, whose threads never return.
     let runtime = std::mem::ManuallyDrop::new(runtime);
@@ -105,9 +113,20 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
         tokio::select! {
             never = contact::keep(shared, machines.clone(), known) => match never {},
             never = threads::blocking(move || receiving::keep_receiving(&receiver)) => match never {},
-            never = threads::blocking(move || upkeep::keep_up(&keeper)) => match never {},
+            never = threads::blocking(move || verifying::keep_verifying(&verifier)) => match never {},
+            () = threads::blocking(move || upkeep::keep_up_while_in_place(&keeper)) => Err(start_again()),
         }
     })
+}
+
+/// A new process has nothing open on the disk that is gone, and waits for it. Returns only if that fails.
+fn start_again() -> anyhow::Error {
+    tracing::error!("the backup is no longer in its directory");
+
+    let mut words = std::env::args_os();
+    let name = words.next().unwrap_or_default();
+    let error = Command::new("/proc/self/exe").arg0(name).args(words).exec();
+    anyhow!("cannot start again ({error}): mount the backup's disk, and run this again")
 }
 
 /// Each change that such a backup stored would be another change to store.

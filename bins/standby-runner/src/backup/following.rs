@@ -1,4 +1,4 @@
-//! What the three parts of `backup --follow` share: `contact`, `receiving` and `upkeep`.
+//! What the parts of `backup --follow` share: `contact`, `receiving`, `upkeep` and `verifying`.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,8 +16,16 @@ use crate::peer::Keys;
 pub(super) enum Topic {
     Contact,
     Receiving,
-    Upkeep,
+    /// From here on, a problem is a fault of the backup, however current that is.
+    Copying,
+    Comparing,
+    Repairing,
+    Tidying,
+    Verifying,
 }
+
+/// The primary is told of no more.
+const MOST_FAULTS: usize = 5;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Primary {
@@ -57,6 +65,28 @@ impl Following {
     /// Returns whether there was a problem.
     pub(super) fn solved(&self, topic: Topic) -> bool {
         self.problems.lock().remove(&topic).is_some()
+    }
+
+    /// Sets or ends the problem of a topic, as its work has turned out.
+    pub(super) fn outcome(&self, topic: Topic, failure: Option<String>) {
+        match failure {
+            Some(text) => self.problem(topic, text),
+            None => _ = self.solved(topic),
+        }
+    }
+
+    /// See [`crate::protocol::Backup::faults`]. It blocks.
+    pub(super) fn faults(&self) -> Vec<String> {
+        let mut faults = self.follower.archive().faults().unwrap_or_else(|error| vec![format!("{error:#}")]);
+        faults.extend(self.problems.lock().range(Topic::Copying..).map(|(_, text)| text.clone()));
+
+        if faults.len() > MOST_FAULTS {
+            let more = faults.split_off(MOST_FAULTS - 1).len();
+            faults.push(format!(
+                "it has {more} more faults: run `standby-runner restore --list` on its machine"
+            ));
+        }
+        faults
     }
 
     pub(super) fn explain_disk_error(&self, error: &io::Error) -> String {

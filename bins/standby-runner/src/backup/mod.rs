@@ -5,9 +5,12 @@ mod contact;
 pub mod follow;
 mod following;
 pub(crate) mod known;
+pub(crate) mod listing;
+mod missing_disk;
 pub(crate) mod orders;
 mod receiving;
 pub mod restore;
 mod upkeep;
+mod verifying;
 
 pub(crate) use contact::{forget, is_known};

@@ -3,7 +3,7 @@
 use std::io;
 
 use bytes::Bytes;
-use mirror::{Scan, Scope};
+use mirror::{Change, RelativePath, Scan, Scope};
 use standby::Id;
 use standby_backup::{CatchUp, Draft};
 use tokio::runtime::Handle;
@@ -16,6 +16,8 @@ use crate::replica::{CHECKSUMS_AT_ONCE, unexpected};
 pub(crate) trait Refilled {
     fn draft(&mut self) -> io::Result<&mut Draft>;
     fn apply(&mut self, encoded: &[u8]) -> io::Result<()>;
+    /// This file differs although nobody has written it, and is about to be overwritten.
+    fn keep(&mut self, path: &RelativePath) -> io::Result<()>;
 }
 
 impl Refilled for CatchUp<'_> {
@@ -25,6 +27,10 @@ impl Refilled for CatchUp<'_> {
 
     fn apply(&mut self, encoded: &[u8]) -> io::Result<()> {
         CatchUp::apply(self, encoded)
+    }
+
+    fn keep(&mut self, path: &RelativePath) -> io::Result<()> {
+        CatchUp::keep(self, path)
     }
 }
 
@@ -86,8 +92,10 @@ impl Orders {
                 Order::ScanIncluded => scan = Some(target.draft()?.scan(std::mem::take(&mut included))),
                 Order::Scan(None) => scan = Some(target.draft()?.scan(Scope::everything())),
                 Order::Checksums => self.send_checksums(scan.as_mut().ok_or_else(unexpected)?)?,
-                // The earlier copies keep their version.
-                Order::Keep { .. } => self.reply(&Reply::Kept(Ok(())))?,
+                Order::Keep { path, .. } => {
+                    target.keep(&path)?;
+                    self.reply(&Reply::Kept(Ok(())))?;
+                }
                 Order::Change { change, .. } => target.apply(change)?,
                 Order::Pass(milestone) => target.draft()?.pass(milestone),
                 Order::Flush => {
@@ -107,6 +115,20 @@ impl Orders {
                 Order::Scan(None) => {}
                 Order::Checksums => self.send_checksums(&mut scan)?,
                 _ => return Ok(frame),
+            }
+        }
+    }
+
+    /// Passes on the changes that follow the verdict of an audit.
+    pub(crate) fn take_version(
+        &mut self,
+        apply: &mut dyn FnMut(&Change<'_>) -> io::Result<()>,
+    ) -> io::Result<()> {
+        loop {
+            match protocol::decode(&self.frame()?)? {
+                Order::Change { change, .. } => apply(&Change::decode(change)?)?,
+                Order::Flush => return self.reply(&Reply::Done),
+                _ => return Err(unexpected()),
             }
         }
     }

@@ -2,21 +2,25 @@
 
 use std::fs::File;
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Component, Path, PathBuf};
 
 use anyhow::ensure;
 use daemon::settings::{Problems, Values, key};
 use daemon::{Failure, Start};
+use mirror::RelativePath;
 use safe_path::real_path;
-use standby_backup::{Archive, Clock, State, Timeline, Wanted};
+use standby_backup::{Archive, Clock, Request, Restored, State, Wanted};
 use standby_setup::spinner;
-use terminal_text::word;
+use terminal_text::{printable, word};
+
+use super::listing::{self, age_in_words};
 
 /// The settings of `restore`.
 #[derive(Debug)]
 pub struct Config {
     backup: PathBuf,
-    /// Without it, the command only lists.
+    /// Without it, the command only lists or verifies.
     target: Option<PathBuf>,
 }
 
@@ -33,15 +37,16 @@ impl daemon::settings::Config for Config {
                  machine that `status` lists under BACKUP",
             );
         }
-        if values.switch(key!("list")) && target.is_some() {
-            problems.report_combination(
-                values,
-                key!("list"),
-                "it restores nothing: leave out either --list or --into",
-            );
+        for (key, flag) in [(key!("list"), "--list"), (key!("verify"), "--verify")] {
+            if values.switch(key) && target.is_some() {
+                let advice = format!("it restores nothing: leave out either {flag} or --into");
+                problems.report_combination(values, key, advice);
+            }
         }
-        if values.is_set(key!("at")) && target.is_none() {
-            problems.report_combination(values, key!("at"), "it needs a directory for the files: add --into");
+        for key in [key!("at"), key!("path"), key!("partial")] {
+            if values.is_set(key) && target.is_none() {
+                problems.report_combination(values, key, "it needs a directory for the files: add --into");
+            }
         }
         Some(Self { backup: backup?, target })
     }
@@ -51,6 +56,7 @@ impl daemon::settings::Config for Config {
 pub(crate) struct Chosen {
     pub(crate) archive: Archive,
     pub(crate) state: State,
+    pub(crate) request: Request,
     pub(crate) clock: Clock,
     _held: Option<File>,
 }
@@ -65,7 +71,8 @@ impl Chosen {
         let archive = Archive::open(backup)?;
         let held = archive.hold()?;
         let state = archive.timeline()?.find(&wanted, &clock)?;
-        Ok(Self { archive, state, clock, _held: held })
+        let request = Request { paths: Vec::new(), is_partial: values.switch(key!("partial")) };
+        Ok(Self { archive, state, request, clock, _held: held })
     }
 
     /// Its time, how long ago that was, and the zone that was assumed.
@@ -76,28 +83,28 @@ impl Chosen {
     }
 }
 
-pub(crate) fn age_in_words(seconds: u64) -> String {
-    match seconds {
-        0..120 => format!("{seconds} s"),
-        120..7200 => format!("{} min", seconds / 60),
-        7200..172_800 => format!("{} h", seconds / 3600),
-        _ => format!("{} days", seconds / 86_400),
-    }
-}
-
 /// # Errors
 /// If the backup lacks that time, is damaged, or the files cannot be written.
 pub fn run(start: Start<Config>) -> anyhow::Result<()> {
     start.one_shot();
     let Config { backup, target } = &start.config;
-    match target {
-        Some(target) => restore(backup, &real_path(target)?, start.loaded.values()),
-        None => list(backup),
+    let values = start.loaded.values();
+    if let Some(target) = target {
+        return restore(backup, &real_path(target)?, values);
     }
+    if !values.switch(key!("verify")) {
+        return listing::list(backup);
+    }
+
+    let verified = listing::verify(backup);
+    if values.switch(key!("list")) { listing::list(backup).and(verified) } else { verified }
 }
 
 fn restore(backup: &Path, target: &Path, values: &Values) -> anyhow::Result<()> {
-    let chosen = Chosen::find(backup, values)?;
+    let paths =
+        values.texts(key!("path")).iter().map(|text| path_in_backup(text)).collect::<Result<_, _>>()?;
+    let mut chosen = Chosen::find(backup, values)?;
+    chosen.request.paths = paths;
     ensure!(
         !target.starts_with(real_path(backup)?),
         "{} lies inside the backup: name a directory outside",
@@ -105,47 +112,33 @@ fn restore(backup: &Path, target: &Path, values: &Values) -> anyhow::Result<()> 
     );
 
     let progress = spinner("restoring");
-    chosen.archive.restore_as(&chosen.state, target, &chosen.clock)?;
+    let restored = chosen.archive.restore_as(&chosen.state, &chosen.request, target, &chosen.clock)?;
     drop(progress);
 
+    for remark in remarks_on(&restored) {
+        writeln!(io::stdout(), "{}", printable(&remark))?;
+    }
+    let which = if chosen.request.paths.is_empty() && restored.missing.is_empty() { "the" } else { "some" };
     let name = word(chosen.state.copy().name());
     Ok(writeln!(
         io::stdout(),
-        "{} has the files of {name} as they were at {}.",
+        "{} has {which} files of {name} as they were at {}.",
         word(target),
         chosen.time_in_words()
     )?)
 }
 
-fn list(backup: &Path) -> anyhow::Result<()> {
-    let clock = Clock::of_this_machine();
-    let archive = Archive::open(backup)?;
-    let _held = archive.hold()?;
-    let timeline = archive.timeline()?;
+/// A backup has each directory under its whole path, so a slash at the beginning makes no difference.
+fn path_in_backup(text: &str) -> Result<RelativePath, Failure> {
+    let is_name = |part: &Component<'_>| !matches!(part, Component::RootDir | Component::CurDir);
+    let names: PathBuf = Path::new(text).components().filter(is_name).collect();
 
-    write!(io::stdout(), "{}", table(&timeline, backup, &clock))?;
-    let damage = timeline.damage(&clock);
-    ensure!(damage.is_empty(), "the backup is damaged: {}", damage.join("; "));
-    Ok(())
+    RelativePath::new(names.as_os_str().as_bytes())
+        .ok_or_else(|| Failure::usage(format!("--path {} has `..`: write the path without it", word(text))))
 }
 
-fn table(timeline: &Timeline, backup: &Path, clock: &Clock) -> String {
-    let Some(newest) = timeline.newest() else { return String::new() };
-
-    let row = |seconds: std::ops::RangeInclusive<i64>| match (
-        clock.show(*seconds.start()),
-        clock.show(*seconds.end()),
-    ) {
-        (first, last) if first == last => format!("  {first}\n"),
-        (first, last) => format!("  {first}  to  {last}, each second\n"),
-    };
-    format!(
-        "{} has the files of {} at these times, in the zone {}:\n\n{}\nThe newest is {} old. To get one, run \
-         `standby-runner restore --at TIME --into DIR`.\n",
-        word(backup),
-        word(newest.copy().name()),
-        clock.zone(),
-        timeline.seconds().into_iter().map(row).collect::<String>(),
-        age_in_words(clock.age(newest.mark().time)),
-    )
+/// A line for each thing that the owner should know.
+pub(crate) fn remarks_on(restored: &Restored) -> Vec<String> {
+    let missing = restored.missing.iter().map(|what| format!("Missing: {what}"));
+    restored.remarks.iter().map(|remark| format!("{remark}.")).chain(missing).collect()
 }

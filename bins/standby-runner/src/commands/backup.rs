@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, anyhow, ensure};
 use daemon::Failure;
 use daemon::settings::{Values, key};
-use mirror::{Change, Tree};
+use mirror::{Change, RelativePath, Tree};
 use safe_path::{Handle, real_path};
 use standby::Position;
 use standby_backup::Draft;
@@ -179,6 +179,11 @@ impl Refilled for Target {
     fn apply(&mut self, encoded: &[u8]) -> io::Result<()> {
         self.progress.inc(encoded.len() as u64);
         self.draft.refill(&Change::decode(encoded)?)
+    }
+
+    /// The earlier backup keeps its version.
+    fn keep(&mut self, _: &RelativePath) -> io::Result<()> {
+        Ok(())
     }
 }
 

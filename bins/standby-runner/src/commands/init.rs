@@ -14,11 +14,14 @@ use standby_backup::Archive;
 use terminal_text::word;
 
 use super::group::say;
-use crate::backup::restore::Chosen;
+use crate::backup::restore::{Chosen, remarks_on};
 use crate::config::{Config, InitConfig};
 use crate::copy::{DATA, LocalCopy};
 use crate::layout::Layout;
 use crate::store::{COMMAND_TIMEOUT, Store};
+
+/// All that is printed before these words is a remark on the backup.
+pub(crate) const RESTORED: &str = "Restored the files of";
 
 pub(crate) async fn run(config: &Config, values: &Values) -> anyhow::Result<()> {
     let (id, lock, dir) = (&config.id, config.lock.address(), config.state_dir()?);
@@ -47,8 +50,8 @@ pub(crate) async fn run(config: &Config, values: &Values) -> anyhow::Result<()> 
         .map(|from| Chosen::find(from, values))
         .transpose()?;
     ensure!(
-        backup.is_some() || !values.is_set(key!("at")),
-        Failure::usage("--at needs a backup that has followed a service: name its directory with --from")
+        backup.is_some() || !values.is_set(key!("at")) && !values.switch(key!("partial")),
+        Failure::usage("--at and --partial need a backup that has followed a service: name it with --from")
     );
     check_sources(config, init, from.as_deref(), backup.is_some())?;
     let plan = plan_of_service(config, init, values.switch(key!("live")))?;
@@ -69,7 +72,7 @@ pub(crate) async fn run(config: &Config, values: &Values) -> anyhow::Result<()> 
     ensure!(store.write(&record).await?, "{exists}, since a moment ago: remove {} to join it", dir.display());
 
     if let Some(backup) = backup {
-        say(format!("Restored the files of {}.", backup.time_in_words()))?;
+        say(format!("{RESTORED} {}.", backup.time_in_words()))?;
     }
     if record.min_copies == 1 {
         say(super::record::RISK_OF_ONE_COPY)?;
@@ -184,8 +187,9 @@ async fn restore(
 ) -> anyhow::Result<()> {
     let data = copy.path().join(DATA);
     let progress = standby_setup::spinner("restoring");
-    backup.archive.restore(&backup.state, &copy.tree, &backup.clock)?;
+    let restored = backup.archive.restore(&backup.state, &backup.request, &copy.tree, &backup.clock)?;
     drop(progress);
+    remarks_on(&restored).into_iter().try_for_each(say)?;
 
     let layout = Layout::of_directories(config.id.as_str(), init.directories.clone());
     if let Some(mismatch) = layout.mismatch(&data) {

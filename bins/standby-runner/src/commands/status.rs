@@ -15,7 +15,7 @@ use super::compared_files::ComparedFiles;
 use super::group::{Group, Survey, say};
 use super::store_members::StoreMembers;
 use super::takeover;
-use crate::backup::restore::age_in_words;
+use crate::backup::listing::age_in_words;
 use crate::config::Config;
 use crate::peer::Keys;
 use crate::protocol::{Answer, Backup, Comparison, Details, Progress, unix_time};
@@ -251,7 +251,8 @@ fn table_of_backups(backups: &[Backup]) -> Vec<String> {
             backup.name,
             backup.age_seconds.map_or("no copy yet".to_owned(), age_in_words)
         ));
-        lines.extend(backup.problem.iter().map(|problem| format!("  {problem}")));
+        let problem = backup.problem.iter().filter(|problem| !backup.faults.contains(problem));
+        lines.extend(problem.chain(&backup.faults).map(|trouble| format!("  {trouble}")));
     }
     lines.push(String::new());
     lines

@@ -125,6 +125,13 @@ impl Collector for Gauges {
             ConstGauge::new(age).encode(family.encode_family(&labels)?)?;
         }
 
+        let help = "On the primary: whether this backup is damaged or incomplete.";
+        let mut family = encoder.encode_descriptor("backup_damaged", help, None, MetricType::Gauge)?;
+        for backup in &backups {
+            let labels = [("backup", as_label(&backup.name))];
+            ConstGauge::new(i64::from(!backup.faults.is_empty())).encode(family.encode_family(&labels)?)?;
+        }
+
         let help = "On the primary: whether this check of status has failed.";
         let mut family = encoder.encode_descriptor("check_failed", help, None, MetricType::Gauge)?;
         for check in &checks {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use daemon::settings::{Argument, Kind, Setting, Subcommand, Uses};
 
-use super::{AT, OPTIONS, USES_GROUP_AND_COPY, option, setting, subcommand};
+use super::{AT, OPTIONS, PARTIAL, USES_GROUP_AND_COPY, option, setting, subcommand};
 
 const FOLLOWING: &str = "With --follow";
 
@@ -67,8 +67,12 @@ pub(super) const RESTORE: Subcommand = Subcommand {
             Kind::Switch,
             "List the times that can be restored; this is also what `restore` does without flags",
         ),
+        option("verify", Kind::Switch, "Read all of the backup's data now, and fail if any is damaged"),
         AT,
         option("into", Kind::Path, "A new or empty directory for the restored files").value_name("DIR"),
+        option("path", Kind::Texts, "Restore only this file or directory, by its path on the server")
+            .value_name("PATH"),
+        PARTIAL,
         Setting::new("backup-dir", Kind::Path, "The backup's directory")
             .flag("from")
             .env("STANDBY_RUNNER_BACKUP_DIR")

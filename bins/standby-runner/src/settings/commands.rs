@@ -3,7 +3,7 @@
 use daemon::settings::{Argument, Kind, Setting, Subcommand, Uses};
 
 use super::{
-    AT, COMPOSE, COMPOSE_WITH, DIRECTORIES, GROUP_FLAGS, OPTIONS, STORE_FLAGS, UNIT, USER,
+    AT, COMPOSE, COMPOSE_WITH, DIRECTORIES, GROUP_FLAGS, OPTIONS, PARTIAL, STORE_FLAGS, UNIT, USER,
     USES_GROUP_AND_COPY, YES, option, subcommand,
 };
 
@@ -16,6 +16,7 @@ pub(super) const INIT: Subcommand = Subcommand {
             "Copy the initial data from this directory, which is a backup or the data of a stopped service",
         ),
         AT,
+        PARTIAL,
         option(
             "min-copies",
             Kind::Integer { min: 1, max: 9 },

@@ -3,7 +3,8 @@
 use daemon::settings::{Argument, Kind, Setting, Subcommand, Uses};
 
 use super::{
-    AT, COMPOSE, DIRECTORIES, FLOATING_ADDRESS, GROUP_FLAGS, ON_TAKEOVER, UNIT, YES, option, subcommand,
+    AT, COMPOSE, DIRECTORIES, FLOATING_ADDRESS, GROUP_FLAGS, ON_TAKEOVER, PARTIAL, UNIT, YES, option,
+    subcommand,
 };
 
 const USES_INSTALLED_GROUP: Uses =
@@ -49,6 +50,7 @@ pub(super) const SETUP: Subcommand = Subcommand {
         )
         .value_name("DIR"),
         AT,
+        PARTIAL,
         FLOATING_ADDRESS,
         ON_TAKEOVER,
         ADDRESS,

@@ -201,14 +201,3 @@ pub fn sockets(tree: &Tree) -> io::Result<Vec<Bytes>> {
     }
     Ok(changes)
 }
-
-/// [`ContentReader::visit`] for a whole tree, which fails at a file that the disk cannot read.
-pub fn visit_contents(
-    tree: &Tree,
-    mut visit: impl FnMut(RelativePath, u128) -> io::Result<()>,
-) -> io::Result<()> {
-    ContentReader::default().visit(tree, Scope::everything(), |path, checksum| {
-        let checksum = checksum.ok_or_else(|| path.blame(io::Error::other("the disk cannot read it")))?;
-        visit(path, checksum)
-    })
-}

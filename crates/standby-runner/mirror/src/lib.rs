@@ -51,7 +51,7 @@ pub use fuse::{
     Mount, MountInfo, MountWatch, PendingSync, abort_mount, abort_mount_at, mounts, mounts_of,
     remove_stale_mount,
 };
-pub use inventory::{ContentReader, hard_links, outline, sockets, totals, visit_contents};
+pub use inventory::{ContentReader, hard_links, outline, sockets, totals};
 pub use journal::{Journal, Reader, Spent};
 pub use live_copy::LiveCopy;
 pub use parts::{copy_part, link_part, remove_unless, take_over};

@@ -1,121 +1,25 @@
 //! A backup's directory, and the copies in it.
 
+use std::collections::HashMap;
 use std::fs::{File, TryLockError};
-use std::io::{self, BufReader};
+use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use daemon::private;
-use serde::de::{DeserializeOwned, IgnoredAny};
-use serde::{Deserialize, Deserializer, Serialize};
-use standby::Id;
+use parking_lot::Mutex;
 
-use crate::log::Cursor;
-use crate::mark::Mark;
+use crate::checksums::{CHECKSUMS, FILES, POINT};
+use crate::copy::Copy;
+use crate::disk;
 
 pub(crate) const COPIES: &str = "copies";
 pub(crate) const CHANGES: &str = "changes";
 pub(crate) const LATEST: &str = "latest";
 /// While anyone has a shared lock on this file, `latest` stays and nothing is deleted.
 pub(crate) const LOCK: &str = "lock";
-
-/// In a copy: the service's files.
-pub(crate) const FILES: &str = "files";
-pub(crate) const POINT: &str = "point.json";
-pub(crate) const FORMAT: u64 = 1;
-
-/// What a copy is a copy of.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Point {
-    pub(crate) format: u64,
-    /// The group's name, and its id.
-    pub(crate) name: String,
-    pub(crate) group: Id,
-    #[serde(flatten)]
-    pub(crate) mark: Mark,
-    /// When the copy was made, by this machine's clock.
-    pub(crate) made: i64,
-    /// Where the changes after it begin.
-    pub(crate) next_change: Cursor,
-    /// What a machine needs to run the service. Only [`Copy::description`] reads it, because version 0.5 has stored
-    /// whole programs in it.
-    #[serde(default, deserialize_with = "pass_over")]
-    pub(crate) description: Option<String>,
-    /// See [`mirror::sockets`].
-    pub(crate) sockets: Vec<Vec<u8>>,
-}
-
-fn pass_over<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
-    IgnoredAny::deserialize(deserializer).map(|_| None)
-}
-
-/// The part of a [`Point`] that every version has.
-#[derive(Deserialize)]
-struct Versioned {
-    format: u64,
-}
-
-#[derive(Deserialize)]
-struct Described {
-    description: Option<String>,
-}
-
-/// Holds only those fields in memory that are asked for.
-fn read_json<T: DeserializeOwned>(file: &Path) -> anyhow::Result<T> {
-    Ok(serde_json::from_reader(BufReader::new(File::open(file)?))?)
-}
-
-/// The service's files at one mark, as a plain directory.
-#[derive(Clone, Debug)]
-pub struct Copy {
-    pub(crate) path: PathBuf,
-    pub(crate) point: Point,
-}
-
-impl Copy {
-    fn read(path: PathBuf) -> anyhow::Result<Self> {
-        let file = path.join(POINT);
-        let read = || {
-            let point: anyhow::Result<Point> = read_json(&file);
-            let format = match &point {
-                Ok(point) => point.format,
-                Err(_) => read_json::<Versioned>(&file)?.format,
-            };
-            ensure!(format == FORMAT, "it has format {format}, and needs a newer version");
-            point
-        };
-
-        let point = read().with_context(|| format!("{} cannot be read", file.display()))?;
-        Ok(Self { path, point })
-    }
-
-    pub(crate) fn description(&self) -> anyhow::Result<Option<String>> {
-        let file = self.path.join(POINT);
-        let described: Described =
-            read_json(&file).with_context(|| format!("{} cannot be read", file.display()))?;
-        Ok(described.description)
-    }
-
-    /// The directory with the service's files.
-    pub fn files(&self) -> PathBuf {
-        self.path.join(FILES)
-    }
-
-    /// The state that it has.
-    pub fn mark(&self) -> Mark {
-        self.point.mark
-    }
-
-    /// The name of the group.
-    pub fn name(&self) -> &str {
-        &self.point.name
-    }
-
-    /// The id of the group.
-    pub fn group(&self) -> Id {
-        self.point.group
-    }
-}
 
 /// The copies of a backup.
 #[derive(Default)]
@@ -130,13 +34,47 @@ pub(crate) struct Copies {
 #[derive(Clone, Debug)]
 pub struct Archive {
     pub(crate) directory: PathBuf,
+    pub(crate) memory: Arc<Memory>,
+}
+
+/// What all clones of an [`Archive`] share.
+#[derive(Debug, Default)]
+pub(crate) struct Memory {
+    /// The follower looks at its copies every few seconds, and one of version 0.5 can take a second to read.
+    copies: Mutex<HashMap<PathBuf, (Version, Result<Copy, String>)>>,
+    /// The notes of damage that the disk has refused, by their names.
+    pub(crate) unsaved_notes: Mutex<HashMap<String, String>>,
+}
+
+/// The inodes and the ctimes of the files from which a copy is read.
+type Version = [Option<(u64, i64, i64)>; 2];
+
+fn version_of(copy: &Path) -> Version {
+    [POINT, CHECKSUMS].map(|name| {
+        let file = copy.join(name).metadata().ok()?;
+        Some((file.ino(), file.ctime(), file.ctime_nsec()))
+    })
+}
+
+fn read_copy(path: &Path) -> Result<Copy, String> {
+    Copy::read(path.to_owned()).map_err(|error| {
+        format!(
+            "the copy {} cannot be used ({error:#}): you can still read its files by hand; if it is damaged, delete it",
+            path.display()
+        )
+    })
 }
 
 impl Archive {
+    pub(crate) fn at(directory: &Path) -> Self {
+        Self { directory: directory.to_owned(), memory: Arc::default() }
+    }
+
     /// Whether this is the directory of a backup that has a copy.
     pub fn is_at(directory: &Path) -> bool {
-        let archive = Self { directory: directory.to_owned() };
-        archive.copies().is_ok_and(|copies| !copies.usable.is_empty())
+        let archive = Self::at(directory);
+        let is_copy = |path: &PathBuf| path.join(POINT).is_file();
+        disk::entries(&directory.join(COPIES)).is_ok_and(|copies| copies.iter().any(is_copy))
             || directory.join(LATEST).join(POINT).is_file() && archive.changes().is_dir()
     }
 
@@ -156,7 +94,7 @@ impl Archive {
         let shown = directory.display();
         directory.read_dir().with_context(|| format!("cannot read {shown}"))?;
 
-        let archive = Self { directory: directory.to_owned() };
+        let archive = Self::at(directory);
         let copies = archive.copies()?;
         let has_copy = !copies.usable.is_empty() || !copies.unreadable.is_empty();
         ensure!(
@@ -185,12 +123,9 @@ impl Archive {
 
     pub(crate) fn copies(&self) -> anyhow::Result<Copies> {
         let directory = self.directory.join(COPIES);
-        let listed =
-            directory.read_dir().and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
-        let mut paths: Vec<PathBuf> = match listed {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-            listed => listed.with_context(|| format!("cannot read {}", directory.display()))?,
-        };
+        let mut known = self.memory.copies.lock();
+        let mut paths =
+            disk::entries(&directory).with_context(|| format!("cannot read {}", directory.display()))?;
 
         let latest = self.directory.join(LATEST);
         if latest.symlink_metadata().is_ok_and(|found| found.is_dir()) {
@@ -198,11 +133,21 @@ impl Archive {
         }
 
         let mut copies = Copies::default();
-        for path in paths.into_iter().filter(|path| path.is_dir()) {
-            match Copy::read(path) {
-                Ok(copy) => copies.usable.push(copy),
-                Err(error) => copies.unreadable.push(format!("{error:#}")),
+        let mut earlier = std::mem::take(&mut *known);
+        for path in paths {
+            let version = version_of(&path);
+            let read = match earlier.remove(&path) {
+                Some((same, read)) if same == version => read,
+                _ => read_copy(&path),
+            };
+
+            // One may expire while it is being read.
+            match &read {
+                _ if !path.is_dir() => continue,
+                Ok(copy) => copies.usable.push(copy.clone()),
+                Err(why) => copies.unreadable.push(why.clone()),
             }
+            known.insert(path, (version, read));
         }
         copies.usable.sort_by_key(|copy| copy.point.next_change);
         Ok(copies)
@@ -253,7 +198,7 @@ mod tests {
 
         let of_stranger = File::open(top.join(LOCK)).unwrap();
         of_stranger.lock().unwrap();
-        assert!(Archive { directory: top.to_path_buf() }.hold().unwrap().is_some());
+        assert!(Archive::at(&top).hold().unwrap().is_some());
 
         let _follower = Follower::open(&top, "wiki").unwrap();
         for file in &lock_files {

@@ -3,121 +3,163 @@
 //! Each line has the checksum in hexadecimal, a space and the path, and ends with a zero byte. The first is that of
 //! `point.json`.
 
-use std::fmt;
-use std::fs::{self, File};
+use std::fs::File;
+use std::hash::Hasher;
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
-use std::path::PathBuf;
+use std::iter::Peekable;
+use std::path::Path;
 
-use anyhow::{Context, anyhow};
-use mirror::{RelativePath, Tree};
+use mirror::{ContentReader, RelativePath, Scope, Tree};
 use twox_hash::XxHash3_64;
 
-use crate::archive::{Copy, POINT};
 use crate::disk;
 
-const FILE_NAME: &str = "checksums";
-/// Exists in a copy that has differed from the primary's files, and says where.
-const CONDEMNED: &str = "damaged";
+pub(crate) const CHECKSUMS: &str = "checksums";
+/// In a copy: the service's files, and what they are a copy of.
+pub(crate) const FILES: &str = "files";
+pub(crate) const POINT: &str = "point.json";
 
-fn line(path: &RelativePath, checksum: u128) -> Vec<u8> {
-    [format!("{checksum:032x} ").as_bytes(), path.as_bytes()].concat()
+/// With more flaws, a copy counts as lost as a whole.
+const MOST_FLAWS: usize = 100_000;
+const MOST_NAMED: usize = 3;
+
+/// A path at which a tree is not as its checksums say.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Flaw {
+    pub(crate) path: RelativePath,
+    /// `None` if there should be nothing.
+    pub(crate) expected: Option<u128>,
+    how: &'static str,
 }
 
-fn path_in(line: &[u8]) -> Option<RelativePath> {
-    RelativePath::new(line.splitn(2, |byte| *byte == b' ').nth(1)?)
+/// Names the first few.
+pub(crate) fn flaws_in_words(flaws: &[Flaw]) -> String {
+    let mut clauses: Vec<String> =
+        flaws.iter().take(MOST_NAMED).map(|flaw| format!("{} {}", flaw.path, flaw.how)).collect();
+    if flaws.len() > MOST_NAMED {
+        clauses.push(format!("and {} more paths differ", flaws.len() - MOST_NAMED));
+    }
+    clauses.join(", ")
 }
 
-impl Copy {
-    fn checksums(&self) -> PathBuf {
-        self.path.join(FILE_NAME)
-    }
-
-    fn line_of_point(&self) -> io::Result<Vec<u8>> {
-        let checksum = XxHash3_64::oneshot(&fs::read(self.path.join(POINT))?);
-        Ok(format!("{checksum:032x} {POINT}").into())
-    }
-
-    /// Without them, a restore cannot notice damage in this copy.
-    pub(crate) fn has_checksums(&self) -> bool {
-        self.checksums().exists()
-    }
-
-    pub(crate) fn is_condemned(&self) -> bool {
-        self.path.join(CONDEMNED).exists()
-    }
-
-    /// Keeps it from being restored unasked. Its checksums may be those of the damaged files.
-    ///
-    /// # Errors
-    /// Those of the disk.
-    pub fn condemn(&self, path: &RelativePath) -> io::Result<()> {
-        disk::write_durably(
-            &self.path.join(CONDEMNED),
-            format!("{path} has differed from the primary's").as_bytes(),
-        )
-    }
-
-    /// It reads all files, so the copy gets its name first, and this a while later.
-    pub(crate) fn add_checksums(&self) -> io::Result<()> {
-        if self.has_checksums() {
-            return Ok(());
+fn line_of_point(copy: &Path) -> io::Result<Vec<u8>> {
+    let mut point = BufReader::new(File::open(copy.join(POINT))?);
+    let mut checksum = XxHash3_64::new();
+    loop {
+        let bytes = point.fill_buf()?;
+        if bytes.is_empty() {
+            return Ok(format!("{:032x} {POINT}", checksum.finish()).into());
         }
+        checksum.write(bytes);
 
-        let write = |file: &mut File| {
-            let mut lines = BufWriter::new(file);
-            lines.write_all(&self.line_of_point()?)?;
-            lines.write_all(&[0])?;
-
-            mirror::visit_contents(&Tree::open(&self.files())?, |path, checksum| {
-                lines.write_all(&line(&path, checksum))?;
-                lines.write_all(&[0])
-            })?;
-            lines.flush()
-        };
-        disk::write_with(&self.checksums(), write).map(drop)
+        let length = bytes.len();
+        point.consume(length);
     }
+}
 
-    /// Fails unless `tree` has exactly the files that this copy had at first.
-    pub(crate) fn check_contents(&self, tree: &Tree) -> anyhow::Result<()> {
-        let damaged = |what: String, evidence: PathBuf| {
-            anyhow!(
-                "the copy {} is damaged, since {what}: choose a time of another copy, or delete {} to restore it all the same",
-                self.path.display(),
-                evidence.display()
-            )
-        };
+/// Reads all files of a copy, and writes their checksums beside them.
+pub(crate) fn write(copy: &Path, reader: &mut ContentReader<'_>) -> io::Result<()> {
+    let write = |file: &mut File| {
+        let mut lines = BufWriter::new(file);
+        lines.write_all(&line_of_point(copy)?)?;
+        lines.write_all(&[0])?;
 
-        let verdict = self.path.join(CONDEMNED);
-        if let Ok(what) = fs::read_to_string(&verdict) {
-            return Err(damaged(what, verdict));
-        }
-
-        let file = match File::open(self.checksums()) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-            file => file.with_context(|| format!("cannot read {}", self.checksums().display()))?,
-        };
-        self.compare(file, tree).map_err(|error| damaged(error.to_string(), self.checksums()))
-    }
-
-    fn compare(&self, checksums: File, tree: &Tree) -> io::Result<()> {
-        let mut expected = BufReader::new(checksums).split(0);
-        let changed = |name: &dyn fmt::Display| io::Error::other(format!("{name} is not as it was"));
-
-        if expected.next().transpose()? != Some(self.line_of_point()?) {
-            return Err(changed(&POINT));
-        }
-
-        mirror::visit_contents(tree, |path, checksum| match expected.next().transpose()? {
-            Some(wanted) if wanted == line(&path, checksum) => Ok(()),
-            // Whichever sorts first is the one that the other side lacks.
-            wanted => Err(changed(
-                &wanted.as_deref().and_then(path_in).filter(|wanted| *wanted < path).unwrap_or(path),
-            )),
+        reader.visit(&Tree::open(&copy.join(FILES))?, Scope::everything(), |path, checksum| {
+            let checksum =
+                checksum.ok_or_else(|| io::Error::other(format!("the disk cannot read {path}")))?;
+            write!(lines, "{checksum:032x} ")?;
+            lines.write_all(path.as_bytes())?;
+            lines.write_all(&[0])
         })?;
+        lines.flush()
+    };
+    disk::write_with(&copy.join(CHECKSUMS), write).map(drop)
+}
 
-        match expected.next().transpose()? {
-            Some(missing) => Err(changed(&path_in(&missing).unwrap_or_else(RelativePath::root))),
-            None => Ok(()),
+/// The checksums of one copy, which can be compared with one tree.
+pub(crate) struct Checksums(io::Split<BufReader<File>>);
+
+impl Checksums {
+    /// `None` if the copy has none. It fails if `point.json` is not as it was.
+    pub(crate) fn of(copy: &Path) -> io::Result<Option<Self>> {
+        let file = match File::open(copy.join(CHECKSUMS)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            file => file?,
+        };
+
+        let mut lines = BufReader::new(file).split(0);
+        if lines.next().transpose()? != Some(line_of_point(copy)?) {
+            return Err(io::Error::other(format!("{POINT} is not as it was")));
+        }
+        Ok(Some(Self(lines)))
+    }
+
+    /// Where the tree differs within the scope, in the order of the paths.
+    pub(crate) fn compare(
+        self,
+        tree: &Tree,
+        scope: &Scope,
+        reader: &mut ContentReader<'_>,
+    ) -> io::Result<Vec<Flaw>> {
+        let lines = self.0.map(|line| parse(&line?));
+        let is_compared =
+            |line: &io::Result<Line>| line.as_ref().map_or(true, |(path, _)| scope.has_path(path));
+        let mut merge = Merge { expected: lines.filter(is_compared).peekable(), flaws: Vec::new() };
+
+        reader.visit(tree, scope.clone(), |path, checksum| merge.meet(path, checksum))?;
+        merge.note_missing_before(None)?;
+        Ok(merge.flaws)
+    }
+}
+
+type Line = (RelativePath, u128);
+
+fn parse(line: &[u8]) -> io::Result<Line> {
+    let parts = || {
+        let (checksum, path) = line.split_at_checked(32)?;
+        let checksum = u128::from_str_radix(str::from_utf8(checksum).ok()?, 16).ok()?;
+        Some((RelativePath::new(path.strip_prefix(b" ")?)?, checksum))
+    };
+    parts().ok_or_else(|| io::Error::other(format!("its file `{CHECKSUMS}` is not as it was")))
+}
+
+struct Merge<I: Iterator> {
+    expected: Peekable<I>,
+    flaws: Vec<Flaw>,
+}
+
+impl<I: Iterator<Item = io::Result<Line>>> Merge<I> {
+    fn meet(&mut self, path: RelativePath, found: Option<u128>) -> io::Result<()> {
+        self.note_missing_before(Some(&path))?;
+
+        let line = self.expected.next_if(|line| line.as_ref().is_ok_and(|(expected, _)| *expected == path));
+        let expected = line.transpose()?.map(|(_, checksum)| checksum);
+        match (expected, found) {
+            (None, _) => self.note(Flaw { path, expected, how: "was added" }),
+            (_, None) => self.note(Flaw { path, expected, how: "cannot be read" }),
+            _ if expected != found => self.note(Flaw { path, expected, how: "is not as it was" }),
+            _ => Ok(()),
+        }
+    }
+
+    fn note_missing_before(&mut self, limit: Option<&RelativePath>) -> io::Result<()> {
+        let is_before = |line: &io::Result<Line>| match (line, limit) {
+            (Ok((path, _)), Some(limit)) => path < limit,
+            _ => true,
+        };
+
+        while let Some((path, checksum)) = self.expected.next_if(is_before).transpose()? {
+            self.note(Flaw { path, expected: Some(checksum), how: "is missing" })?;
+        }
+        Ok(())
+    }
+
+    fn note(&mut self, flaw: Flaw) -> io::Result<()> {
+        self.flaws.push(flaw);
+        if self.flaws.len() < MOST_FLAWS {
+            Ok(())
+        } else {
+            Err(io::Error::other(flaws_in_words(&self.flaws)))
         }
     }
 }

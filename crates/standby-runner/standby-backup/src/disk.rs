@@ -1,9 +1,10 @@
 //! Changes to a backup's directory that survive a power cut.
 
-use std::fs::File;
+use std::fs::{DirBuilder, File};
 use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
 
 use mirror::{Applier, Change, Operation, RelativePath, Tree};
 use safe_path::Entry;
@@ -36,6 +37,26 @@ pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
 pub(crate) fn rename_entry(from: &Entry, to: &Entry) -> io::Result<()> {
     from.replace(to)?;
     to.directory().reader()?.sync_all()
+}
+
+/// Unless it exists. It never creates the directories above, which may be those of a disk that is gone.
+pub(crate) fn create_directory(path: &Path) -> io::Result<()> {
+    match DirBuilder::new().mode(0o700).create(path) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        created => created,
+    }
+}
+
+/// In the order of their names. A directory that does not exist has none.
+pub(crate) fn entries(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let entries = match directory.read_dir() {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries?,
+    };
+
+    let mut paths = entries.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+    paths.sort_unstable();
+    Ok(paths)
 }
 
 /// Like `rm -rf`. It also removes directories that the service has made read-only.

@@ -33,6 +33,11 @@ impl Draft {
         Ok(Self::new(SharedCopy::begin(earlier, tree.clone())?, tree))
     }
 
+    /// See [`SharedCopy::hollow`]. Such a draft serves a refill, and must never become a copy.
+    pub(crate) fn hollow(self) -> Self {
+        Self { shared: self.shared.hollow(), ..self }
+    }
+
     fn new(shared: SharedCopy, tree: Tree) -> Self {
         let applier = Applier::new(tree.clone());
         Self { tree, shared, applier, position: None, since_position: Scope::default(), milestone: None }

@@ -2,30 +2,26 @@
 
 use std::fs::{self, File, TryLockError};
 use std::io;
-use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::Path;
 
 use anyhow::{Context, bail, ensure};
 use daemon::private;
 use mirror::{Change, Tree};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use standby::{Id, Position};
 
-use crate::archive::{Archive, CHANGES, COPIES, Copy, FILES, FORMAT, LOCK, POINT, Point};
-use crate::draft::Draft;
-use crate::log::{self, Cursor, Depth, Writer};
-use crate::mark::{Mark, milliseconds};
-use crate::restore::ReplayError;
+use crate::archive::{Archive, CHANGES, COPIES, LOCK};
+use crate::copy::Copy;
+use crate::faults::Part;
+use crate::log::{Cursor, Depth, Writer};
+use crate::mark::Mark;
+use crate::next_copy::{Course, NEXT, NextCopy};
 use crate::timeline::State;
-use crate::{disk, moment};
+use crate::{disk, place};
 
 /// Locked for as long as a follower runs.
 const RUNNING: &str = "follower.lock";
-/// The first copy, until it is complete. It shares nothing, so the next run can go on with it.
-const FIRST: &str = "first-copy.partial";
-/// A later copy. Only the run that has made it knows which of its files are shared.
-const NEXT: &str = "next-copy.partial";
 
 /// The group that a backup follows.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,28 +39,13 @@ pub(crate) struct Tip {
     pub(crate) newest: Option<State>,
     /// Changes can be appended to it. Otherwise the next refill begins a new chain, with a copy.
     pub(crate) is_open: bool,
-    writer: Option<Writer>,
+    pub(crate) writer: Option<Writer>,
     /// Changes have been passed to the writer since the last mark.
-    has_unmarked: bool,
+    pub(crate) has_unmarked: bool,
+    /// The last refill has filled the disk.
+    pub(crate) lacks_room_for_draft: bool,
     /// It is stored with the next mark.
-    description: Option<String>,
-}
-
-pub(crate) struct NextCopy {
-    path: PathBuf,
-    draft: Draft,
-    pub(crate) course: Course,
-}
-
-/// How the next copy relates to the files of changes.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Course {
-    /// It has the changes up to this mark.
-    At(Cursor),
-    /// It has all of them, also those of a refill that has no mark yet.
-    Refilling,
-    /// It will begin a new chain.
-    Apart,
+    pub(crate) description: Option<String>,
 }
 
 /// Its methods block. One thread passes it what the primary sends, and another may look after the copies meanwhile.
@@ -73,7 +54,7 @@ pub struct Follower {
     /// Taken before `tip`, and held for long.
     pub(crate) next_copy: Mutex<Option<NextCopy>>,
     pub(crate) tip: Mutex<Tip>,
-    _running: File,
+    running: File,
 }
 
 impl Follower {
@@ -105,7 +86,27 @@ impl Follower {
         Ok(())
     }
 
-    /// Creates the directory if need be, and finds the end of its history.
+    /// Whether a backup has ever begun here. Otherwise its disk may not be mounted.
+    pub fn has_begun(directory: &Path) -> bool {
+        directory.join(RUNNING).exists() || Archive::is_at(directory)
+    }
+
+    /// Creates the directory if need be, and marks it as that of a backup.
+    ///
+    /// # Errors
+    /// Also if its file system would lose something.
+    pub fn begin(directory: &Path) -> anyhow::Result<()> {
+        place::check_file_system(directory)?;
+
+        let create = || {
+            fs::create_dir_all(directory)?;
+            create_lock_file(&directory.join(RUNNING))?;
+            Tree::open(directory)?.sync()
+        };
+        create().with_context(|| format!("cannot write to {}", directory.display()))
+    }
+
+    /// Begins a backup if need be, and finds the end of its history.
     ///
     /// # Errors
     /// Also if another follower uses it.
@@ -114,7 +115,9 @@ impl Follower {
         let shown = directory.display();
         let cannot_write = || format!("cannot write to {shown}");
 
-        fs::create_dir_all(directory).with_context(cannot_write)?;
+        if !Self::has_begun(directory) {
+            Self::begin(directory)?;
+        }
         let running = create_lock_file(&directory.join(RUNNING)).with_context(cannot_write)?;
         match running.try_lock() {
             Err(TryLockError::WouldBlock) => {
@@ -124,9 +127,28 @@ impl Follower {
         }
         prepare(directory).with_context(cannot_write)?;
 
-        let archive = Archive { directory: directory.to_owned() };
+        let archive = Archive::at(directory);
         let tip = find_tip(&archive)?;
-        Ok(Self { archive, next_copy: Mutex::default(), tip: Mutex::new(tip), _running: running })
+        Ok(Self { archive, next_copy: Mutex::default(), tip: Mutex::new(tip), running })
+    }
+
+    /// Fails if the directory is no longer the one that was opened, as when its disk was unmounted.
+    ///
+    /// # Errors
+    /// That.
+    pub fn check_is_in_place(&self) -> io::Result<()> {
+        let identity = |file: fs::Metadata| (file.dev(), file.ino());
+        let opened = identity(self.running.metadata()?);
+
+        match self.archive.directory.join(RUNNING).metadata().map(identity) {
+            Ok(present) if present == opened => Ok(()),
+            _ => Err(io::Error::other("the backup is no longer there")),
+        }
+    }
+
+    /// The backup that it writes.
+    pub fn archive(&self) -> &Archive {
+        &self.archive
     }
 
     /// The last state that can be restored.
@@ -137,6 +159,11 @@ impl Follower {
     /// The state of the last plain copy.
     pub fn newest_copy(&self) -> Option<Mark> {
         self.tip.lock().newest.as_ref().map(|newest| newest.copy.mark())
+    }
+
+    /// How many bytes its disk can still take.
+    pub fn room(&self) -> u64 {
+        Tree::open(&self.archive.directory).and_then(|disk| disk.room()).map_or(0, |room| room.bytes)
     }
 
     /// Whether its disk is too full for a change.
@@ -183,7 +210,7 @@ impl Follower {
     }
 
     /// The newest state is not what it should be. So the next catch-up compares everything, and makes another copy.
-    pub fn give_chain_up(&self, why: impl std::fmt::Display) {
+    pub(crate) fn give_chain_up(&self, why: impl std::fmt::Display) {
         tracing::error!("{why}; check the disk; the backup goes on with a new copy");
         self.tip.lock().is_open = false;
     }
@@ -192,118 +219,15 @@ impl Follower {
     pub fn is_on_course(&self) -> bool {
         self.tip.lock().is_open
     }
-
-    /// Brings the next copy up to the end of the history, so that a refill can compare it. That may take long.
-    ///
-    /// # Errors
-    /// Those of the disk.
-    pub fn catch_up(&self, origin: &Origin) -> io::Result<CatchUp<'_>> {
-        let mut next_copy = self.next_copy.lock();
-        let course = next_copy.as_ref().map(|next| next.course);
-
-        let mut tip = self.tip.lock();
-        let newest = tip.continuable_for(origin).cloned();
-        tip.is_open = newest.is_some();
-        if course != Some(Course::Refilling) {
-            tip.drop_unmarked();
-        }
-        drop(tip);
-
-        let is_continued = match &newest {
-            Some(_) if course == Some(Course::Refilling) => true,
-            Some(newest) => self.advance(&mut next_copy, newest)?,
-            None => false,
-        };
-        if !is_continued && next_copy.as_ref().is_none_or(|next| next.course != Course::Apart) {
-            *next_copy = None;
-            *next_copy = Some(self.begin_apart()?);
-        }
-        Ok(CatchUp { follower: self, origin: origin.clone(), next_copy })
-    }
-
-    /// Makes the next copy equal to this state. Returns false if the backup is too damaged for that.
-    pub(crate) fn advance(&self, next_copy: &mut Option<NextCopy>, state: &State) -> io::Result<bool> {
-        let advanced = self.replay_into(next_copy.take(), state);
-        if advanced.is_err() {
-            disk::remove_tree(&self.archive.directory.join(NEXT))?;
-        }
-
-        let why = match advanced {
-            Ok(advanced) => {
-                *next_copy = Some(advanced);
-                return Ok(true);
-            }
-            Err(ReplayError::Disk(error)) if mirror::is_full(&error) => return Err(error),
-            Err(ReplayError::Disk(error)) => format!("the changes do not fit the newest copy ({error})"),
-            Err(ReplayError::Damage(what, _)) => what,
-        };
-        self.give_chain_up(why);
-        Ok(false)
-    }
-
-    fn replay_into(&self, earlier: Option<NextCopy>, state: &State) -> Result<NextCopy, ReplayError> {
-        let (mut next, from) = match earlier {
-            Some(next @ NextCopy { course: Course::At(cursor), .. }) if cursor <= state.end => (next, cursor),
-            _ => (self.link_to(&state.copy).map_err(ReplayError::Disk)?, state.copy.point.next_change),
-        };
-
-        self.archive.replay(from, state.end, |change| next.draft.replay(change))?;
-        next.draft.set_position(state.mark.position);
-        next.course = Course::At(state.end);
-        Ok(next)
-    }
-
-    fn link_to(&self, copy: &Copy) -> io::Result<NextCopy> {
-        let path = self.archive.directory.join(NEXT);
-        disk::remove_tree(&path)?;
-        fs::create_dir_all(path.join(FILES))?;
-
-        let draft = Draft::sharing(&Tree::open(&copy.files())?, Tree::open(&path.join(FILES))?)?;
-        Ok(NextCopy { path, draft, course: Course::Apart })
-    }
-
-    /// A copy that is compared in full. The newest one spares it fetching what is equal, if that can be read.
-    fn begin_apart(&self) -> io::Result<NextCopy> {
-        let path = self.archive.directory.join(FIRST);
-        let newest = self.tip.lock().newest.clone().filter(|_| !path.exists());
-
-        match newest.map(|newest| self.link_to(&newest.copy)) {
-            Some(Err(error)) if !mirror::is_full(&error) => {
-                tracing::warn!(%error, "cannot use the newest copy: all files are fetched")
-            }
-            Some(linked) => return linked,
-            None => {}
-        }
-
-        fs::create_dir_all(path.join(FILES))?;
-        let draft = Draft::of_its_own(Tree::open(&path.join(FILES))?);
-        Ok(NextCopy { path, draft, course: Course::Apart })
-    }
-
-    /// Gives the next copy its name, once it is on the disk.
-    pub(crate) fn publish(&self, next: &NextCopy, mut point: Point) -> io::Result<Copy> {
-        point.made = milliseconds(SystemTime::now());
-        point.sockets = mirror::sockets(&next.draft.tree)?.into_iter().map(Vec::from).collect();
-        fs::write(next.path.join(POINT), serde_json::to_vec(&point)?)?;
-        next.draft.tree.sync()?;
-
-        // A clock that was set back can give two copies the same time.
-        let mut path = self.archive.directory.join(COPIES).join(moment::name_of(point.mark.second()));
-        while path.exists() {
-            path.as_mut_os_string().push("+");
-        }
-        disk::rename(&next.path, &path)?;
-        Ok(Copy { path, point: Point { description: None, ..point } })
-    }
 }
 
 impl Tip {
-    fn continuable_for(&self, origin: &Origin) -> Option<&State> {
+    pub(crate) fn continuable_for(&self, origin: &Origin) -> Option<&State> {
         self.newest.as_ref().filter(|newest| self.is_open && newest.copy.group() == origin.group)
     }
 
     /// The next primary may lack them.
-    fn drop_unmarked(&mut self) {
+    pub(crate) fn drop_unmarked(&mut self) {
         if std::mem::take(&mut self.has_unmarked) {
             self.writer = None;
         }
@@ -326,12 +250,12 @@ impl Tip {
         Ok(written)
     }
 
-    fn change(&mut self, archive: &Archive, encoded: &[u8]) -> io::Result<()> {
+    pub(crate) fn change(&mut self, archive: &Archive, encoded: &[u8]) -> io::Result<()> {
         self.has_unmarked = true;
         self.write(archive, |writer| writer.change(encoded))
     }
 
-    fn mark(&mut self, archive: &Archive, mark: Mark) -> io::Result<Cursor> {
+    pub(crate) fn mark(&mut self, archive: &Archive, mark: Mark) -> io::Result<Cursor> {
         let news = self.description.clone();
         let (described_at, end) = self.write(archive, |writer| {
             let described_at = news.map(|description| writer.describe(&description)).transpose()?;
@@ -346,115 +270,6 @@ impl Tip {
             newest.described_at = described_at.or(newest.described_at);
         }
         Ok(end)
-    }
-}
-
-/// A refill of the next copy. If it is dropped unfinished, the next one goes on with what it has got.
-pub struct CatchUp<'a> {
-    follower: &'a Follower,
-    origin: Origin,
-    /// `None` after an error.
-    next_copy: MutexGuard<'a, Option<NextCopy>>,
-}
-
-impl CatchUp<'_> {
-    fn next_copy(&mut self) -> io::Result<&mut NextCopy> {
-        self.next_copy.as_mut().ok_or_else(|| io::Error::other("the next copy has failed"))
-    }
-
-    /// What the refill compares.
-    ///
-    /// # Errors
-    /// If an earlier call has failed.
-    pub fn draft(&mut self) -> io::Result<&mut Draft> {
-        Ok(&mut self.next_copy()?.draft)
-    }
-
-    /// Applies a change of the refill, and stores it if the chain goes on.
-    ///
-    /// # Errors
-    /// Those of the disk. The refill then has to begin again.
-    pub fn apply(&mut self, encoded: &[u8]) -> io::Result<()> {
-        let follower = self.follower;
-        let next = self.next_copy()?;
-
-        let mut apply = || {
-            if next.course != Course::Apart {
-                next.course = Course::Refilling;
-                follower.tip.lock().change(&follower.archive, encoded)?;
-            }
-
-            let change = Change::decode(encoded)?;
-            if change.data_length() > 0 && !next.draft.tree.has_room() {
-                return Err(io::ErrorKind::StorageFull.into());
-            }
-            next.draft.refill(&change)
-        };
-        apply().inspect_err(|_| self.abandon())
-    }
-
-    /// A shared copy is of no use without what this run knows of it, and may take much room.
-    fn abandon(&mut self) {
-        *self.next_copy = None;
-        let _ = disk::remove_tree(&self.follower.archive.directory.join(NEXT));
-    }
-
-    /// The refill has brought the files to this state. The service's changes follow.
-    ///
-    /// # Errors
-    /// Those of the disk.
-    pub fn finish(mut self, mark: Mark) -> io::Result<()> {
-        let finished = match self.next_copy()?.course {
-            Course::Apart => self.begin_chain(mark),
-            Course::At(_) | Course::Refilling => self.continue_chain(mark),
-        };
-        finished.inspect_err(|_| self.abandon())
-    }
-
-    fn continue_chain(&mut self, mark: Mark) -> io::Result<()> {
-        let end = self.follower.tip.lock().mark(&self.follower.archive, mark)?;
-
-        let next = self.next_copy()?;
-        next.draft.set_position(mark.position);
-        next.course = Course::At(end);
-        Ok(())
-    }
-
-    fn begin_chain(&mut self, mark: Mark) -> io::Result<()> {
-        let follower = self.follower;
-        let changes = follower.archive.changes();
-
-        let tip = follower.tip.lock();
-        let last_used =
-            log::numbers(&changes)?.last().copied().max(tip.newest.as_ref().map(|newest| newest.end.file));
-        let last_description = || follower.archive.description(tip.newest.as_ref()?).ok()?;
-        let description = tip.description.clone().or_else(last_description);
-        drop(tip);
-
-        let writer = Writer::begin(&changes, last_used.unwrap_or_default() + 1)?;
-        let point = Point {
-            format: FORMAT,
-            name: self.origin.name.clone(),
-            group: self.origin.group,
-            mark,
-            made: 0,
-            next_change: writer.end(),
-            description,
-            sockets: Vec::new(),
-        };
-        let copy = follower.publish(self.next_copy()?, point)?;
-        *self.next_copy = None;
-
-        let mut tip = follower.tip.lock();
-        let description = tip.description.take();
-        *tip = Tip {
-            newest: Some(State::of(copy)),
-            is_open: true,
-            writer: Some(writer),
-            has_unmarked: false,
-            description,
-        };
-        Ok(())
     }
 }
 
@@ -481,6 +296,7 @@ fn find_tip(archive: &Archive) -> anyhow::Result<Tip> {
     let ending = archive.walk(&copy, None, Depth::Marks, |_| {});
     if let Some(damage) = &ending.damage {
         tracing::error!("{damage}; check the disk; the backup goes on with a new copy");
+        archive.note(Part::Changes(copy.label()), Some(damage.to_string()));
     }
 
     // A copy that an archiver has given back lacks the sockets, and cannot become a link.

@@ -5,36 +5,57 @@
 //! | module | what it does |
 //! | --- | --- |
 //! | `mark`, `moment`, `time_words` | the states that can be restored; times as people type them |
-//! | `log` | the files of changes: their format, their reader and their writer |
-//! | `archive`, `checksums`, `disk` | the directory and its copies; notices damage in a copy; durable files |
-//! | `chronology`, `timeline`, `restore` | which state a time names; which states a backup has; writes the files of one |
-//! | `draft` | the next copy, while changes and refills make it |
-//! | `follower`, `upkeep`, `retention` | takes what the primary sends; makes and deletes copies; decides which go |
+//! | `log`, `replay` | the files of changes: their format, their reader and their writer |
+//! | `archive`, `copy`, `checksums` | the directory; one plain copy; notices damage in it |
+//! | `disk`, `place` | durable files; whether a file system will do |
+//! | `chronology`, `timeline` | which state a time names; which states a backup has |
+//! | `restore`, `selection`, `losses` | writes the files of one state; only some paths; all but the damaged ones |
+//! | `follower`, `catch_up` | takes what the primary sends; what it has missed |
+//! | `draft`, `next_copy` | the next copy, while changes and refills make it |
+//! | `upkeep`, `retention` | makes and deletes copies; decides which go |
+//! | `verify`, `faults`, `repair` | looks for damage; remembers it; mends it |
+//! | `audit`, `dispute` | a file that differs from the server's; keeps both versions |
 
 #![forbid(unsafe_code)]
 
 mod archive;
+mod audit;
+mod catch_up;
 mod checksums;
 mod chronology;
+mod copy;
 mod disk;
+mod dispute;
 mod draft;
+mod faults;
 mod follower;
 mod log;
+mod losses;
 mod mark;
 mod moment;
+mod next_copy;
+mod place;
+mod repair;
+mod replay;
 mod restore;
 mod retention;
+mod selection;
 #[cfg(test)]
 mod simulation;
 mod time_words;
 mod timeline;
 mod upkeep;
+mod verify;
 
-pub use archive::{Archive, Copy};
+pub use archive::Archive;
+pub use catch_up::CatchUp;
+pub use copy::{Copy, Size};
 pub use disk::write_durably;
 pub use draft::Draft;
-pub use follower::{CatchUp, Follower, Origin};
+pub use follower::{Follower, Origin};
 pub use mark::Mark;
 pub use moment::{Clock, StateName, Wanted};
+pub use place::check_file_system;
+pub use restore::{Request, Restored};
 pub use retention::Retention;
 pub use timeline::{State, Timeline};

@@ -4,8 +4,9 @@ use std::ops::RangeInclusive;
 
 use anyhow::{Context, anyhow, bail};
 
-use crate::archive::{Archive, Copy};
+use crate::archive::Archive;
 use crate::chronology::{Chronology, Sighting};
+use crate::copy::Copy;
 use crate::log::{self, Cursor, Damage, Depth, Entry, Reader};
 use crate::mark::{Mark, SECOND};
 use crate::moment::{Clock, StateName, Wanted};
@@ -67,7 +68,6 @@ pub struct Timeline {
     chronology: Chronology,
     /// The time of the last mark before each damage, and a sentence about it.
     damage: Vec<(i64, String)>,
-    unreadable_copies: Vec<String>,
     /// Damage that may hide later states than the last one here.
     hidden_by: Option<String>,
 }
@@ -88,13 +88,17 @@ impl Timeline {
         Some(self.state(self.places.len().checked_sub(1)?))
     }
 
-    /// A sentence for each damage that has been found.
+    /// The plain copies, the oldest first.
+    pub fn copies(&self) -> &[Copy] {
+        &self.copies
+    }
+
+    /// A sentence for each damage that has cut the marks short.
     pub fn damage(&self, clock: &Clock) -> Vec<String> {
-        let in_changes = self
-            .damage
-            .iter()
-            .map(|(time, what)| format!("{what}; the last good time before it is {}", clock.show(*time)));
-        self.unreadable_copies.iter().cloned().chain(in_changes).collect()
+        let sentence = |(time, what): &(i64, String)| {
+            format!("{what}; the last good time before it is {}", clock.show(*time))
+        };
+        self.damage.iter().map(sentence).collect()
     }
 
     /// # Errors
@@ -239,12 +243,7 @@ impl Archive {
             }
         }
 
-        Ok(Timeline {
-            copies: copies.usable,
-            unreadable_copies: copies.unreadable,
-            chronology: Chronology::of(sightings),
-            ..timeline
-        })
+        Ok(Timeline { copies: copies.usable, chronology: Chronology::of(sightings), ..timeline })
     }
 
     /// The time of the last state, which this finds without reading the earlier days.

@@ -5,19 +5,29 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use mirror::Tree;
+use mirror::ContentReader;
 
-use crate::archive::{COPIES, Copy, LATEST, LOCK, POINT, Point};
-use crate::follower::{Course, Follower};
+use crate::archive::{COPIES, Copies, LATEST, LOCK};
+use crate::checksums::{self, POINT};
+use crate::copy::Copy;
+use crate::follower::Follower;
 use crate::mark::milliseconds;
+use crate::next_copy::Course;
 use crate::retention::{Candidate, Retention, Times};
+use crate::timeline::State;
 use crate::{disk, log};
 
 /// A copy is moved here before it is deleted, so that half a copy is never taken for a whole one.
 const EXPIRED: &str = "expired-copy.partial";
 
 impl Follower {
-    /// Makes a copy of the newest state, if one is due. Changes go on arriving meanwhile.
+    /// Whether the newest state is of a later day than the newest copy, or of a later part of it.
+    pub fn is_copy_due(&self, retention: &Retention) -> bool {
+        self.tip.lock().newest.as_ref().is_some_and(|newest| needs_copy(newest, retention))
+    }
+
+    /// Makes a copy of the newest state, if one is due. Changes go on arriving meanwhile. If it meets damage, it notes
+    /// that, and leaves the rest to [`Self::repair`].
     ///
     /// # Errors
     /// Those of the disk.
@@ -29,27 +39,17 @@ impl Follower {
         let newest = tip.newest.clone().filter(|_| tip.is_open && !is_catching_up);
         drop(tip);
 
-        let due =
-            newest.filter(|newest| retention.is_copy_due(newest.copy.mark().second(), newest.mark.second()));
-        let Some(state) = due else { return Ok(None) };
-
-        // The new copy would inherit any damage, and get checksums that vouch for it.
-        if let Err(damage) = state.copy.check_contents(&Tree::open(&state.copy.files())?) {
-            self.give_chain_up(damage);
+        let Some(state) = newest.filter(|newest| needs_copy(newest, retention)) else { return Ok(None) };
+        if self.archive.damage_under(&state.copy)?.is_some() {
             return Ok(None);
         }
 
-        self.advance(&mut next_copy, &state)?;
-        let Some(next) = next_copy.take() else { return Ok(None) };
+        self.check_is_in_place()?;
+        self.add_checksums(&state.copy)?;
+        let finished = self.archive.finish_copy(&mut next_copy, &state, milliseconds(SystemTime::now()))?;
+        let Some(finished) = finished else { return Ok(None) };
 
-        // The copy's sync also covers the marks before it, which must not be lost once it names a place after them.
-        let point = Point {
-            mark: state.mark,
-            next_change: state.end,
-            description: self.archive.description(&state).map_err(io::Error::other)?,
-            ..state.copy.point
-        };
-        let copy = self.publish(&next, point)?;
+        let copy = finished.publish(&self.archive)?;
         if let Some(newest) = &mut self.tip.lock().newest {
             newest.copy = copy.clone();
             newest.described_at.take_if(|place| *place < state.end);
@@ -62,11 +62,12 @@ impl Follower {
     /// # Errors
     /// Those of the disk.
     pub fn tidy(&self, retention: &Retention) -> anyhow::Result<()> {
+        self.check_is_in_place()?;
+        let copies = self.archive.copies()?.usable;
         if let Some(path) = self.missing_part() {
-            self.give_chain_up(format_args!("{} is missing", path.display()));
+            self.give_chain_up(format_args!("{} is missing or damaged", path.display()));
         }
 
-        let copies = self.archive.copies()?.usable;
         let Some((newest_copy, newest_mark)) = copies.last().zip(self.newest()) else { return Ok(()) };
 
         let lock = File::open(self.archive.directory.join(LOCK))?;
@@ -83,7 +84,16 @@ impl Follower {
         drop(lock);
 
         disk::remove_tree(&self.archive.directory.join(EXPIRED))?;
-        Ok(newest_copy.add_checksums()?)
+        self.archive.forget_notes_of_lost_parts()?;
+        Ok(self.add_checksums(newest_copy)?)
+    }
+
+    /// The first copy of a chain gets them later, since the primary's changes cannot wait until all files are read.
+    fn add_checksums(&self, copy: &Copy) -> io::Result<()> {
+        if copy.has_checksums() || self.archive.is_damaged(copy) {
+            return Ok(());
+        }
+        checksums::write(&copy.path, &mut ContentReader::default())
     }
 
     /// Something that the newest state needs. The writer would not notice its loss, and the backup would seem current.
@@ -93,7 +103,12 @@ impl Follower {
 
         let numbers = newest.copy.point.next_change.file..=newest.end.file;
         let changes = numbers.map(|number| log::path_of(&self.archive.changes(), number));
-        changes.chain([newest.copy.files(), newest.copy.path.join(POINT)]).find(|path| !path.exists())
+        let missing = changes.chain([newest.copy.files()]).find(|path| !path.exists());
+        let copy = newest.copy.path.clone();
+        drop(tip);
+
+        let is_unreadable = |copies: Copies| copies.usable.iter().all(|usable| usable.path != copy);
+        missing.or_else(|| self.archive.copies().is_ok_and(is_unreadable).then(|| copy.join(POINT)))
     }
 
     fn point_latest_at(&self, copy: &Copy) -> io::Result<()> {
@@ -117,7 +132,7 @@ impl Follower {
     fn delete_expired(&self, copies: &[Copy], retention: &Retention, now: Times) -> io::Result<()> {
         let candidate = |copy: &Copy| Candidate {
             times: Times { of_primary: copy.mark().second(), of_follower: copy.point.made },
-            is_damaged: copy.is_condemned(),
+            is_damaged: self.archive.is_damaged(copy),
         };
         let expiry = retention.expiry(&copies.iter().map(candidate).collect::<Vec<_>>(), now);
 
@@ -136,4 +151,8 @@ impl Follower {
         }
         Ok(())
     }
+}
+
+fn needs_copy(state: &State, retention: &Retention) -> bool {
+    retention.is_copy_due(state.copy.mark().second(), state.mark.second())
 }

@@ -69,7 +69,7 @@ pub fn join_as_backup(host: &Host, token: &str, directory: &Path) -> anyhow::Res
         offer.alive.iter().chain([&inviter.ip()]).map(|ip| settings.addresses().at(*ip).runner).collect();
     home.write_backup_file(SECRET, &secret)?;
     write_settings(&home, directory, machines)?;
-    host.runner.forget_followed_group(directory)?;
+    host.runner.begin_backup(directory)?;
     home.start_backup(directory)?;
 
     until_current(&home, directory, last_time)?;

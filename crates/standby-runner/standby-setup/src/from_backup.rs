@@ -234,7 +234,7 @@ fn show_plan(
 }
 
 fn create_group(home: &Home, settings: &Settings, backup: &Backup<'_>) -> anyhow::Result<()> {
-    let _progress = spinner("restoring the files");
+    let progress = spinner("restoring the files");
     home.delete_notes_except(RESTORING)?;
     home.write_json(RESTORING, &Attempt { restored: None })?;
 
@@ -253,7 +253,9 @@ fn create_group(home: &Home, settings: &Settings, backup: &Backup<'_>) -> anyhow
 
     let mut init = vec!["init", "--live", "--min-copies", "1"];
     init.extend(backup.arguments_of_init.iter().map(String::as_str));
-    home.call(&init)?;
+    let remarks = home.host.runner.restore(&home.settings_file(), &init)?;
+    drop(progress);
+    remarks.iter().for_each(|remark| home.host.say(remark));
 
     home.write_json(RESTORING, &Attempt { restored: Some(backup.time_in_words.clone()) })
 }

@@ -93,6 +93,9 @@ pub trait Runner: Send + Sync {
     /// Runs a subcommand on the group of this settings file.
     fn call(&self, settings_file: &Path, words: &[&str]) -> anyhow::Result<()>;
 
+    /// Runs an `init` that restores a backup. Returns what the operator should know of the restored files.
+    fn restore(&self, settings_file: &Path, words: &[&str]) -> anyhow::Result<Vec<String>>;
+
     /// Runs `status` on the group of this settings file.
     fn status(&self, settings_file: &Path) -> anyhow::Result<Status>;
 
@@ -121,8 +124,8 @@ pub trait Runner: Send + Sync {
     /// The time of the newest state in a backup. It rises while the backup follows.
     fn backup_time(&self, directory: &Path) -> Option<i64>;
 
-    /// Lets the backup in this directory go on with whichever group has its name.
-    fn forget_followed_group(&self, directory: &Path) -> anyhow::Result<()>;
+    /// Marks this directory as that of a backup, and lets it follow whichever group has its name.
+    fn begin_backup(&self, directory: &Path) -> anyhow::Result<()>;
 
     /// Whether the primary among these machines has heard that this machine's backup has a copy, and no trouble.
     fn knows_backup(

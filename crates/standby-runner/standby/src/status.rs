@@ -73,8 +73,8 @@ pub enum Outcome {
 pub const CHECKS_OF_COVERAGE: [&str; 4] =
     ["writes_mirrored", "files_equal", "ports_covered", "nothing_undecided"];
 
-/// The code of the check that fails while a backup is too old.
-pub const CHECK_OF_BACKUPS: &str = "backups_current";
+/// The codes of the checks that fail while a backup is too old, or has a fault.
+pub const CHECKS_OF_BACKUPS: [&str; 2] = ["backups_current", "backups_sound"];
 
 /// A backup that follows the group.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -85,6 +85,9 @@ pub struct Backup {
     pub age_seconds: Option<u64>,
     /// Why it is not current, if it is not.
     pub problem: Option<String>,
+    /// Why it could not restore all that it lists, or could not bring the service back. Each says what to do.
+    #[serde(default)]
+    pub faults: Vec<String>,
 }
 
 /// One machine.
@@ -185,7 +188,7 @@ impl Status {
     pub fn is_whole(&self) -> bool {
         let mut failed = self.checks.iter().filter(|check| check.result == Outcome::Failed).peekable();
         let is_for_owner = |check: &Check| {
-            CHECKS_OF_COVERAGE.contains(&check.code.as_str()) || check.code == CHECK_OF_BACKUPS
+            CHECKS_OF_COVERAGE.iter().chain(&CHECKS_OF_BACKUPS).any(|code| check.code == *code)
         };
         let awaits_owner = failed.peek().is_some() && failed.all(is_for_owner);
         self.can_lose_machine || awaits_owner

@@ -1,7 +1,7 @@
 //! The checks of the backups that follow the group.
 
 use super::Facts;
-use crate::backup::restore::age_in_words;
+use crate::backup::listing::age_in_words;
 use crate::protocol::Backup;
 
 const OLDEST_SECONDS: u64 = 15 * 60;
@@ -28,6 +28,14 @@ pub(super) fn are_current(&Facts { survey, primary, .. }: &Facts<'_>) -> Vec<Str
         )
     };
     primary.backups.iter().filter(|backup| !is_current(backup)).map(sentence).collect()
+}
+
+pub(super) fn are_sound(facts: &Facts<'_>) -> Vec<String> {
+    let sentence = |backup: &Backup| {
+        let fault = backup.faults.first()?;
+        Some(format!("The service runs, but its backup {} has a fault: {fault}.", backup.name))
+    };
+    facts.primary.backups.iter().filter_map(sentence).collect()
 }
 
 /// One that is still young enough may already have trouble.

@@ -11,7 +11,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 
-use standby::status::{CHECK_OF_BACKUPS, CHECKS_OF_COVERAGE, Check, Outcome};
+use standby::status::{CHECKS_OF_BACKUPS, CHECKS_OF_COVERAGE, Check, Outcome};
 
 use super::compared_files::ComparedFiles;
 use super::group::Survey;
@@ -36,7 +36,7 @@ pub(super) struct Facts<'a> {
 type Row = (&'static str, Outcome, fn(&Facts<'_>) -> Vec<String>);
 
 /// The most urgent comes first, since its first sentence is the advice.
-const CHECKS: [Row; 24] = [
+const CHECKS: [Row; 25] = [
     ("copies_equal", Outcome::Failed, copies::are_equal),
     ("primary_disk_responds", Outcome::Failed, copies::primary_disk_responds),
     ("enough_copies", Outcome::Failed, copies::are_enough),
@@ -55,7 +55,8 @@ const CHECKS: [Row; 24] = [
     (CHECKS_OF_COVERAGE[1], Outcome::Failed, agreement::on_files),
     (CHECKS_OF_COVERAGE[2], Outcome::Failed, service::ports_are_covered),
     (CHECKS_OF_COVERAGE[3], Outcome::Failed, service::nothing_is_undecided),
-    (CHECK_OF_BACKUPS, Outcome::Failed, backups::are_current),
+    (CHECKS_OF_BACKUPS[0], Outcome::Failed, backups::are_current),
+    (CHECKS_OF_BACKUPS[1], Outcome::Failed, backups::are_sound),
     ("backups_well", Outcome::Warning, backups::are_well),
     ("store_healthy", Outcome::Warning, store::has_healthy_members),
     ("machines_ready", Outcome::Warning, copies::are_all_ready),

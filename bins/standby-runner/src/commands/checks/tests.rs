@@ -156,7 +156,12 @@ fn no_finding_vouches_for_what_another_has_refuted() {
 }
 
 fn backup(age_seconds: Option<u64>, problem: Option<&str>) -> Vec<Backup> {
-    vec![Backup { name: "far:/b".into(), age_seconds, problem: problem.map(str::to_owned) }]
+    vec![Backup {
+        name: "far:/b".into(),
+        age_seconds,
+        problem: problem.map(str::to_owned),
+        faults: Vec::new(),
+    }]
 }
 
 #[test]
@@ -168,6 +173,16 @@ fn a_backup_fails_above_fifteen_minutes_and_warns_before() {
 
     let advice = advice_after(|all| all[0].backups = backup(Some(901), Some("its disk is full")));
     assert!(advice.unwrap_err().contains("far:/b is 15 min old, because its disk is full"));
+}
+
+#[test]
+fn a_current_backup_fails_if_it_is_damaged() {
+    let damage = |all: &mut [Details; 3]| {
+        all[0].backups = backup(Some(1), None);
+        all[0].backups[0].faults.push("a copy is damaged".to_owned());
+    };
+    assert_eq!(failing_after(damage), ["backups_sound"]);
+    assert!(advice_after(damage).unwrap_err().contains("far:/b has a fault: a copy is damaged"));
 }
 
 #[test]

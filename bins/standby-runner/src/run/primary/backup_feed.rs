@@ -123,7 +123,28 @@ async fn audit(node: &Node, term: &Term, link: &Arc<Link>, position: Position) -
         };
         mirror::audit(&source, position, || scanned.scan(&Order::Scan(None)), pace)
     });
-    link.order(&damaged.await?.map_or(Order::Follow(position), Order::Discard)).await
+    let Some(path) = damaged.await? else { return link.order(&Order::Follow(position)).await };
+
+    link.order(&Order::Discard(path.clone())).await?;
+    send_version(term, link, path).await
+}
+
+/// Either version may be the good one, so the backup keeps both.
+async fn send_version(term: &Term, link: &Arc<Link>, path: RelativePath) -> io::Result<()> {
+    let source = term.source.clone();
+    let epoch = term.epoch;
+    let sending = link.clone();
+
+    threads::blocking(move || {
+        mirror::send_version(&source, &path, |change| {
+            sending.wait(sending.order(&Order::Change { epoch, change: &change.encode() }))
+        })
+    })
+    .await?;
+    link.order(&Order::Flush).await?;
+
+    // The last orders are lost if the stream ends before the backup has read them.
+    link.reply().await.map(drop)
 }
 
 /// Encoded changes, and the mark to which they lead.

@@ -36,7 +36,8 @@ impl BackupReports {
             // If this machine's clock was set back, the last state of a silent backup lies in the future.
             let silence = heard.map_or(0, |(_, at)| at.elapsed().as_secs());
             let age_seconds = time.map(|time| now.abs_diff(time).max(silence));
-            Backup { name: name.clone(), age_seconds, problem }
+            let faults = heard.map(|(report, _)| report.faults.clone()).unwrap_or_default();
+            Backup { name: name.clone(), age_seconds, problem, faults }
         };
         record.backups.iter().map(describe).collect()
     }
@@ -66,6 +67,7 @@ mod tests {
             name: "far:/b".into(),
             time: seconds.map(|seconds| seconds * 1000),
             problem: None,
+            faults: Vec::new(),
         }
     }
 

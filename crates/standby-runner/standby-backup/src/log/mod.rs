@@ -13,6 +13,8 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use crate::disk;
+
 pub(crate) use reader::{Damage, Depth, Entry, Reader};
 pub(crate) use writer::Writer;
 
@@ -29,16 +31,8 @@ pub(crate) fn path_of(directory: &Path, number: u64) -> PathBuf {
 
 /// The numbers of the files that exist, in order.
 pub(crate) fn numbers(directory: &Path) -> io::Result<Vec<u64>> {
-    let entries = match directory.read_dir() {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        entries => entries?,
-    };
-
-    let mut numbers = Vec::new();
-    for entry in entries {
-        let name = entry?.file_name();
-        numbers.extend(name.to_str().and_then(|name| name.strip_suffix(".zst")?.parse::<u64>().ok()));
-    }
+    let number_of = |path: &PathBuf| path.file_name()?.to_str()?.strip_suffix(".zst")?.parse().ok();
+    let mut numbers: Vec<u64> = disk::entries(directory)?.iter().filter_map(number_of).collect();
     numbers.sort_unstable();
     Ok(numbers)
 }

@@ -47,6 +47,8 @@ impl std::error::Error for Damage {}
 pub(crate) enum Depth {
     /// It passes over the payloads, and so over damage in them, except where a power cut may have left it.
     Marks,
+    /// It finds all damage, but expands nothing.
+    Checksums,
     Content,
 }
 
@@ -260,7 +262,7 @@ impl Reader {
 
         match (self.depth, &self.sequel) {
             (Depth::Marks, Sequel::Next(_)) => Ok(Some(Vec::new())),
-            (Depth::Marks, _) => Ok(self.payload(header, start)?.map(|_| Vec::new())),
+            (Depth::Marks | Depth::Checksums, _) => Ok(self.payload(header, start)?.map(|_| Vec::new())),
             (Depth::Content, _) => Ok(self.payload(header, start)?.and_then(decompress)),
         }
     }

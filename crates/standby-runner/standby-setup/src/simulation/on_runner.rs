@@ -197,6 +197,10 @@ impl Runner for Process {
         Ok(text.map(|text| serde_json::from_str(&text).unwrap()))
     }
 
+    fn restore(&self, settings_file: &Path, words: &[&str]) -> anyhow::Result<Vec<String>> {
+        Runner::call(self, settings_file, words).map(|()| Vec::new())
+    }
+
     fn check_backup_directory(&self, _id: &str, _directory: &Path) -> anyhow::Result<()> {
         Ok(())
     }
@@ -206,7 +210,7 @@ impl Runner for Process {
         follows.then(|| self.in_world(|world| world.now.as_millis() as i64))
     }
 
-    fn forget_followed_group(&self, _directory: &Path) -> anyhow::Result<()> {
+    fn begin_backup(&self, _directory: &Path) -> anyhow::Result<()> {
         Ok(())
     }
 

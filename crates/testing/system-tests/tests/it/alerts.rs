@@ -117,7 +117,14 @@ tests:
       - {series: 'standby_runner_check_failed{job="wiki", instance="a", check="spare_copy"}', values: 0+0x40}
       - {series: 'standby_runner_backup_age_seconds{job="wiki", instance="a", backup="near:/b"}', values: 1+0x40}
       - {series: 'standby_runner_backup_age_seconds{job="wiki", instance="a", backup="far:/b"}', values: 0+60x40}
+      - {series: 'standby_runner_backup_damaged{job="wiki", instance="a", backup="near:/b"}', values: 1+0x40}
+      - {series: 'standby_runner_backup_damaged{job="wiki", instance="a", backup="far:/b"}', values: 0+0x40}
     alert_rule_test:
+      - alertname: StandbyBackupDamaged
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: wiki, instance: a, backup: "near:/b"}
+            exp_annotations: {summary: "the backup near:/b of wiki is damaged or incomplete: standby-runner status says how"}
       - alertname: StandbyNoSpareCopy
         eval_time: 35m
         exp_alerts: []

@@ -1,0 +1,91 @@
+//! Reads all data of a backup again, and notes what is damaged. It changes nothing else, so it can run beside the
+//! follower.
+
+use std::io;
+
+use mirror::{ContentReader, RelativePath, Scope};
+
+use crate::archive::Archive;
+use crate::checksums::{Flaw, flaws_in_words};
+use crate::copy::Copy;
+use crate::faults::Part;
+use crate::log::Depth;
+
+/// Has the label of the copy that was verified last.
+const VERIFIED: &str = "verified";
+
+impl Archive {
+    /// Afterwards, [`Self::faults`] has all damage. `pace` is told of the bytes read, and may sleep.
+    ///
+    /// It begins with the copy that was verified longest ago, so that a machine which is often switched off still gets
+    /// through all of them.
+    ///
+    /// # Errors
+    /// If the backup cannot be read for another reason than damage.
+    pub fn verify(&self, pace: &mut dyn FnMut(u64)) -> anyhow::Result<()> {
+        let mut reader = ContentReader::from_disk(pace);
+        let copies = self.copies()?.usable;
+        let first = self.last_verified(&copies).map_or(0, |last| last + 1);
+
+        for index in (first..copies.len()).chain(0..first) {
+            let copy = &copies[index];
+            self.verify_copy(copy, &mut reader)?;
+            self.verify_changes(copy, copies.get(index + 1), &mut reader);
+            self.note_progress(copy);
+        }
+        Ok(())
+    }
+
+    /// Returns the flaws of single paths. Damage of another kind is only noted.
+    pub(crate) fn verify_copy(&self, copy: &Copy, reader: &mut ContentReader<'_>) -> io::Result<Vec<Flaw>> {
+        // Without checksums nothing is found, which must not pass for the end of a known damage.
+        let has_checksums = copy.has_checksums();
+        let flaws = copy.flaws(&Scope::everything(), reader);
+        let part = Part::Copy(copy.label());
+
+        match flaws {
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return Err(error),
+            Err(error) => self.note(part, Some(error.to_string())),
+            Ok(flaws) if !flaws.is_empty() => {
+                self.note(part, Some(flaws_in_words(&flaws)));
+                return Ok(flaws);
+            }
+            Ok(_) if has_checksums => self.note(part, None),
+            Ok(_) => {}
+        }
+        Ok(Vec::new())
+    }
+
+    /// Notes the damage that this copy has at a path, or above it.
+    pub(crate) fn suspect(&self, copy: &Copy, path: &RelativePath) {
+        if !self.is_damaged(copy) {
+            self.note(Part::Copy(copy.label()), Some(format!("{path} is not as it was")));
+        }
+    }
+
+    fn verify_changes(&self, copy: &Copy, next: Option<&Copy>, reader: &mut ContentReader<'_>) {
+        let mut last = copy.point.next_change;
+        let limit = next.map(|next| next.point.next_change);
+        let ending = self.walk(copy, limit, Depth::Checksums, |state| {
+            let start = if state.end.file == last.file { last.offset } else { 0 };
+            reader.spend(state.end.offset - start);
+            last = state.end;
+        });
+
+        // The follower may have deleted or replaced a file just then. Damage is still there at a second look.
+        let has_expired = self.have_changes_expired(copy, next.is_none()).unwrap_or(false);
+        let second_look = |_| self.walk(copy, limit, Depth::Checksums, |_| {}).damage;
+        let damage = ending.damage.filter(|_| !has_expired).and_then(second_look);
+        self.note(Part::Changes(copy.label()), damage.map(|damage| damage.to_string()));
+    }
+
+    fn last_verified(&self, copies: &[Copy]) -> Option<usize> {
+        let label = std::fs::read_to_string(self.directory.join(VERIFIED)).ok()?;
+        copies.iter().position(|copy| copy.label() == label)
+    }
+
+    /// A backup that is only read, such as one on a disk that is mounted so, needs no such note.
+    fn note_progress(&self, copy: &Copy) {
+        let _ = std::fs::write(self.directory.join(VERIFIED), copy.label());
+    }
+}
