@@ -1,0 +1,6 @@
+//! A backup on a real disk, which follows a simulated server.
+
+mod damage;
+mod disputes;
+mod parts;
+mod rig;
