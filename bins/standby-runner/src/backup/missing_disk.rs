@@ -17,12 +17,14 @@ use super::following::name_of;
 use crate::peer::{Keys, Peer, Purpose, within};
 use crate::protocol::{BackupReport, Call, Details, Heard, unix_time};
 
-/// What a machine of the group knows of this backup.
+/// What a machine of the group says of this backup. Only the primary is sure to have read the latest record.
 enum Memory {
     /// It has never had a copy, or the owner has removed it.
     Nothing,
-    /// It has had one, and the machine now knows what is wrong. These may be the primary.
-    Copy { other_machines: Vec<String> },
+    /// It has had one, and the primary now knows what is wrong.
+    Copy,
+    /// One of these may be the primary.
+    AskOthers(Vec<String>),
 }
 
 /// Returns when the backup is there, or the group expects none in this directory.
@@ -43,21 +45,16 @@ pub(super) async fn until_backup_may_begin(keys: &Keys, directory: &Path, given:
 
         let mut reasons = Vec::new();
         let mut had_copy = false;
-        let mut is_unknown = false;
         for (address, answer) in machines.clone().into_iter().zip(answers) {
             match answer {
-                Ok(Memory::Nothing) => is_unknown = true,
-                Ok(Memory::Copy { other_machines }) => {
-                    had_copy = true;
-                    machines.extend(
-                        other_machines.into_iter().take(MOST_MACHINES.saturating_sub(machines.len())),
-                    );
+                Ok(Memory::Nothing) => return,
+                Ok(Memory::Copy) => had_copy = true,
+                Ok(Memory::AskOthers(others)) => {
+                    machines.extend(others.into_iter().take(MOST_MACHINES.saturating_sub(machines.len())));
+                    reasons.push(format!("{address} is not the primary"));
                 }
                 Err(error) => reasons.push(format!("{address}: {error}")),
             }
-        }
-        if is_unknown && !had_copy {
-            return;
         }
 
         let problem = if had_copy { fault.clone() } else { failure_to_find(&reasons, directory) };
@@ -72,24 +69,21 @@ pub(super) async fn until_backup_may_begin(keys: &Keys, directory: &Path, given:
 async fn ask(keys: &Keys, address: &str, name: &str, fault: &str) -> io::Result<Memory> {
     let peer = Peer::connect(keys, address, Purpose::Calls).await?;
     let (machine, _): (Details, _) = peer.call(&Call::Status).await?;
-    if !machine.reaches_store && !machine.report.leads {
-        return Err(io::Error::other("it cannot read the group's record"));
+    let age = machine.backups.iter().find(|backup| backup.name == name).and_then(|backup| backup.age_seconds);
+    if age.is_none() && machine.report.leads {
+        return Ok(Memory::Nothing);
     }
 
-    let age = machine.backups.iter().find(|backup| backup.name == name).and_then(|backup| backup.age_seconds);
-    let Some(age) = age else { return Ok(Memory::Nothing) };
-
-    // A report without a time would make the group forget that there was a copy.
+    // A report without a time would make the primary forget that there was a copy.
     let report = BackupReport {
         group: None,
         name: name.to_owned(),
-        time: Some(unix_time().saturating_sub(age).cast_signed() * 1000),
+        time: age.map(|age| unix_time().saturating_sub(age).cast_signed() * 1000),
         problem: Some(fault.to_owned()),
         faults: vec![fault.to_owned()],
     };
-    let other_machines = match peer.call(&Call::ReportBackup(report)).await?.0 {
-        Heard::ByPrimary(_) => Vec::new(),
-        Heard::ByOther(machines) => machines,
-    };
-    Ok(Memory::Copy { other_machines })
+    match peer.call(&Call::ReportBackup(report)).await?.0 {
+        Heard::ByPrimary(_) => Ok(Memory::Copy),
+        Heard::ByOther(machines) => Ok(Memory::AskOthers(machines)),
+    }
 }
