@@ -45,9 +45,9 @@ LAYERS = {
     "update-log": 2,
     "runner": 3,
     "standby-backup": 3,
-    "standby-setup": 3,
+    "standby-setup": 4,
 }
-BINS = 4
+BINS = 5
 # `common` is pure: none of these may be below it, however far.
 IO_CRATES = {
     "async-std", "hyper", "hyper-util", "mio", "redis", "reqwest", "rustix", "rustls", "smol",

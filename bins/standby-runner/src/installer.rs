@@ -122,8 +122,8 @@ fn setup_options(config: &Config, values: &Values) -> anyhow::Result<SetupOption
         .clone()
         .ok_or(Failure::usage("name the service with --unit or --compose, or its backup with --from"))?;
     ensure!(
-        !values.is_set(key!("at")) && !values.switch(key!("partial")),
-        Failure::usage("--at and --partial need a backup: name its directory with --from")
+        ![key!("at"), key!("partial"), key!("accept-images")].into_iter().any(|key| values.is_set(key)),
+        Failure::usage("--at, --partial and --accept-images need a backup: name its directory with --from")
     );
 
     let is_alone = values.switch(key!("alone"));
@@ -194,6 +194,9 @@ fn setup_from_backup(
 
     let backup = Backup {
         description: &description,
+        locate: &|key| chosen.archive.read_content(key, |_| Ok(()))?.map_err(anyhow::Error::msg),
+        is_partial: chosen.request.is_partial,
+        accepts_images: values.switch(key!("accept-images")),
         time_in_words: chosen.time_in_words(),
         arguments_of_init,
         address: config.address.or(advertised.map(|address| address.ip())),

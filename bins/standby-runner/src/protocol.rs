@@ -15,7 +15,7 @@ use mirror::{Checksum, Doubt, History, Milestone, Point, Region, RelativePath, S
 use serde::{Deserialize, Serialize};
 pub use standby::status::{Backup, Comparison, Progress};
 use standby::{Accepted, Amendments, Hello, Id, Position, Report, Room};
-use standby_backup::Mark;
+use standby_backup::{Content, Mark};
 pub use standby_setup::Examination;
 
 pub use crate::service_details::{Concern, Finding, ServiceDetails, ServiceState};
@@ -48,8 +48,12 @@ pub enum Call {
     ReportBackup(BackupReport),
     /// Takes the backup with this name out of the record.
     ForgetBackup(String),
-    /// Answered with an [`Introduction`]. The installer's description of the service follows, without frames.
+    /// Answered with an [`Introduction`]. The description of the service follows, without frames.
+    Describe,
+    /// The same for a backup of version 0.5, which takes all contents within the description.
     Introduce,
+    /// Compressed [`Piece`]s of something that a description names follow.
+    ReadContent(Content),
     /// Answered with whether the primary can do that. If so, compressed [`Order`]s follow.
     FeedBackup { group: Id, feed: Feed },
     /// Answered once the service has accepted the client. Its bytes follow, without frames.
@@ -127,6 +131,17 @@ pub enum Heard {
 pub struct Introduction {
     pub group: Id,
     pub machines: Vec<String>,
+    /// Why no description follows, although the service should have one.
+    #[serde(default)]
+    pub trouble: Option<String>,
+}
+
+/// A part of a single file or an image.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Piece<'a> {
+    Data(#[serde(with = "serde_bytes")] &'a [u8]),
+    /// Whether the data was all of it. Answered with `Done`.
+    End(Answer<()>),
 }
 
 /// What a machine has at a path.

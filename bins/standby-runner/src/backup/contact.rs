@@ -7,22 +7,22 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use parking_lot::Mutex;
 use standby_backup::Origin;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::describing::{self, Introduced, Schedule};
 use super::following::{Following, Primary, Topic, name_of};
 use super::known::{self, Known};
 use crate::peer::{Keys, Peer, Purpose, within};
-use crate::protocol::{Backup, BackupReport, Call, Details, Heard, Introduction, OTHER_GROUP};
+use crate::protocol::{Backup, BackupReport, Call, Details, Heard, OTHER_GROUP};
 
 /// The primary may write its record before it answers.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
-/// Describing a service reads its whole directory tree.
-const INTRODUCTION_TIMEOUT: Duration = Duration::from_secs(300);
-const LARGEST_DESCRIPTION: usize = 200 << 20;
-/// Packages and single files change without the primary's knowledge.
-const INTRODUCE_EVERY: Duration = Duration::from_secs(6 * 3600);
 pub(super) const SEARCH_EVERY: Duration = Duration::from_secs(1);
 /// A report follows each mark, but no sooner and no later than this.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(500);
@@ -34,16 +34,14 @@ struct Contact {
     name: String,
     /// Those of the settings. They are always asked, since they may be the only way through a firewall.
     given: Vec<String>,
-    known: Option<Known>,
+    known: Mutex<Option<Known>>,
     /// What machines other than the primary have named since it last answered.
-    hints: BTreeSet<String>,
-    /// The number of the last introduction, and when that was.
-    introduced: Option<(u64, Instant)>,
+    hints: Mutex<BTreeSet<String>>,
 }
 
 pub(super) async fn keep(shared: Arc<Following>, given: Vec<String>, known: Option<Known>) -> Infallible {
     let name = name_of(&shared.directory);
-    let mut contact = Contact { shared, name, given, known, hints: BTreeSet::new(), introduced: None };
+    let contact = Contact { shared, name, given, known: Mutex::new(known), hints: Mutex::default() };
 
     loop {
         match contact.find_primary().await {
@@ -66,7 +64,7 @@ impl Contact {
         // That it has not found the primary is over when the primary hears this. Version 0.5 shows no faults.
         let problem = self.shared.problems.lock().get(&Topic::Receiving).or(faults.first()).cloned();
         let report = BackupReport {
-            group: self.known.as_ref().map(|known| known.group),
+            group: self.known.lock().as_ref().map(|known| known.group),
             name: self.name.clone(),
             time: newest.map(|mark| mark.time),
             problem,
@@ -75,74 +73,110 @@ impl Contact {
         Ok(within(ANSWER_TIMEOUT, peer.call(&Call::ReportBackup(report))).await?.0)
     }
 
-    async fn find_primary(&mut self) -> Result<(String, Peer), String> {
-        let remembered = self.known.iter().flat_map(|known| &known.machines);
-        let addresses: BTreeSet<String> =
-            self.given.iter().chain(remembered).chain(&self.hints).cloned().collect();
+    /// It does not wait for the other addresses, some of which may lead nowhere from here.
+    async fn find_primary(&self) -> Result<(String, Peer), String> {
+        let mut addresses: BTreeSet<String> = self.given.iter().cloned().collect();
+        addresses.extend(self.known.lock().iter().flat_map(|known| known.machines.clone()));
+        addresses.extend(self.hints.lock().iter().cloned());
+
         let ask = async |address: &String| {
             let peer = Peer::connect(&self.shared.keys, address, Purpose::Calls).await?;
             io::Result::Ok((self.report(&peer).await?, peer))
         };
-        let answers = join_all(addresses.iter().map(ask)).await;
+        let mut answers: FuturesUnordered<_> =
+            addresses.iter().map(async |address| (address, ask(address).await)).collect();
 
         let mut reasons = Vec::new();
-        for (address, answer) in addresses.into_iter().zip(answers) {
+        while let Some((address, answer)) = answers.next().await {
             match answer {
-                Ok((Heard::ByPrimary(_), peer)) => return Ok((address, peer)),
+                Ok((Heard::ByPrimary(_), peer)) => return Ok((address.clone(), peer)),
                 Ok((Heard::ByOther(machines), _)) => {
-                    self.hints
-                        .extend(machines.into_iter().take(MOST_MACHINES.saturating_sub(self.hints.len())));
+                    let mut hints = self.hints.lock();
+                    let room = MOST_MACHINES.saturating_sub(hints.len());
+                    hints.extend(machines.into_iter().take(room));
                     reasons.push(format!("{address} is not the primary"));
                 }
                 Err(error) => reasons.push(format!("{address}: {error}")),
             }
         }
+
+        reasons.sort();
         Err(failure_to_find(&reasons, &self.shared.directory))
     }
 
-    async fn keep_reporting(&mut self, address: &str, peer: &Peer) -> io::Result<Infallible> {
-        loop {
-            let Heard::ByPrimary(version) = self.report(peer).await? else {
-                return Err(io::Error::other("it is no longer the primary"));
-            };
-            if self.introduced.is_none_or(|(last, at)| last != version || at.elapsed() > INTRODUCE_EVERY) {
-                within(INTRODUCTION_TIMEOUT, self.take_introduction(peer)).await?;
-                self.introduced = Some((version, Instant::now()));
-            }
-            self.announce(address);
+    /// The reports go on while a description arrives, which can take long.
+    async fn keep_reporting(&self, address: &str, peer: &Peer) -> io::Result<Infallible> {
+        let (versions, latest_version) = watch::channel(0);
+        let report = async {
+            loop {
+                let Heard::ByPrimary(version) = self.report(peer).await? else {
+                    return Err(io::Error::other("it is no longer the primary"));
+                };
+                versions.send_replace(version);
 
-            sleep(SHORTEST_PAUSE).await;
-            let _ = timeout(LONGEST_PAUSE - SHORTEST_PAUSE, self.shared.advanced.notified()).await;
+                sleep(SHORTEST_PAUSE).await;
+                let _ = timeout(LONGEST_PAUSE - SHORTEST_PAUSE, self.shared.advanced.notified()).await;
+            }
+        };
+
+        tokio::select! {
+            failed = report => failed,
+            failed = self.keep_described(address, peer, latest_version) => failed,
         }
     }
 
-    async fn take_introduction(&mut self, peer: &Peer) -> io::Result<()> {
-        let (Introduction { group, machines }, mut stream) = peer.call(&Call::Introduce).await?;
-        let description =
-            String::from_utf8(stream.receiver.rest(LARGEST_DESCRIPTION).await?).map_err(io::Error::other)?;
-
-        let known = Known { group, machines };
-        let news = Some(known.clone()).filter(|known| self.known.as_ref() != Some(known));
-        self.known = Some(known);
-        self.hints.clear();
-
-        let shared = self.shared.clone();
-        threads::blocking(move || {
-            if !description.is_empty() {
-                shared.follower.describe(description);
+    async fn keep_described(
+        &self,
+        address: &str,
+        peer: &Peer,
+        mut latest_version: watch::Receiver<u64>,
+    ) -> io::Result<Infallible> {
+        let mut schedule = Schedule::new();
+        loop {
+            latest_version.changed().await.map_err(io::Error::other)?;
+            let version = *latest_version.borrow_and_update();
+            if !schedule.is_due(version, &self.shared) {
+                continue;
             }
-            // On a full disk, it must still be able to say so.
-            if let Some(Err(error)) = news.map(|known| known.write(&shared.directory)) {
-                tracing::warn!(%error, "cannot save the list of the group's machines");
+
+            let began = Instant::now();
+            let Introduced { known, description } = describing::ask(peer).await?;
+            let work = began.elapsed();
+            self.learn(known).await;
+
+            // The data does not wait for large files, except that the first copy should have them.
+            let shared = self.shared.clone();
+            if threads::blocking(move || shared.follower.newest()).await.is_some() {
+                self.announce(address);
             }
-        })
-        .await;
-        Ok(())
+            let is_stored = describing::store(&self.shared, address, description).await;
+            self.announce(address);
+            schedule = match is_stored {
+                true => Schedule::after_success(version, work),
+                false => Schedule::after_failure(began.elapsed()),
+            };
+        }
+    }
+
+    async fn learn(&self, known: Known) {
+        self.hints.lock().clear();
+        if self.known.lock().replace(known.clone()).as_ref() == Some(&known) {
+            return;
+        }
+
+        // On a full disk, it must still be able to say so.
+        let directory = self.shared.directory.clone();
+        if let Err(error) = threads::blocking(move || known.write(&directory)).await {
+            tracing::warn!(%error, "cannot save the list of the group's machines");
+        }
     }
 
     fn announce(&self, address: &str) {
-        let origin =
-            self.known.as_ref().map(|known| Origin { name: self.shared.id.clone(), group: known.group });
+        let origin = self
+            .known
+            .lock()
+            .as_ref()
+            .map(|known| Origin { name: self.shared.id.clone(), group: known.group });
         let primary = origin.map(|origin| Primary { address: address.to_owned(), origin });
 
         self.shared.solved(Topic::Contact);

@@ -19,6 +19,7 @@ pub(super) enum Topic {
     /// From here on, a problem is a fault of the backup, however current that is.
     Copying,
     Comparing,
+    Describing,
     Repairing,
     Tidying,
     Verifying,

@@ -2,6 +2,7 @@
 //! files.
 
 mod contact;
+mod describing;
 pub mod follow;
 mod following;
 pub(crate) mod known;

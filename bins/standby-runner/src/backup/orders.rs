@@ -1,15 +1,15 @@
 //! Carries out the primary's orders for a backup, on a thread that may wait for the disk.
 
-use std::io;
+use std::io::{self, Write};
 
 use bytes::Bytes;
 use mirror::{Change, RelativePath, Scan, Scope};
 use standby::Id;
-use standby_backup::{CatchUp, Draft};
+use standby_backup::{CatchUp, Content, Draft};
 use tokio::runtime::Handle;
 
 use crate::peer::{Keys, Peer, Purpose, Stream};
-use crate::protocol::{self, Call, Feed, Order, Reply};
+use crate::protocol::{self, Call, Feed, Order, Piece, Reply};
 use crate::replica::{CHECKSUMS_AT_ONCE, unexpected};
 
 /// What a refill writes to.
@@ -48,6 +48,21 @@ impl Orders {
         let (is_possible, mut orders) = Self::call(&Call::FeedBackup { group, feed }, keys, primary)?;
         orders.stream.receiver.expand()?;
         Ok(Some(orders).filter(|_| is_possible))
+    }
+
+    /// Writes a single file or an image of the service.
+    pub(crate) fn fetch(content: Content, keys: &Keys, primary: &str, to: &mut dyn Write) -> io::Result<()> {
+        let ((), mut orders) = Self::call(&Call::ReadContent(content), keys, primary)?;
+        orders.stream.receiver.expand()?;
+
+        loop {
+            match protocol::decode(&orders.frame()?)? {
+                Piece::Data(data) => to.write_all(data)?,
+                Piece::End(outcome) => {
+                    return orders.reply(&Reply::Done).and(outcome.map_err(io::Error::other));
+                }
+            }
+        }
     }
 
     /// One refill from a primary of version 0.4 or earlier.

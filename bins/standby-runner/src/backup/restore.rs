@@ -71,7 +71,7 @@ impl Chosen {
         let archive = Archive::open(backup)?;
         let held = archive.hold()?;
         let state = archive.timeline()?.find(&wanted, &clock)?;
-        let request = Request { paths: Vec::new(), is_partial: values.switch(key!("partial")) };
+        let request = Request { is_partial: values.switch(key!("partial")), ..Request::default() };
         Ok(Self { archive, state, request, clock, _held: held })
     }
 
@@ -104,7 +104,10 @@ fn restore(backup: &Path, target: &Path, values: &Values) -> anyhow::Result<()> 
     let paths =
         values.texts(key!("path")).iter().map(|text| path_in_backup(text)).collect::<Result<_, _>>()?;
     let mut chosen = Chosen::find(backup, values)?;
+    let description = chosen.archive.description(&chosen.state)?.unwrap_or_default();
+    chosen.request.description = standby_setup::with_files_apart(description)?;
     chosen.request.paths = paths;
+
     ensure!(
         !target.starts_with(real_path(backup)?),
         "{} lies inside the backup: name a directory outside",

@@ -10,7 +10,7 @@ use managed_service::{Options, Plan};
 use mirror::{LiveCopy, Tree};
 use safe_path::real_path;
 use standby::{Id, Position, Record};
-use standby_backup::Archive;
+use standby_backup::{Archive, LIST_OF_SINGLE_FILES};
 use terminal_text::word;
 
 use super::group::say;
@@ -105,8 +105,8 @@ fn check_sources(
     is_archive: bool,
 ) -> anyhow::Result<()> {
     let layout = Layout::of_directories(config.id.as_str(), init.directories.clone());
-    if let Some(backup) = from.filter(|from| !is_archive && from.is_dir() && layout.mismatch(from).is_some())
-    {
+    let is_taken_whole = |from: &&Path| !is_archive && from.is_dir() && !has_single_files(from);
+    if let Some(backup) = from.filter(is_taken_whole).filter(|from| layout.mismatch(from).is_some()) {
         bail!(
             "{} does not have exactly the configured directories under their whole paths, as a backup of such a group \
              has: leave out --from to copy them from their places",
@@ -127,6 +127,11 @@ fn check_sources(
         );
     }
     Ok(())
+}
+
+/// Whether `restore` has written it, and has put files beside the mirrored directories. Only those are taken then.
+fn has_single_files(directory: &Path) -> bool {
+    directory.join(LIST_OF_SINGLE_FILES).is_file()
 }
 
 /// Without `--live`, the operator chooses the moment at which the service stops.
@@ -158,11 +163,13 @@ async fn fill(
     let failed = |source: &Path| format!("cannot copy {} to {}", source.display(), copy.path().display());
     let data = copy.path().join(DATA);
 
+    let whole = from.filter(|from| init.directories.is_empty() || !has_single_files(from));
     let mut pairs: Vec<(PathBuf, PathBuf)> =
-        from.map(|from| (from.to_owned(), data.clone())).into_iter().collect();
-    for directory in init.directories.iter().filter(|_| from.is_none()) {
-        directory.create_like(Path::new("/"), &data).with_context(|| failed(&directory.place))?;
-        pairs.push((directory.place.clone(), data.join(&directory.in_copy)));
+        whole.map(|from| (from.to_owned(), data.clone())).into_iter().collect();
+    for directory in init.directories.iter().filter(|_| whole.is_none()) {
+        let source = from.map_or_else(|| directory.place.clone(), |from| from.join(&directory.in_copy));
+        directory.create_like(from.unwrap_or(Path::new("/")), &data).with_context(|| failed(&source))?;
+        pairs.push((source, data.join(&directory.in_copy)));
     }
 
     let sources: Vec<PathBuf> = pairs.iter().map(|(source, _)| source.clone()).collect();

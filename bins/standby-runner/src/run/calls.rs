@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 
 use super::checks::probe;
 use super::clients::gate;
-use super::primary::{adoption, backup_feed, backups, feed, jobs};
+use super::primary::{adoption, backup_feed, backups, description, feed, jobs};
 use super::state::node::Node;
 use super::state::term::Term;
 use super::{examination, observe, single_files, timers};
@@ -108,7 +108,9 @@ async fn answer_call(node: Arc<Node>, call: Call, mut stream: Stream) -> io::Res
         (Call::ReadFile(path), _) => single_files::send(&node, path, sender).await,
         (Call::Backup, Some(term)) => backup_feed::serve_old_version(&node, &term, stream).await,
         (Call::FeedBackup { feed, .. }, Some(term)) => backup_feed::serve(&node, &term, feed, stream).await,
-        (Call::Introduce, _) => backups::introduce(node, sender).await,
+        (Call::Describe, _) => description::introduce(node, description::Version::Present, sender).await,
+        (Call::Introduce, _) => description::introduce(node, description::Version::Old, sender).await,
+        (Call::ReadContent(content), _) => description::send_content(node, content, stream).await,
         (Call::Exec { epoch }, Some(term)) => jobs::attend(&node, &term, epoch, stream).await,
         (Call::Switchover { to }, _) => {
             sender.answer(node.update(|machine| switch_over(machine, to.as_ref()))).await

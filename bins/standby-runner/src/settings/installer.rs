@@ -51,6 +51,11 @@ pub(super) const SETUP: Subcommand = Subcommand {
         .value_name("DIR"),
         AT,
         PARTIAL,
+        option(
+            "accept-images",
+            Kind::Switch,
+            "With --from, run this machine's images even if the service had other versions, as after a new build",
+        ),
         FLOATING_ADDRESS,
         ON_TAKEOVER,
         ADDRESS,

@@ -79,8 +79,12 @@ impl Follower {
         shell(&self.dir, "cp --sparse=always image copy; mv copy image; mount -o loop image disk");
     }
 
-    pub(crate) fn fill_disk(&self) {
-        shell(&self.dir, "fallocate -l $(($(stat -fc '%a * %S' disk) - 4000000)) disk/ballast");
+    pub(crate) fn leave_room(&self, bytes: u64) {
+        shell(&self.dir, &format!("fallocate -l $(($(stat -fc '%a * %S' disk) - {bytes})) disk/ballast"));
+    }
+
+    pub(crate) fn unmount_disk(&self) {
+        shell(&self.dir, "umount --lazy disk");
     }
 
     pub(crate) fn make_room(&self) {

@@ -76,7 +76,7 @@ async fn a_full_disk_stops_the_backup_and_not_the_service_and_nothing_is_deleted
     let before = follower.until_current().await;
     let files = follower.restore(before).await.unwrap();
 
-    follower.fill_disk();
+    follower.leave_room(4_000_000);
     group.ask(0, "put a 22").await;
     group.status("its disk is full").await;
     assert_eq!(group.ask(0, "put a 333").await, "ok");
@@ -122,11 +122,15 @@ async fn rot(follower: &Follower) -> u64 {
         .await;
     let second = follower.until_current().await;
 
-    let rotten = fs::File::options().write(true).open(follower.path("latest/files/archive")).unwrap();
-    let modified = rotten.metadata().unwrap().modified().unwrap();
-    rotten.write_all_at(b"X", 0).unwrap();
-    rotten.set_modified(modified).unwrap();
+    overwrite_first_byte(&follower.path("latest/files/archive"));
     second
+}
+
+fn overwrite_first_byte(path: &Path) {
+    let file = fs::File::options().write(true).open(path).unwrap();
+    let modified = file.metadata().unwrap().modified().unwrap();
+    file.write_all_at(b"X", 0).unwrap();
+    file.set_modified(modified).unwrap();
 }
 
 async fn with_archive() -> (Group, Follower) {
@@ -139,34 +143,104 @@ async fn with_archive() -> (Group, Follower) {
 }
 
 #[tokio::test]
-async fn a_copy_that_has_rotted_is_not_restored_and_does_not_spoil_later_ones() {
+async fn a_copy_that_has_rotted_is_never_restored_and_is_repaired_from_the_server() {
     let (group, mut follower) = with_archive().await;
     let first = rot(&follower).await;
-    assert!(follower.restore(first).await.unwrap_err().contains("archive is not as it was"));
-
-    follower.process.logs("the backup goes on with a new copy").await;
-    for second in first..=follower.until_current().await {
-        if let Ok(restored) = follower.restore(second).await {
-            restored.assert_equals(&snapshot(&group.data(0)));
-        }
+    match follower.restore(first).await {
+        Ok(repaired) => repaired.assert_equals(&snapshot(&group.data(0))),
+        Err(said) => assert!(said.contains("archive is not as it was"), "{said}"),
     }
+
+    follower.process.logs("repaired a damaged copy").await;
+    eventually("all days to be sound", SOON, async || {
+        (follower.call(&["--verify"]).await.0 == 0).then_some(())
+    })
+    .await;
+    follower.restore(first).await.unwrap().assert_equals(&snapshot(&group.data(0)));
 }
 
 #[tokio::test]
-async fn the_primary_finds_damage_that_the_checksums_vouch_for() {
-    let (group, mut follower) = with_archive().await;
+async fn damage_that_cannot_be_repaired_reaches_status_the_metric_and_the_list() {
+    let (mut group, follower) = followed(&[]).await;
+    eventually("the checksums", SOON, async || follower.path("latest/checksums").exists().then_some(()))
+        .await;
+    let copy = follower.entries("copies").remove(0);
+    fs::write(copy.join("files/stray"), "").unwrap();
+
+    let (code, said) = follower.call(&["--verify"]).await;
+    assert!(code == 1 && said.contains("./stray was added"), "{said}");
+    group.status("./stray was added").await;
+    group.says("status", 1, "has a fault: the copy").await;
+
+    let api = group.runner(0).listening("api").await;
+    assert!(testkit::http::get(api, "/metrics").await.text().contains("/disk/backup\"} 1\n"));
+    let (code, listed) = follower.call(&["--list"]).await;
+    assert!(code == 1 && listed.contains("FILES") && listed.contains("  damaged\n"), "{listed}");
+
+    fs::remove_file(copy.join("files/stray")).unwrap();
+    assert_eq!(follower.call(&["--verify"]).await.0, 0);
+    group.status(r#""faults":[]"#).await;
+}
+
+#[tokio::test]
+async fn a_file_that_rots_on_the_server_replaces_nothing_and_status_fails() {
+    let (group, follower) = with_archive().await;
+    let good = follower.restore(follower.until_current().await).await.unwrap();
+    overwrite_first_byte(&group.data(0).join("archive"));
+
+    group.status("./archive has differed from the server's").await;
+    let dispute = follower.entries("disputed").remove(0);
+    let version = |side: &str| fs::read_to_string(dispute.join(side).join("archive")).ok();
+    let of_server = eventually("the server's version", SOON, async || {
+        version("of-server").filter(|text| text.starts_with('X'))
+    });
+    assert_eq!([of_server.await, version("of-backup").unwrap()], ["Xs it was", "as it was"]);
+    follower.restore(follower.until_current().await).await.unwrap().assert_equals(&good);
+}
+
+#[tokio::test]
+async fn a_missing_disk_is_not_taken_for_an_empty_backup() {
+    let (group, follower) = followed(&[]).await;
+    let said = group.says("status", 0, "BACKUP").await;
+    let name = said.split_whitespace().find(|word| word.ends_with("/disk/backup")).unwrap().to_owned();
+
+    follower.unmount_disk();
+    group.status("mount its disk").await;
+    group.says("status", 1, "its history is not in").await;
+    assert!(!follower.path("").exists());
+
+    eventually("a new backup", SOON, async || {
+        if !follower.path("").exists() {
+            group.done(&format!("remove {name}")).await;
+        }
+        tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+        follower.path("latest").exists().then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn without_room_for_a_copy_status_fails_and_the_backup_still_catches_up() {
+    testkit::needs::root();
+    let group = Group::new();
+    group.dir.write("seed/table", testkit::Rng::new(1).bytes(40 << 20));
+    let group = group.up().await;
+    let mut follower = Follower::of(&group, &["--copy-every", "5s"]);
     follower.until_current().await;
-    rot(&follower).await;
 
-    // They are made again, from the damaged file.
+    follower.leave_room(30 << 20);
+    overwrite_first_byte(&group.mount(0).join("table"));
+    group.status("its daily copy fails").await;
+
     follower.process.kill9();
-    follower.entries("copies").iter().for_each(|copy| drop(fs::remove_file(copy.join("checksums"))));
+    fs::write(group.mount(0).join("burst"), vec![1; 12 << 20]).unwrap();
+    fs::remove_file(group.mount(0).join("burst")).unwrap();
     follower.process.restart();
+    let second = follower.until_current().await;
+    follower.restore(second).await.unwrap().assert_equals(&snapshot(&group.data(0)));
 
-    follower.process.logs("differs from the primary's").await;
-    assert!(follower.entries("copies").iter().any(|copy| copy.join("damaged").exists()));
-    let after = follower.until_current().await;
-    follower.restore(after).await.unwrap().assert_equals(&snapshot(&group.data(0)));
+    follower.make_room();
+    group.status(r#""faults":[]"#).await;
 }
 
 #[tokio::test]

@@ -28,6 +28,7 @@ mod description;
 mod docker;
 mod driver;
 mod engine;
+mod image_file;
 mod managed;
 mod manager;
 mod open_files;
@@ -44,8 +45,9 @@ mod sync;
 mod systemd;
 mod tool;
 
-pub use compose::{ComposeProject, EngineNeeds};
+pub use compose::{ComposeProject, EngineNeeds, ImagePlan};
 pub use description::{Description, OtherService, pids_in_cgroup};
+pub use image_file::{load_image, save_image};
 pub use managed::{Findings, Inspector, Launch, Managed};
 pub use open_files::OpenFiles;
 pub use options::Options;

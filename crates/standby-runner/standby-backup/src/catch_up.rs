@@ -1,5 +1,6 @@
 //! Brings a backup that has missed changes up to date, with a refill of its next copy.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::time::SystemTime;
 
@@ -174,7 +175,7 @@ impl CatchUp<'_> {
         let tip = follower.tip.lock();
         let last_used =
             log::numbers(&changes)?.last().copied().max(tip.newest.as_ref().map(|newest| newest.end.file));
-        let last_description = || follower.archive.description(tip.newest.as_ref()?).ok()?;
+        let last_description = || follower.archive.text_of_description(tip.newest.as_ref()?).ok()?;
         let description = tip.description.clone().or_else(last_description);
         drop(tip);
 
@@ -189,8 +190,9 @@ impl CatchUp<'_> {
             description,
             sockets: Vec::new(),
             size: None,
+            contents: BTreeSet::new(),
         };
-        let copy = self.next_copy()?.seal(point)?.publish(&follower.archive)?;
+        let copy = self.next_copy()?.seal(&follower.archive, point)?.publish(&follower.archive)?;
         *self.next_copy = None;
 
         let mut tip = follower.tip.lock();

@@ -1,5 +1,6 @@
 //! One plain copy of the service's files, and the note that says what it is a copy of.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
@@ -38,6 +39,9 @@ pub(crate) struct Point {
     /// Version 0.5 has not noted it.
     #[serde(default)]
     pub(crate) size: Option<Size>,
+    /// The keys of the contents that its description names.
+    #[serde(default)]
+    pub(crate) contents: BTreeSet<String>,
 }
 
 /// How much a copy has.

@@ -21,6 +21,8 @@ pub(crate) enum Part {
     Changes(String),
     /// Those changes can be read, but do not fit the copy.
     Replay(String),
+    /// The content of a single file or an image, by its key.
+    Stored(String),
 }
 
 impl Part {
@@ -29,6 +31,7 @@ impl Part {
             Self::Copy(label) => format!("copy-{label}"),
             Self::Changes(label) => format!("changes-{label}"),
             Self::Replay(label) => format!("replay-{label}"),
+            Self::Stored(key) => format!("stored-{key}"),
         }
     }
 
@@ -38,6 +41,7 @@ impl Part {
             "copy" => Self::Copy,
             "changes" => Self::Changes,
             "replay" => Self::Replay,
+            "stored" => Self::Stored,
             _ => return None,
         };
         Some(part(label.to_owned()))
@@ -52,6 +56,10 @@ impl Part {
             Self::Changes(label) | Self::Replay(label) => format!(
                 "the changes after the copy {label} are damaged ({what}): check the disk; some seconds up to the next \
                  copy are lost, and this ends when they expire"
+            ),
+            Self::Stored(key) => format!(
+                "the single file or image {key} is damaged ({what}): check the disk; the backup fetches it again if the \
+                 server still has it, and otherwise this ends when it expires"
             ),
         }
     }
@@ -144,6 +152,7 @@ impl Archive {
     fn has_part(&self, part: &Part, copies: &[Copy]) -> io::Result<bool> {
         let index_of = |label: &str| copies.iter().position(|copy| copy.label() == label);
         match part {
+            Part::Stored(_) => Ok(true),
             Part::Copy(label) => Ok(index_of(label).is_some()),
             Part::Changes(label) | Part::Replay(label) => match index_of(label) {
                 Some(index) => Ok(!self.have_changes_expired(&copies[index], index + 1 == copies.len())?),
@@ -160,7 +169,16 @@ impl Archive {
 
     /// Whether this copy is known to be damaged.
     pub fn is_damaged(&self, copy: &Copy) -> bool {
-        let name = Part::Copy(copy.label()).file_name();
+        self.has_note(&Part::Copy(copy.label()))
+    }
+
+    pub(crate) fn damaged_contents(&self) -> Vec<String> {
+        let key_of = |part| if let Part::Stored(key) = part { Some(key) } else { None };
+        self.notes().unwrap_or_default().into_keys().filter_map(key_of).collect()
+    }
+
+    pub(crate) fn has_note(&self, part: &Part) -> bool {
+        let name = part.file_name();
         self.memory.unsaved_notes.lock().contains_key(&name)
             || self.directory.join(DAMAGE).join(name).exists()
     }

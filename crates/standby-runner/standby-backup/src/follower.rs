@@ -1,5 +1,6 @@
 //! The only writer of a backup's directory: it stores what the primary sends.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -54,6 +55,8 @@ pub struct Follower {
     /// Taken before `tip`, and held for long.
     pub(crate) next_copy: Mutex<Option<NextCopy>>,
     pub(crate) tip: Mutex<Tip>,
+    /// The keys of the contents that the last description names. It is locked while contents are fetched.
+    pub(crate) described: Mutex<BTreeSet<String>>,
     running: File,
 }
 
@@ -129,7 +132,13 @@ impl Follower {
 
         let archive = Archive::at(directory);
         let tip = find_tip(&archive)?;
-        Ok(Self { archive, next_copy: Mutex::default(), tip: Mutex::new(tip), running })
+        Ok(Self {
+            archive,
+            next_copy: Mutex::default(),
+            tip: Mutex::new(tip),
+            described: Mutex::default(),
+            running,
+        })
     }
 
     /// Fails if the directory is no longer the one that was opened, as when its disk was unmounted.
@@ -169,11 +178,6 @@ impl Follower {
     /// Whether its disk is too full for a change.
     pub fn is_short_of_room(&self) -> bool {
         Tree::open(&self.archive.directory).is_ok_and(|disk| !disk.has_room())
-    }
-
-    /// Notes what a machine needs to run the service from now on.
-    pub fn describe(&self, description: String) {
-        self.tip.lock().description = Some(description);
     }
 
     /// The position after which it can take the service's changes. Without one, it needs to [catch up](Self::catch_up).

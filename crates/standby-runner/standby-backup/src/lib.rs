@@ -12,6 +12,7 @@
 //! | `restore`, `selection`, `losses` | writes the files of one state; only some paths; all but the damaged ones |
 //! | `follower`, `catch_up` | takes what the primary sends; what it has missed |
 //! | `draft`, `next_copy` | the next copy, while changes and refills make it |
+//! | `description`, `store`, `describing`, `single_files` | what else the service needs; its contents; fetches them; restores them |
 //! | `upkeep`, `retention` | makes and deletes copies; decides which go |
 //! | `verify`, `faults`, `repair` | looks for damage; remembers it; mends it |
 //! | `audit`, `dispute` | a file that differs from the server's; keeps both versions |
@@ -24,6 +25,8 @@ mod catch_up;
 mod checksums;
 mod chronology;
 mod copy;
+mod describing;
+mod description;
 mod disk;
 mod dispute;
 mod draft;
@@ -42,6 +45,8 @@ mod retention;
 mod selection;
 #[cfg(test)]
 mod simulation;
+mod single_files;
+mod store;
 mod time_words;
 mod timeline;
 mod upkeep;
@@ -50,6 +55,7 @@ mod verify;
 pub use archive::Archive;
 pub use catch_up::CatchUp;
 pub use copy::{Copy, Size};
+pub use description::{Content, Description, Image, Kind, SingleFile};
 pub use disk::write_durably;
 pub use draft::Draft;
 pub use follower::{Follower, Origin};
@@ -58,4 +64,6 @@ pub use moment::{Clock, StateName, Wanted};
 pub use place::check_file_system;
 pub use restore::{Request, Restored};
 pub use retention::Retention;
+pub use single_files::LIST_OF_SINGLE_FILES;
+pub use store::sha256_of;
 pub use timeline::{State, Timeline};

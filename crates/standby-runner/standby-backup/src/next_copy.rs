@@ -9,6 +9,7 @@ use rustix::fs::{CWD, RenameFlags, renameat_with};
 use crate::archive::{Archive, COPIES};
 use crate::checksums::{self, FILES, POINT};
 use crate::copy::{Copy, Point, Size};
+use crate::description::Description;
 use crate::draft::Draft;
 use crate::faults::Part;
 use crate::log::Cursor;
@@ -57,7 +58,11 @@ pub(crate) struct Finished {
 
 impl NextCopy {
     /// Says in it what it is a copy of.
-    pub(crate) fn seal(&self, mut point: Point) -> io::Result<Finished> {
+    pub(crate) fn seal(&self, archive: &Archive, mut point: Point) -> io::Result<Finished> {
+        let description = point.description.clone().map(Description::parse).unwrap_or_default();
+        archive.link_single_files(&description, &self.path)?;
+
+        point.contents = description.keys();
         point.sockets = mirror::sockets(&self.draft.tree)?.into_iter().map(Vec::from).collect();
         point.size = Some(Size::of(&self.draft.tree)?);
         fs::write(self.path.join(POINT), serde_json::to_vec(&point)?)?;
@@ -114,7 +119,7 @@ impl Archive {
 
     fn complete(&self, next: &NextCopy, state: &State, made: i64) -> io::Result<Option<Finished>> {
         let finish = |reader: &mut ContentReader<'_>| {
-            let description = self.description(state).map_err(io::Error::other)?;
+            let description = self.text_of_description(state).map_err(io::Error::other)?;
             let point = Point {
                 mark: state.mark,
                 made,
@@ -122,7 +127,7 @@ impl Archive {
                 description,
                 ..state.copy.point.clone()
             };
-            let finished = next.seal(point)?;
+            let finished = next.seal(self, point)?;
             checksums::write(&next.path, reader).map(|()| finished)
         };
 

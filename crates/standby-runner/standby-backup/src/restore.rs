@@ -11,6 +11,7 @@ use safe_path::Handle;
 use crate::archive::Archive;
 use crate::checksums::{Checksums, Flaw, flaws_in_words};
 use crate::copy::{Copy, scope_of};
+use crate::description::Description;
 use crate::disk;
 use crate::faults::Part;
 use crate::log::Depth;
@@ -30,6 +31,8 @@ pub struct Request {
     pub paths: Vec<RelativePath>,
     /// What cannot be restored is left out, instead of ending the restore.
     pub is_partial: bool,
+    /// [`Archive::restore_as`] adds its single files.
+    pub description: Description,
 }
 
 /// What the owner should know of a restore that has succeeded.
@@ -135,7 +138,15 @@ impl Archive {
             partial.create_private_directory().and_then(|new| Tree::of(&new)).with_context(cannot_create)?;
 
         let restore = || {
-            let restored = self.restore(state, request, &tree, clock)?;
+            let mut restored = self.restore(state, request, &tree, clock)?;
+            let wanted = Selection::of(&request.paths);
+            restored.missing.extend(self.add_single_files(
+                &request.description,
+                &wanted,
+                request.is_partial,
+                &tree,
+            )?);
+
             if restored.missing.is_empty() {
                 check_has_paths(&tree, &request.paths)?;
             }

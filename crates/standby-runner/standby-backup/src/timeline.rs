@@ -7,6 +7,7 @@ use anyhow::{Context, anyhow, bail};
 use crate::archive::Archive;
 use crate::chronology::{Chronology, Sighting};
 use crate::copy::Copy;
+use crate::description::Description;
 use crate::log::{self, Cursor, Damage, Depth, Entry, Reader};
 use crate::mark::{Mark, SECOND};
 use crate::moment::{Clock, StateName, Wanted};
@@ -258,7 +259,11 @@ impl Archive {
     ///
     /// # Errors
     /// If it is damaged.
-    pub fn description(&self, state: &State) -> anyhow::Result<Option<String>> {
+    pub fn description(&self, state: &State) -> anyhow::Result<Option<Description>> {
+        Ok(self.text_of_description(state)?.map(Description::parse))
+    }
+
+    pub(crate) fn text_of_description(&self, state: &State) -> anyhow::Result<Option<String>> {
         let Some(place) = state.described_at else { return state.copy.description() };
 
         match Reader::open(&self.changes(), place, Depth::Content)?.next()? {

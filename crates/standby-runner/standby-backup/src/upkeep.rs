@@ -129,7 +129,7 @@ impl Follower {
         disk::rename(&new, &latest)
     }
 
-    fn delete_expired(&self, copies: &[Copy], retention: &Retention, now: Times) -> io::Result<()> {
+    fn delete_expired(&self, copies: &[Copy], retention: &Retention, now: Times) -> anyhow::Result<()> {
         let candidate = |copy: &Copy| Candidate {
             times: Times { of_primary: copy.mark().second(), of_follower: copy.point.made },
             is_damaged: self.archive.is_damaged(copy),
@@ -138,8 +138,10 @@ impl Follower {
 
         let changes = self.archive.changes();
         let first_needed = copies[expiry.first_with_changes].point.next_change.file;
-        for number in log::numbers(&changes)?.into_iter().take_while(|number| *number < first_needed) {
-            fs::remove_file(log::path_of(&changes, number))?;
+        let mut old_changes = log::numbers(&changes)?;
+        old_changes.retain(|number| *number < first_needed);
+        for number in &old_changes {
+            fs::remove_file(log::path_of(&changes, *number))?;
         }
 
         let expired = self.archive.directory.join(EXPIRED);
@@ -149,7 +151,12 @@ impl Follower {
             disk::remove_tree(&expired)?;
             disk::rename(&copy.path, &expired)?;
         }
-        Ok(())
+
+        if old_changes.is_empty() && expiry.copies.is_empty() {
+            Ok(())
+        } else {
+            self.delete_unneeded_contents()
+        }
     }
 }
 

@@ -33,6 +33,19 @@ impl Archive {
             self.verify_changes(copy, copies.get(index + 1), &mut reader);
             self.note_progress(copy);
         }
+
+        for key in self.needed_contents()?.keys {
+            let pace = |piece: &[u8]| {
+                reader.spend(piece.len() as u64);
+                Ok(())
+            };
+            let verdict = self.read_content(&key, pace)?;
+
+            // It may have expired meanwhile.
+            if verdict.is_err() && !self.needed_contents()?.keys.contains(&key) {
+                self.note(Part::Stored(key), None);
+            }
+        }
         Ok(())
     }
 

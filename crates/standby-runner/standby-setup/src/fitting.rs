@@ -3,6 +3,8 @@
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+use managed_service::ImagePlan;
+
 use crate::requirements::Requirements;
 use crate::settings::Settings;
 use crate::single_file::SingleFile;
@@ -24,6 +26,18 @@ pub(crate) trait Fitting: Send + Sync {
         candidate: &Candidate<'_>,
         fetch: &dyn Fn(usize) -> anyhow::Result<SingleFile>,
     ) -> anyhow::Result<Vec<String>>;
+
+    /// Decides how this machine gets the images, and takes them out of the requirements. A backup has those that are
+    /// `kept`. It changes nothing on this machine.
+    fn plan_images(
+        &self,
+        wanted: &mut Requirements,
+        kept: &[&str],
+        accepts_others: bool,
+    ) -> anyhow::Result<ImagePlan>;
+
+    /// The file is one of `docker save`.
+    fn load_image(&self, file: &Path) -> anyhow::Result<()>;
 
     /// One of the service's ports at which something listens, although the service is stopped.
     fn taken_port(&self, settings: &Settings) -> anyhow::Result<Option<u16>>;

@@ -7,11 +7,14 @@ use std::net::{IpAddr, SocketAddr};
 
 use anyhow::{Context, bail};
 use serde::{Deserialize, Serialize};
+use standby_backup::Description;
+use terminal_text::word;
 
-use crate::description::Description;
+use crate::description::InstallerPart;
 use crate::fitting::{Candidate, Comparison};
 use crate::home::{API_TOKEN, Home, SECRET};
 use crate::host::Host;
+use crate::kept::{Kept, Locate};
 use crate::phase::{Phase, RESTORING, Role, unfinished};
 use crate::probation::{self, Verdict};
 use crate::reachability::{self, Reachability};
@@ -23,7 +26,13 @@ use crate::{access, place, switch};
 /// One state of a backup, and what the operator has said about the machine that is to run it.
 pub struct Backup<'a> {
     /// As [`crate::InstalledGroup::describe`] has made it.
-    pub description: &'a str,
+    pub description: &'a Description,
+    /// Finds the contents that it names.
+    pub locate: Locate<'a>,
+    /// Go on without the single files that are damaged.
+    pub is_partial: bool,
+    /// Run this machine's images, even if the service had other versions.
+    pub accepts_images: bool,
     /// Its time and its age.
     pub time_in_words: String,
     /// With these, `init` restores it.
@@ -52,8 +61,8 @@ struct Attempt {
 /// # Errors
 /// What is missing or has failed. This can be repeated.
 pub fn setup_from(host: &Host, backup: &Backup<'_>) -> anyhow::Result<()> {
-    let description: Description = serde_json::from_str(backup.description)
-        .context("cannot read how the backup's service runs: use a newer version")?;
+    let mut description = InstallerPart::within(backup.description)?;
+    description.machines.extend(backup.description.reached_at.clone());
     let old = Settings::parse(&description.settings)?;
     let home = Home::new(host, old.id())?;
     let _only_installer = home.lock()?;
@@ -69,6 +78,10 @@ pub fn setup_from(host: &Host, backup: &Backup<'_>) -> anyhow::Result<()> {
         return start_service(&home, settings, &time);
     }
 
+    let kept = Kept { description: backup.description, locate: backup.locate };
+    let missing_files = kept.check_files(&mut description, backup.is_partial)?;
+    let images = kept.plan_images(host, &mut description, backup.accepts_images)?;
+
     let settings = settings_for_this_machine(&home, &old, backup, earlier.as_ref())?;
     let candidate = Candidate {
         settings: &settings,
@@ -82,11 +95,20 @@ pub fn setup_from(host: &Host, backup: &Backup<'_>) -> anyhow::Result<()> {
         access::check_is_like(host, &settings, description.requirements.admission.as_ref())?;
     }
     show_plan(&home, &old, &settings, backup, &comparison)?;
+    host.say_list(
+        "These images are loaded from the backup, in place of any with their names:",
+        &images.loaded,
+    );
+    host.say_list(
+        "These images differ from those that the service had, and run all the same:",
+        &images.accepted,
+    );
+    host.say_list("These files are damaged in the backup, and left out:", missing_files.iter().map(word));
     host.operator.confirm()?;
     check_old_group_is_gone(&home, &description)?;
 
-    let fetch =
-        |index| description.files.get(&index).cloned().context("the backup lacks a file of the service");
+    kept.load_images(host, &images)?;
+    let fetch = |index| kept.file(&description, index);
     host.fitting.adapt(&candidate, &fetch)?.iter().for_each(|remark| host.say(remark));
     create_group(&home, &settings, backup).context("`setup --from` is not complete, and can be run again")?;
     start_service(&home, &settings, &backup.time_in_words)
@@ -127,7 +149,7 @@ fn earlier_attempt(home: &Home) -> anyhow::Result<Option<Settings>> {
 }
 
 /// Without the old secret, any listener at a runner's port may be that runner.
-fn check_old_group_is_gone(home: &Home, description: &Description) -> anyhow::Result<()> {
+fn check_old_group_is_gone(home: &Home, description: &InstallerPart) -> anyhow::Result<()> {
     let host = &home.host;
     let _progress = spinner("looking for the old machines");
     let mut machines = description.machines.iter().filter_map(|machine| machine.parse::<SocketAddr>().ok());

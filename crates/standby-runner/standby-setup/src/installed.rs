@@ -1,11 +1,13 @@
 //! What the runner's daily commands need to know about a group that `setup` or `join` has made.
 
+use std::io::Write;
 use std::net::IpAddr;
 use std::path::Path;
 
 use anyhow::{bail, ensure};
+use standby_backup::{Content, Description};
 
-use crate::description::Description;
+use crate::description;
 use crate::home::Home;
 use crate::host::Host;
 use crate::phase::{Phase, Role, unfinished};
@@ -41,8 +43,29 @@ impl InstalledGroup {
     ///
     /// # Errors
     /// If the service cannot be inspected.
-    pub fn describe(&self, machines: Vec<String>) -> anyhow::Result<String> {
-        Ok(serde_json::to_string(&Description::of(&self.home, &self.settings, machines)?)?)
+    pub fn describe(&self, machines: Vec<String>) -> anyhow::Result<Description> {
+        description::describe(&self.home, &self.settings, machines)
+    }
+
+    /// The same for a backup of version 0.5, with the contents of all single files in it.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn describe_for_old_version(&self, machines: Vec<String>) -> anyhow::Result<String> {
+        description::describe_for_old_version(&self.home, &self.settings, machines)
+    }
+
+    /// Differs when a single file, a package, an account or the settings have changed. It costs next to nothing.
+    pub fn version_of_description(&self) -> u64 {
+        description::version_of_sources(&self.home, &self.settings)
+    }
+
+    /// Writes a single file or an image of the service.
+    ///
+    /// # Errors
+    /// Also if the service has no such thing.
+    pub fn write_content(&self, content: &Content, to: &mut dyn Write) -> anyhow::Result<()> {
+        description::write_content(&self.settings, content, to)
     }
 
     fn member(&self) -> Option<Member<'_>> {

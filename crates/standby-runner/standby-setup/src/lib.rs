@@ -9,7 +9,8 @@
 //! | `setup`, `plan`, `switch` | begins a group; says what it will cover; moves the data under the runner |
 //! | `probation`, `put_back` | checks that the service works there; otherwise gives the plain one back |
 //! | `join`, `earlier`, `arrival` | adds a machine; ends its earlier membership; waits until it has the data |
-//! | `backup_machine`, `description`, `from_backup` | adds and removes a backup; what that keeps of the service; runs the service from it |
+//! | `backup_machine`, `description` | adds and removes a backup; what that keeps of the service |
+//! | `from_backup`, `kept` | runs the service from a backup; gets its single files and images from there |
 //! | `reachability`, `access` | floating addresses, and the command for a takeover; whom the firewall admits |
 //! | `invite`, `inviter`, `token`, `protocol` | lets the holder of a token in |
 //! | `leave`, `departure`, `restore` | takes a machine out; decides whether it may go; moves the data back |
@@ -50,6 +51,7 @@ mod installed;
 mod invite;
 mod inviter;
 mod join;
+mod kept;
 mod leave;
 mod linux;
 mod offered_files;
@@ -83,6 +85,7 @@ mod units;
 
 pub use backup_machine::{join_as_backup, leave_as_backup};
 pub use container_files::ContainerFiles;
+pub use description::with_files_apart;
 pub use dismiss::dismiss;
 pub use from_backup::{Backup, setup_from};
 pub use host::{CopyState, Host, Runner};
@@ -90,6 +93,7 @@ pub use indicatif::{HumanBytes, ProgressBar};
 pub use installed::InstalledGroup;
 pub use invite::{invite, print_token, revoke_token};
 pub use join::{JoinOptions, join};
+pub use kept::Locate;
 pub use leave::leave;
 pub use linux::{MOUNT_PREFIX, backups_on_this_machine, groups_on_this_machine, this_machine};
 pub use protect::{Examination, Machines, OwnFiles, RunningGroup, copy_out_of_mirror, protect, unprotect};

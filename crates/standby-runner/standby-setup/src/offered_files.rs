@@ -73,15 +73,18 @@ impl OfferedFile {
     }
 }
 
+/// No other file leaves this machine. It blocks.
+pub(crate) fn paths(settings: &Settings) -> impl Iterator<Item = PathBuf> {
+    settings.equal_files().iter().cloned().chain(stand_ins(settings))
+}
+
 /// All that this machine has of them. It blocks.
 pub(crate) fn list(settings: &Settings) -> anyhow::Result<Vec<OfferedFile>> {
-    let paths = settings.equal_files().iter().cloned().chain(stand_ins(settings));
-
     let mut offered = Vec::new();
-    for (index, path) in paths.enumerate() {
-        if let Some(file) = SingleFile::read_for(&settings.service(), &path)? {
+    for (index, path) in paths(settings).enumerate() {
+        if let Some(summary) = Summary::read_for(&settings.service(), &path)? {
             let is_stand_in = index >= settings.equal_files().len();
-            offered.push(OfferedFile { index, summary: file.summary(), is_stand_in });
+            offered.push(OfferedFile { index, summary, is_stand_in });
         }
     }
     Ok(offered)

@@ -6,13 +6,14 @@ use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use managed_service::Service;
 use safe_path::{Entry, Handle};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+use standby_backup::sha256_of;
 
 use crate::accounts::Kind;
 
@@ -22,6 +23,9 @@ pub const REPLACED_FILES: &str = "/var/lib/standby-runner/replaced.files";
 /// Enough for a program that was installed by hand.
 pub const LARGEST_SINGLE_FILE: u64 = 256 << 20;
 const MOST_REPLACED_VERSIONS: usize = 1000;
+const PREFIX_OF_FILE: &str = "file ";
+/// A multiple of three, so that the pieces in Base64 add up to the whole.
+const PIECE_BYTES: u64 = 3 << 16;
 
 /// A file or a symbolic link, as it travels to another machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,7 +48,7 @@ pub(crate) struct Summary {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-enum Content {
+pub(crate) enum Content {
     Base64(String),
     Link(PathBuf),
 }
@@ -63,9 +67,29 @@ enum Owner {
     Id(u32),
 }
 
+impl Content {
+    pub(crate) fn of(bytes: &[u8]) -> Self {
+        Self::Base64(BASE64_STANDARD.encode(bytes))
+    }
+
+    fn checksum(&self) -> String {
+        let digest = match self {
+            Self::Base64(text) => Sha256::new_with_prefix(PREFIX_OF_FILE).chain_update(text),
+            Self::Link(target) => {
+                Sha256::new_with_prefix("link ").chain_update(target.as_os_str().as_encoded_bytes())
+            }
+        };
+        BASE64_STANDARD.encode(digest.finalize())
+    }
+}
+
 impl Owner {
     fn by_name(kind: Kind, id: u32) -> Self {
         kind.name_of(id).map_or(Self::Id(id), Self::Name)
+    }
+
+    fn by_id(_: Kind, id: u32) -> Self {
+        Self::Id(id)
     }
 
     fn id(&self, kind: Kind) -> anyhow::Result<u32> {
@@ -108,9 +132,30 @@ impl Access {
 }
 
 impl Summary {
+    /// Like [`SingleFile::read_for`], but it never has the content in memory.
+    pub(crate) fn read_for(service: &Service, path: &Path) -> anyhow::Result<Option<Self>> {
+        Self::read_with(path, owners_for(service))
+    }
+
+    fn read_with(path: &Path, owner: fn(Kind, u32) -> Owner) -> anyhow::Result<Option<Self>> {
+        let summarize =
+            |(checksum, access, parents)| Self { path: path.to_owned(), checksum, access, parents };
+        Ok(read_parts(path, owner, read_checksum)?.map(summarize))
+    }
+
+    /// The file with this content, whether or not that has the right checksum.
+    pub(crate) fn with_content(&self, content: Content) -> SingleFile {
+        SingleFile {
+            path: self.path.clone(),
+            content,
+            access: self.access.clone(),
+            parents: self.parents.clone(),
+        }
+    }
+
     /// Whether this machine has the file already, with the same content, mode and owners. It blocks.
     pub(crate) fn is_here(&self) -> anyhow::Result<bool> {
-        let own = SingleFile::read_with_ids(&self.path)?.map(|own| own.summary());
+        let own = Self::read_with(&self.path, Owner::by_id)?;
         Ok(own.is_some_and(|own| {
             own.checksum == self.checksum && own.access.as_numbers() == self.access.as_numbers()
         }))
@@ -138,34 +183,33 @@ impl SingleFile {
     /// # Errors
     /// The same.
     pub fn read_for(service: &Service, path: &Path) -> anyhow::Result<Option<Self>> {
-        match service {
-            // A container knows owners by their numbers, whatever the host calls them.
-            Service::Compose(_) => Self::read_with_ids(path),
-            Service::Units(_) | Service::Command(_) => Self::read(path),
-        }
+        Self::read_with(path, owners_for(service))
     }
 
     /// Like [`Self::read`], but its owners keep their numbers on another machine.
     fn read_with_ids(path: &Path) -> anyhow::Result<Option<Self>> {
-        Self::read_with(path, |_, id| Owner::Id(id))
+        Self::read_with(path, Owner::by_id)
     }
 
     fn read_with(path: &Path, owner: fn(Kind, u32) -> Owner) -> anyhow::Result<Option<Self>> {
-        let file = match Entry::at(path).and_then(|entry| entry.open()) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            file => file.map_err(anyhow::Error::from),
-        };
+        let assemble = |(content, access, parents)| Self { path: path.to_owned(), content, access, parents };
+        Ok(read_parts(path, owner, read_content)?.map(assemble))
+    }
 
-        let access_of = |parent: &Path| Ok(Access::of(&Handle::directory(parent)?.metadata()?, owner));
-        let read = |file: Handle| {
-            Ok(Self {
-                path: path.to_owned(),
-                content: read_content(&file)?,
-                access: Access::of(&file.metadata()?, owner),
-                parents: path.ancestors().skip(1).map(access_of).collect::<io::Result<_>>()?,
-            })
+    /// It and the directories above it as a backup lists them, with the content of a regular file. `id_of` knows the
+    /// owners that go by name.
+    pub(crate) fn into_listed(
+        self,
+        id_of: &dyn Fn(Kind, &str) -> u32,
+    ) -> anyhow::Result<(Vec<standby_backup::SingleFile>, Vec<u8>)> {
+        let (kind, content) = match self.content {
+            Content::Link(target) => (standby_backup::Kind::Link(target), Vec::new()),
+            Content::Base64(text) => {
+                let content = BASE64_STANDARD.decode(text)?;
+                (standby_backup::Kind::File { sha256: sha256_of(&content[..], |_| Ok(()))? }, content)
+            }
         };
-        file.and_then(read).map(Some).with_context(|| format!("cannot read {}", path.display()))
+        Ok((listed(&self.path, (kind, self.access, self.parents), id_of), content))
     }
 
     /// Whether this machine has it already, with the same content, mode and owners. It blocks.
@@ -177,16 +221,9 @@ impl SingleFile {
     }
 
     pub(crate) fn summary(&self) -> Summary {
-        let digest = match &self.content {
-            Content::Base64(text) => Sha256::new_with_prefix("file ").chain_update(text),
-            Content::Link(target) => {
-                Sha256::new_with_prefix("link ").chain_update(target.as_os_str().as_encoded_bytes())
-            }
-        };
-        let checksum = BASE64_STANDARD.encode(digest.finalize());
         Summary {
             path: self.path.clone(),
-            checksum,
+            checksum: self.content.checksum(),
             access: self.access.clone(),
             parents: self.parents.clone(),
         }
@@ -267,22 +304,102 @@ impl SingleFile {
     }
 }
 
-fn read_content(file: &Handle) -> anyhow::Result<Content> {
+/// A container knows owners by their numbers, whatever the host calls them.
+fn owners_for(service: &Service) -> fn(Kind, u32) -> Owner {
+    match service {
+        Service::Compose(_) => Owner::by_id,
+        Service::Units(_) | Service::Command(_) => Owner::by_name,
+    }
+}
+
+/// What was made of a file's content, its access, and that of the directories above it.
+type Parts<T> = (T, Access, Vec<Access>);
+
+/// `None` if there is nothing at this path.
+fn read_parts<T>(
+    path: &Path,
+    owner: fn(Kind, u32) -> Owner,
+    read: impl FnOnce(&Handle) -> anyhow::Result<T>,
+) -> anyhow::Result<Option<Parts<T>>> {
+    let file = match Entry::at(path).and_then(|entry| entry.open()) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        file => file.map_err(anyhow::Error::from),
+    };
+
+    let access_of = |parent: &Path| Ok(Access::of(&Handle::directory(parent)?.metadata()?, owner));
+    let read = |file: Handle| {
+        let parents = path.ancestors().skip(1).map(access_of).collect::<io::Result<_>>()?;
+        Ok((read(&file)?, Access::of(&file.metadata()?, owner), parents))
+    };
+    file.and_then(read).map(Some).with_context(|| format!("cannot read {}", path.display()))
+}
+
+/// A file of this machine and the directories above it, as a backup lists them. It blocks.
+pub(crate) fn list_for_backup(path: &Path) -> anyhow::Result<Vec<standby_backup::SingleFile>> {
+    let kind_of = |file: &Handle| match file.metadata()?.is_symlink() {
+        true => Ok(standby_backup::Kind::Link(file.link_target()?)),
+        false => Ok(standby_backup::Kind::File { sha256: sha256_of(open_content(file)?, |_| Ok(()))? }),
+    };
+    let parts = read_parts(path, Owner::by_id, kind_of)?;
+    Ok(listed(path, parts.with_context(|| format!("{} has just gone", path.display()))?, &|_, _| 0))
+}
+
+fn listed(
+    path: &Path,
+    (kind, access, parents): Parts<standby_backup::Kind>,
+    id_of: &dyn Fn(Kind, &str) -> u32,
+) -> Vec<standby_backup::SingleFile> {
+    let number = |kind, owner: Owner| match owner {
+        Owner::Name(name) => id_of(kind, &name),
+        Owner::Id(id) => id,
+    };
+    let entry =
+        |(path, (kind, access)): (&Path, (standby_backup::Kind, Access))| standby_backup::SingleFile {
+            path: path.to_owned(),
+            mode: access.mode,
+            uid: number(Kind::User, access.user),
+            gid: number(Kind::Group, access.group),
+            kind,
+        };
+
+    let directories = parents.into_iter().map(|access| (standby_backup::Kind::Directory, access));
+    path.ancestors().zip(std::iter::once((kind, access)).chain(directories)).map(entry).collect()
+}
+
+pub(crate) fn open_content(file: &Handle) -> anyhow::Result<impl Read + use<>> {
     let found = file.metadata()?;
-    if found.is_symlink() {
-        return Ok(Content::Link(file.link_target()?));
-    }
-    if !found.is_file() {
-        bail!("it is not a regular file");
-    }
+    ensure!(found.is_file(), "it is not a regular file");
     ensure!(
         found.len() <= LARGEST_SINGLE_FILE,
         "it is too large to be copied: move it into a mirrored directory"
     );
+    Ok(file.reader()?.take(LARGEST_SINGLE_FILE))
+}
+
+fn read_content(file: &Handle) -> anyhow::Result<Content> {
+    if file.metadata()?.is_symlink() {
+        return Ok(Content::Link(file.link_target()?));
+    }
 
     let mut bytes = Vec::new();
-    file.reader()?.take(LARGEST_SINGLE_FILE).read_to_end(&mut bytes)?;
-    Ok(Content::Base64(BASE64_STANDARD.encode(bytes)))
+    open_content(file)?.read_to_end(&mut bytes)?;
+    Ok(Content::of(&bytes))
+}
+
+/// What [`Content::checksum`] gives.
+fn read_checksum(file: &Handle) -> anyhow::Result<String> {
+    if file.metadata()?.is_symlink() {
+        return Ok(Content::Link(file.link_target()?).checksum());
+    }
+
+    let mut content = open_content(file)?;
+    let mut digest = Sha256::new_with_prefix(PREFIX_OF_FILE);
+    let mut piece = Vec::new();
+    while content.by_ref().take(PIECE_BYTES).read_to_end(&mut piece)? > 0 {
+        digest.update(BASE64_STANDARD.encode(&piece));
+        piece.clear();
+    }
+    Ok(BASE64_STANDARD.encode(digest.finalize()))
 }
 
 #[cfg(test)]
@@ -311,6 +428,16 @@ mod tests {
         assert_eq!(fs::read(&path).unwrap(), b"\xff theirs");
         assert_eq!(path.metadata().unwrap().mode() & 0o777, 0o640);
         assert_eq!(theirs.install(&replaced).unwrap(), None);
+    }
+
+    #[test]
+    fn a_summary_that_is_read_in_pieces_equals_that_of_the_whole_file() {
+        let top = TempDir::new();
+        for length in [0, 1, PIECE_BYTES, 2 * PIECE_BYTES + 1] {
+            let path = top.write("program", testkit::Rng::new(1).bytes(length as usize));
+            let whole = SingleFile::read(&path).unwrap().unwrap();
+            assert_eq!(Summary::read_with(&path, Owner::by_name).unwrap(), Some(whole.summary()));
+        }
     }
 
     #[test]

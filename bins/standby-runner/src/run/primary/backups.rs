@@ -1,24 +1,19 @@
-//! Keeps track of the backups that follow the group, and tells them what the service consists of.
+//! Keeps track of the backups that follow the group.
 
-use std::io;
 use std::sync::Arc;
 
 use anyhow::ensure;
 use standby::Record;
-use standby_setup::InstalledGroup;
-use tokio::runtime::Handle;
-use twox_hash::XxHash3_64;
 
-use crate::own_program::this_machine;
-use crate::peer::Sender;
-use crate::protocol::{Answer, BackupReport, Heard, Introduction};
+use super::description;
+use crate::protocol::{Answer, BackupReport, Heard};
 use crate::run::state::backups::{is_worth_recording, seconds_of};
 use crate::run::state::node::Node;
 use crate::store::{COMMAND_TIMEOUT, Store};
 
 const MOST_BACKUPS: usize = 8;
 
-pub(crate) async fn hear(node: &Node, report: BackupReport) -> Answer<Heard> {
+pub(crate) async fn hear(node: &Arc<Node>, report: BackupReport) -> Answer<Heard> {
     let record = node.record().ok_or("it has not read the group's record yet")?;
     if report.group.is_some_and(|group| group != record.group) {
         return Err(crate::protocol::OTHER_GROUP.to_owned());
@@ -43,7 +38,7 @@ pub(crate) async fn hear(node: &Node, report: BackupReport) -> Answer<Heard> {
     }
 
     node.backups.lock().hear(report, &record);
-    Ok(Heard::ByPrimary(version_of_introduction(node, &record)))
+    Ok(Heard::ByPrimary(description::version(node, &record).await))
 }
 
 pub(crate) async fn forget(node: &Node, name: &str) -> anyhow::Result<()> {
@@ -59,34 +54,4 @@ async fn change_record(node: &Node, change: impl FnOnce(&mut Record)) -> anyhow:
     ensure!(store.change(&record).await?, "the group has changed just now: try again");
     node.reread.notify_one();
     Ok(())
-}
-
-fn version_of_introduction(node: &Node, record: &Record) -> u64 {
-    let layout = node.layout();
-    let facts = (record.group, record.epoch, &record.copies, node.amendments(), layout.places());
-    XxHash3_64::oneshot(&serde_json::to_vec(&facts).unwrap_or_default())
-}
-
-pub(crate) async fn introduce(node: Arc<Node>, sender: &mut Sender) -> io::Result<()> {
-    let Some(record) = node.record() else {
-        return sender.refuse("it has not read the group's record yet").await;
-    };
-    let machines: Vec<String> = record.copies.into_values().collect();
-
-    let runtime = Handle::current();
-    let known = machines.clone();
-    let described = threads::blocking(move || {
-        let installed =
-            InstalledGroup::run_at(&this_machine(&runtime, false), node.config.id.as_str(), node.copy.path());
-        installed.map(|installed| installed.describe(known)).transpose()
-    });
-
-    // The files are worth keeping without it, and the backup has the description from before.
-    let description = described.await.unwrap_or_else(|error| {
-        tracing::warn!("cannot describe the service to a backup, which `setup --from` needs: {error:#}");
-        None
-    });
-    sender.json(&Answer::Ok(Introduction { group: record.group, machines })).await?;
-    sender.bytes(description.unwrap_or_default().into()).await?;
-    sender.finish()
 }

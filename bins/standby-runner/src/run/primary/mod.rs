@@ -4,6 +4,7 @@ pub(super) mod adoption;
 pub(super) mod backup_feed;
 pub(super) mod backups;
 pub(super) mod deadline;
+pub(super) mod description;
 pub(super) mod feed;
 pub(super) mod floating;
 pub(super) mod jobs;

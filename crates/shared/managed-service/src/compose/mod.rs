@@ -37,7 +37,7 @@ use crate::slice::Slice;
 use crate::tool::Tool;
 use definition::{Definition, Placement};
 pub(crate) use discover::as_running;
-pub use needs::EngineNeeds;
+pub use needs::{EngineNeeds, ImagePlan};
 pub(crate) use project::{Project, Reading};
 pub(crate) use run::RunningProject;
 pub use selection::ComposeProject;

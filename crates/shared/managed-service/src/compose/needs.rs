@@ -30,6 +30,18 @@ pub struct EngineNeeds {
 struct NeededImage {
     fingerprint: String,
     pulled_as: Option<String>,
+    /// The project builds it. Some engines give such an image a digest too.
+    #[serde(default)]
+    is_built: bool,
+}
+
+/// How a machine gets the images of a project whose server is gone.
+#[derive(Debug, Default)]
+pub struct ImagePlan {
+    /// The names of those that are to be loaded from a backup.
+    pub loaded: Vec<String>,
+    /// Those of which the machine has another version, which its owner accepts.
+    pub accepted: Vec<String>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -63,9 +75,11 @@ impl EngineNeeds {
     ) -> anyhow::Result<Self> {
         let mut needs = Self { volumes: mirrored_volumes(definition, name, mirrored), ..Self::default() };
 
+        let built = definition.built_images(name);
         for (name, image) in engine::images(docker, &definition.all_images(name)) {
             let pulled_as = image.pulled_as().map(str::to_owned);
-            needs.images.insert(name, NeededImage { fingerprint: image.fingerprint(), pulled_as });
+            let is_built = built.contains(&name);
+            needs.images.insert(name, NeededImage { fingerprint: image.fingerprint(), pulled_as, is_built });
         }
 
         let external = definition.external_networks();
@@ -74,6 +88,27 @@ impl EngineNeeds {
             needs.networks.insert(network.name, NeededNetwork { driver: network.driver, options });
         }
         Ok(needs)
+    }
+
+    /// The name and the fingerprint of each image that no registry is known to have.
+    pub fn own_images(&self) -> impl Iterator<Item = (&str, &str)> {
+        let own = self.images.iter().filter(|(_, image)| image.is_built || image.pulled_as.is_none());
+        own.map(|(name, image)| (name.as_str(), image.fingerprint.as_str()))
+    }
+
+    /// Decides on the images, after which [`Self::check`] leaves them out. `kept` are the names of those that a backup
+    /// has. It blocks, and changes nothing on this machine.
+    ///
+    /// # Errors
+    /// What the operator has to do first.
+    pub fn plan_images(&mut self, kept: &[&str], accepts_others: bool) -> anyhow::Result<ImagePlan> {
+        let docker = Tool::new("docker");
+        installed_compose(&docker)?;
+        docker::check_engine(&docker)?;
+
+        let own = engine::images(&docker, &self.images.keys().cloned().collect());
+        let fingerprints = own.into_iter().map(|(name, image)| (name, image.fingerprint())).collect();
+        plan_images(std::mem::take(&mut self.images), &fingerprints, kept, accepts_others)
     }
 
     /// Returns what [`Self::provide`] would add, each as a short phrase. It blocks, and changes nothing.
@@ -211,18 +246,50 @@ fn network_options(network: &Network, has_fixed_addresses: bool) -> Vec<String> 
     options
 }
 
-/// A plain `docker pull` may get a newer image than the one that runs, and a second build gives another one.
+/// `own` has the fingerprints of this machine's images.
+fn plan_images(
+    needed: BTreeMap<String, NeededImage>,
+    own: &BTreeMap<String, String>,
+    kept: &[&str],
+    accepts_others: bool,
+) -> anyhow::Result<ImagePlan> {
+    let mut plan = ImagePlan::default();
+    let mut advice = Vec::new();
+
+    for (name, image) in needed {
+        match own.get(&name) {
+            Some(fingerprint) if *fingerprint == image.fingerprint => {}
+            Some(_) if accepts_others => plan.accepted.push(name),
+            _ if kept.contains(&name.as_str()) => plan.loaded.push(name),
+            _ => advice.push(match exact_pull(&name, &image).filter(|_| !image.is_built) {
+                Some(pull) => format!("run `{pull}`"),
+                None => format!("build {} again", word(&name)),
+            }),
+        }
+    }
+
+    ensure!(
+        advice.is_empty(),
+        "this machine lacks images that the service had, or has other versions, and the backup does not have them: {}; \
+         to run another version than the service had, add --accept-images",
+        advice.join(", and ")
+    );
+    Ok(plan)
+}
+
+/// A plain `docker pull` may get a newer image than the one that runs.
+fn exact_pull(name: &str, image: &NeededImage) -> Option<String> {
+    let exact = operand(image.pulled_as.as_ref()?);
+    let tag =
+        if name.contains('@') { String::new() } else { format!(" && docker tag {exact} {}", word(name)) };
+    Some(format!("docker pull {exact}{tag}"))
+}
+
+/// A second build gives another image.
 fn how_to_get(lacking: &[(&String, &NeededImage)], source: &str) -> String {
     // ssh passes its arguments to a second shell.
     let names = lacking.iter().map(|(name, _)| word(word(name))).collect::<Vec<_>>().join(" ");
-    let pull = |(name, image): &(&String, &NeededImage)| {
-        let exact = operand(image.pulled_as.as_ref()?);
-        let tag =
-            if name.contains('@') { String::new() } else { format!(" && docker tag {exact} {}", word(name)) };
-        Some(format!("docker pull {exact}{tag}"))
-    };
-
-    let pulls: Option<Vec<String>> = lacking.iter().map(pull).collect();
+    let pulls: Option<Vec<String>> = lacking.iter().map(|(name, image)| exact_pull(name, image)).collect();
     let other_way = pulls.map(|pulls| format!(", or `{}`", pulls.join(" && "))).unwrap_or_default();
     format!(
         "this machine lacks images that {source} has, or has other versions: run `ssh {} docker save {names} | \
@@ -251,10 +318,27 @@ mod tests {
         assert_eq!(VolumeLink::missing(&volumes, &top.join("ours")), []);
     }
 
+    fn image(pulled_as: Option<&str>) -> NeededImage {
+        NeededImage { fingerprint: "0f".to_owned(), pulled_as: pulled_as.map(str::to_owned), is_built: false }
+    }
+
+    #[test]
+    fn a_rebuilt_image_runs_only_if_its_owner_says_so_and_no_advice_needs_the_lost_server() {
+        let rebuilt = [("web".to_owned(), "ee".to_owned())].into();
+        let plan = |own, kept, accepts_others| {
+            plan_images([("web".to_owned(), image(None))].into(), own, kept, accepts_others)
+        };
+
+        assert_eq!(plan(&rebuilt, &["web"], false).unwrap().loaded, ["web"]);
+        assert_eq!(plan(&rebuilt, &["web"], true).unwrap().accepted, ["web"]);
+        assert!(plan(&rebuilt, &[], false).unwrap_err().to_string().contains("add --accept-images"));
+        assert!(plan(&BTreeMap::new(), &[], true).unwrap_err().to_string().contains("build web again"));
+    }
+
     #[test]
     fn a_pull_is_advised_only_where_it_gives_the_same_image() {
         let advice = |pulled_as: Option<&str>| {
-            let image = NeededImage { fingerprint: String::new(), pulled_as: pulled_as.map(str::to_owned) };
+            let image = image(pulled_as);
             how_to_get(&[(&"db:1".to_owned(), &image)], "10.0.0.1")
         };
 

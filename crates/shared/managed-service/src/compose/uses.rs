@@ -39,6 +39,12 @@ impl Definition {
         self.starting().map(|(name, _)| self.image_of(name, project)).collect()
     }
 
+    /// Those of them that the project builds.
+    pub(super) fn built_images(&self, project: &str) -> BTreeSet<String> {
+        let built = self.starting().filter(|(_, service)| service.contains_key("build"));
+        built.map(|(name, _)| self.image_of(name, project)).collect()
+    }
+
     /// The Dockerfiles on this machine. docker-compose 1 reads no project that lacks one of their directories.
     pub(super) fn dockerfiles(&self) -> Vec<PathBuf> {
         let dockerfile = |service: &Service| {

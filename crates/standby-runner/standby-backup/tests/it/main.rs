@@ -4,3 +4,4 @@ mod damage;
 mod disputes;
 mod parts;
 mod rig;
+mod single_files;

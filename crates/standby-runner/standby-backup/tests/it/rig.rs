@@ -137,6 +137,16 @@ impl Rig {
         copy
     }
 
+    /// A second copy of the day expires as soon as the changes do.
+    pub(crate) fn expire_changes(&mut self) {
+        let at_once = Retention { copy_every: Duration::from_secs(1), changes: Duration::ZERO, ..KEEP_ALL };
+        for _ in 0..2 {
+            self.pass(1000);
+            self.follower.make_copy(&at_once).unwrap();
+            self.follower.tidy(&at_once).unwrap();
+        }
+    }
+
     /// What the follower does by itself, with the server's help if need be.
     pub(crate) fn repair(&mut self) {
         assert!(self.follower.repair().unwrap());

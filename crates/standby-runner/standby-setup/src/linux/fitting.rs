@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::ensure;
-use managed_service::{Service, Tool, sockets};
+use managed_service::{ImagePlan, Service, Tool, sockets};
 
 use super::accounts::Corrections;
 use super::firewall;
@@ -98,6 +98,22 @@ impl Fitting for ThisMachine {
             let _ = plan.retire();
         }
         Ok(remarks)
+    }
+
+    fn plan_images(
+        &self,
+        wanted: &mut Requirements,
+        kept: &[&str],
+        accepts_others: bool,
+    ) -> anyhow::Result<ImagePlan> {
+        wanted
+            .engine
+            .as_mut()
+            .map_or(Ok(ImagePlan::default()), |needs| needs.plan_images(kept, accepts_others))
+    }
+
+    fn load_image(&self, file: &Path) -> anyhow::Result<()> {
+        managed_service::load_image(file)
     }
 
     fn taken_port(&self, settings: &Settings) -> anyhow::Result<Option<u16>> {

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use managed_service::{Service, places};
 use safe_path::Handle;
 use serde::Deserialize;
+use standby_backup::LIST_OF_SINGLE_FILES;
 
 use crate::settings::Settings;
 
@@ -25,10 +26,10 @@ const DOCKER_DATA_ROOT: &str = "/var/lib/docker";
 const DOCKER_SETTINGS: &str = "/etc/docker/daemon.json";
 const LARGEST_DOCKER_FILE: u64 = 16 << 20;
 
-/// The entries by which a directory of ours is known, wherever it has been put: a state directory, a backup, and one
-/// copy of a backup.
-const SIGNS_OF_OURS: [&[&str]; 3] =
-    [&["standby-runner.format"], &["changes", "copies"], &["files", "point.json"]];
+/// The entries by which a directory of ours is known, wherever it has been put: a state directory, a backup, one
+/// copy of a backup, and restored files.
+const SIGNS_OF_OURS: [&[&str]; 4] =
+    [&["standby-runner.format"], &["changes", "copies"], &["files", "point.json"], &[LIST_OF_SINGLE_FILES]];
 
 #[derive(Default)]
 pub(super) struct ForeignIds {

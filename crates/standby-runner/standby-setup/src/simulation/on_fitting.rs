@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use anyhow::bail;
+use managed_service::ImagePlan;
 
 use super::trial::Process;
 use crate::fitting::{Candidate, Comparison, Fitting};
@@ -29,6 +30,14 @@ impl Fitting for Process {
         _fetch: &dyn Fn(usize) -> anyhow::Result<SingleFile>,
     ) -> anyhow::Result<Vec<String>> {
         Ok(Vec::new())
+    }
+
+    fn plan_images(&self, _: &mut Requirements, _: &[&str], _: bool) -> anyhow::Result<ImagePlan> {
+        Ok(ImagePlan::default())
+    }
+
+    fn load_image(&self, file: &Path) -> anyhow::Result<()> {
+        bail!("no image was planned, such as {}", file.display())
     }
 
     fn taken_port(&self, _settings: &Settings) -> anyhow::Result<Option<u16>> {

@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use standby_backup::Description;
+
 use super::files::Node;
 use super::lab::{Lab, MISHAPS, setup_options};
 use super::world::{BACKUP, DIRECTORIES, GROUP, SETTINGS_FILE, STATE_DIR, World};
@@ -31,7 +33,7 @@ fn one_server() -> Lab {
 }
 
 /// Gives machine 1 what a backup would have of machine 0, and returns the description.
-fn back_up(lab: &Lab) -> String {
+fn back_up(lab: &Lab) -> Description {
     let group = InstalledGroup::find(&lab.host(0), GROUP, &format!("file:{STATE_DIR}.store")).unwrap();
     let description = group.describe(vec!["10.0.0.1:7160".to_owned()]).unwrap();
 
@@ -46,9 +48,12 @@ fn back_up(lab: &Lab) -> String {
     description
 }
 
-fn set_up_from(host: &Host, description: &str) -> anyhow::Result<()> {
+fn set_up_from(host: &Host, description: &Description) -> anyhow::Result<()> {
     let backup = Backup {
         description,
+        locate: &|key| anyhow::bail!("the description names no {key}"),
+        is_partial: false,
+        accepts_images: false,
         time_in_words: "noon".to_owned(),
         arguments_of_init: vec!["--from".to_owned(), BACKUP_DIR.to_owned()],
         address: None,

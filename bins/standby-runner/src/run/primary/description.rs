@@ -1,0 +1,115 @@
+//! Tells a backup what the service consists of beside its data, and sends it single files and images.
+
+use std::io::{self, BufWriter, Write};
+use std::sync::Arc;
+
+use anyhow::Context;
+use standby::Record;
+use standby_backup::Content;
+use standby_setup::InstalledGroup;
+use tokio::runtime::Handle;
+use twox_hash::XxHash3_64;
+
+use crate::own_program::this_machine;
+use crate::peer::{Sender, Stream};
+use crate::protocol::{Answer, Introduction, Piece};
+use crate::run::state::node::Node;
+
+const PIECE_BYTES: usize = 256 << 10;
+
+/// That of the backup which asks.
+#[derive(Clone, Copy)]
+pub(crate) enum Version {
+    Old,
+    Present,
+}
+
+/// `None` for a group that was set up by hand, which has no description.
+async fn ask_installer<T: Send + 'static>(
+    node: &Arc<Node>,
+    ask: impl FnOnce(InstalledGroup) -> T + Send + 'static,
+) -> Option<T> {
+    let node = node.clone();
+    let host = this_machine(&Handle::current(), false);
+    threads::blocking(move || {
+        InstalledGroup::run_at(&host, node.config.id.as_str(), node.copy.path()).map(ask)
+    })
+    .await
+}
+
+/// Differs whenever a new description is worth asking for. A new image shows as a new run of the service.
+pub(super) async fn version(node: &Arc<Node>, record: &Record) -> u64 {
+    let of_files = ask_installer(node, |installed| installed.version_of_description()).await;
+    let run = node.service().map(|service| service.child.pid());
+
+    let layout = node.layout();
+    let facts =
+        (record.group, record.epoch, &record.copies, node.amendments(), layout.places(), of_files, run);
+    XxHash3_64::oneshot(&serde_json::to_vec(&facts).unwrap_or_default())
+}
+
+pub(crate) async fn introduce(node: Arc<Node>, version: Version, sender: &mut Sender) -> io::Result<()> {
+    let Some(record) = node.record() else {
+        return sender.refuse("it has not read the group's record yet").await;
+    };
+    let machines: Vec<String> = record.copies.into_values().collect();
+
+    let known = machines.clone();
+    let described = ask_installer(&node, move |installed| match version {
+        Version::Old => installed.describe_for_old_version(known),
+        Version::Present => Ok(installed.describe(known)?.to_text()?),
+    });
+
+    // The files are worth keeping without it, and the backup has the description from before.
+    let (description, trouble) = match described.await.transpose() {
+        Ok(description) => (description.unwrap_or_default(), None),
+        Err(error) => {
+            tracing::warn!("cannot describe the service to a backup, which `setup --from` needs: {error:#}");
+            (String::new(), Some(format!("{error:#}")))
+        }
+    };
+    sender.json(&Answer::Ok(Introduction { group: record.group, machines, trouble })).await?;
+    sender.bytes(description.into()).await?;
+    sender.finish()
+}
+
+pub(crate) async fn send_content(node: Arc<Node>, content: Content, stream: Stream) -> io::Result<()> {
+    let Stream { mut sender, mut receiver } = stream;
+    sender.accept().await?;
+    sender.compress()?;
+
+    let mut pieces = BufWriter::with_capacity(PIECE_BYTES, Pieces { sender, runtime: Handle::current() });
+    let sent = ask_installer(&node, move |installed| {
+        let written = installed.write_content(&content, &mut pieces);
+        let mut pieces = pieces.into_inner().map_err(io::IntoInnerError::into_error)?;
+        pieces.send(&Piece::End(written.map_err(|error| format!("{error:#}"))))?;
+        io::Result::Ok(pieces)
+    });
+    let _open_stream = sent.await.context("the group has no description").map_err(io::Error::other)??;
+
+    // The last pieces are lost if the stream ends before the backup has read them.
+    receiver.frame().await.map(drop)
+}
+
+/// For a blocking thread.
+struct Pieces {
+    sender: Sender,
+    runtime: Handle,
+}
+
+impl Pieces {
+    fn send(&mut self, piece: &Piece<'_>) -> io::Result<()> {
+        self.runtime.block_on(self.sender.message(piece))
+    }
+}
+
+impl Write for Pieces {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let piece = &bytes[..bytes.len().min(PIECE_BYTES)];
+        self.send(&Piece::Data(piece)).map(|()| piece.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
