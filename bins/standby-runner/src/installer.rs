@@ -24,11 +24,14 @@ pub const SUBCOMMANDS: [&str; 7] = ["setup", "join", "token", "leave", "recover"
 const FILES_OF_API: [Key; 4] =
     [key!("api.token-file"), key!("tls.cert"), key!("tls.key"), key!("tls.client-ca")];
 
+const PUBLIC_ADDRESS_COMES_LATER: &str = "--public-address is for the token of a backup, which this command does not print: give it to `token` afterwards";
+
 /// What the table of settings cannot check by itself.
 #[derive(Debug)]
 pub struct Config {
     service: Option<Service>,
     address: Option<IpAddr>,
+    public_address: Option<IpAddr>,
     replaced: Option<IpAddr>,
     floating_addresses: Vec<FloatingAddress>,
 }
@@ -44,6 +47,7 @@ impl daemon::settings::Config for Config {
             ip
         };
         let address = ip(key!("address"), |text| text.parse().ok());
+        let public_address = ip(key!("public-address"), |text| text.parse().ok());
         let replaced = ip(key!("replace"), crate::commands::ip_of);
 
         let is_setup = values.knows(key!("unit"));
@@ -60,7 +64,7 @@ impl daemon::settings::Config for Config {
         }
         let floating_addresses =
             if is_setup { crate::config::floating_addresses(values, problems) } else { Vec::new() };
-        Some(Self { service, address, replaced, floating_addresses })
+        Some(Self { service, address, public_address, replaced, floating_addresses })
     }
 }
 
@@ -104,7 +108,7 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
             standby_setup::join(&host()?, &token, &options)
         }
         "token" if values.switch(key!("revoke")) => standby_setup::revoke_token(&host()?, &group()?),
-        "token" => standby_setup::print_token(&host()?, &group()?),
+        "token" => standby_setup::print_token(&host()?, &group()?, config.public_address),
         "leave" if values.switch(key!("only-backup")) => standby_setup::leave_as_backup(&host()?, &group()?),
         "leave" => standby_setup::leave(&host()?, &group()?, values.switch(key!("force"))),
         "recover" => standby_setup::recover(&host()?, &group()?, config.address),
@@ -131,6 +135,7 @@ fn setup_options(config: &Config, values: &Values) -> anyhow::Result<SetupOption
         !is_alone || !values.is_set(key!("lock")),
         Failure::usage("--alone needs no store: leave out --lock")
     );
+    ensure!(is_alone || config.public_address.is_none(), Failure::usage(PUBLIC_ADDRESS_COMES_LATER));
     let advertised = advertised_address(config, values)?;
 
     let mut choices = choices_of_machine(values)?;
@@ -143,6 +148,7 @@ fn setup_options(config: &Config, values: &Values) -> anyhow::Result<SetupOption
         directories: values.texts(key!("directories")).into_iter().map(PathBuf::from).collect(),
         ignored: ignored_paths(values)?,
         address: config.address.or(advertised.map(|address| address.ip())),
+        public_address: config.public_address,
         first_port: advertised.map(|address| address.port()),
         choices,
         is_alone,
@@ -178,6 +184,7 @@ fn setup_from_backup(
             "--from takes the service and its name from the backup: leave out --unit, --compose, --dir, --ignore, --id, --lock and --secret-file"
         )
     );
+    ensure!(config.public_address.is_none(), Failure::usage(PUBLIC_ADDRESS_COMES_LATER));
     let advertised = advertised_address(config, values)?;
     let host = host()?;
 

@@ -18,6 +18,13 @@ const ADDRESS: Setting =
         .value_name("IP")
         .default_note("the source address of this machine's route to the others");
 
+const PUBLIC_ADDRESS: Setting = option(
+    "public-address",
+    Kind::Text,
+    "The IP address at which a backup reaches this machine through a NAT, as in most clouds",
+)
+.value_name("IP");
+
 const IGNORE_FIREWALL: Setting = option(
     "ignore-firewall",
     Kind::Switch,
@@ -59,6 +66,7 @@ pub(super) const SETUP: Subcommand = Subcommand {
         FLOATING_ADDRESS,
         ON_TAKEOVER,
         ADDRESS,
+        PUBLIC_ADDRESS,
         IGNORE_FIREWALL,
         option(
             "yes",
@@ -116,7 +124,10 @@ pub(super) const JOIN: Subcommand = Subcommand {
 
 pub(super) const TOKEN: Subcommand = Subcommand {
     uses: USES_INSTALLED_GROUP,
-    settings: &[option("revoke", Kind::Switch, "End this machine's token, and make no new one")],
+    settings: &[
+        option("revoke", Kind::Switch, "End this machine's token, and make no new one"),
+        PUBLIC_ADDRESS,
+    ],
     ..subcommand("token", "Print a `join` command with a new token, to add a machine or a backup")
 };
 

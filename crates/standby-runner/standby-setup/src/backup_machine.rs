@@ -54,7 +54,8 @@ pub fn join_as_backup(host: &Host, token: &str, directory: &Path) -> anyhow::Res
     let _only_installer = home.lock()?;
 
     let has_history = host.runner.backup_time(directory).is_some();
-    check(&home, &settings, directory, if has_history { 0 } else { offer.requirements.data_bytes })?;
+    let runner = settings.addresses().at(inviter.ip()).runner;
+    check(&home, runner, directory, if has_history { 0 } else { offer.requirements.data_bytes })?;
     show_plan(&home, &inviter, directory, has_history)?;
     host.operator.confirm()?;
 
@@ -82,7 +83,7 @@ pub fn join_as_backup(host: &Host, token: &str, directory: &Path) -> anyhow::Res
     Ok(())
 }
 
-fn check(home: &Home, settings: &Settings, directory: &Path, needed_bytes: u64) -> anyhow::Result<()> {
+fn check(home: &Home, runner: SocketAddr, directory: &Path, needed_bytes: u64) -> anyhow::Result<()> {
     let shown = directory.display();
     ensure!(
         directory.to_str().is_some_and(|text| !text.contains(char::is_control)),
@@ -100,7 +101,6 @@ fn check(home: &Home, settings: &Settings, directory: &Path, needed_bytes: u64) 
 
     place::check_is_roots(&home.host, directory, "--backup")?;
 
-    let runner = settings.addresses().runner;
     let free = home.disk().volume(directory)?.free_bytes;
     ensure!(
         free >= needed_bytes,

@@ -24,6 +24,9 @@ pub(crate) const SECRET: &str = "secret";
 /// The inviting machine's, on a machine that has none of its own.
 pub(crate) const API_TOKEN: &str = "api-token";
 
+/// The address at which backups reach a single server behind a NAT.
+pub(crate) const PUBLIC_ADDRESS: &str = "public-address.json";
+
 /// How this machine has come into the group. Only the installer's groups have it.
 pub(crate) const ROLE: &str = "role.json";
 

@@ -11,7 +11,7 @@ use anyhow::{Context, bail, ensure};
 use parking_lot::Mutex;
 use serde_json::{Value, to_value};
 
-use crate::home::Home;
+use crate::home::{Home, PUBLIC_ADDRESS};
 use crate::host::{Desk, Host, MOMENT};
 use crate::inviter::Inviter;
 use crate::phase::{INVITATION, JOINED, Phase, Role, Switch, unfinished};
@@ -28,11 +28,12 @@ const MACHINES_TO_BEGIN: usize = 2;
 /// Enough for the store to start, or to elect a leader.
 const WAIT_FOR_STORE: Duration = Duration::from_secs(15);
 
-/// `token`: replaces this machine's token, and prints the line to join with.
+/// `token`: replaces this machine's token, and prints the line to join with. With a `public_address`, that is for a
+/// backup outside this machine's NAT.
 ///
 /// # Errors
 /// If this machine cannot let another in.
-pub fn print_token(host: &Host, name: &str) -> anyhow::Result<()> {
+pub fn print_token(host: &Host, name: &str, public_address: Option<IpAddr>) -> anyhow::Result<()> {
     let (home, settings) = Home::existing(host, name)?;
     let role = match home.phase()? {
         phase if phase.role() == Role::Witness => {
@@ -63,8 +64,9 @@ pub fn print_token(host: &Host, name: &str) -> anyhow::Result<()> {
         "the group is not complete yet: run this on the machine that ran `setup`"
     );
 
-    let line = new_token(&home, &settings)?;
-    let purpose = if home.is_alone(&settings) { ", and add `--backup DIR` to it" } else { "" };
+    let line = new_token(&home, &settings, public_address)?;
+    let is_for_backup = home.is_alone(&settings) || public_address.is_some();
+    let purpose = if is_for_backup { ", and add `--backup DIR` to it" } else { "" };
     host.say_lines(format!(
         "Run this on the new machine within an hour{purpose}. It replaces any earlier token of this machine.\n\n{line}"
     ));
@@ -98,8 +100,13 @@ pub fn revoke_token(host: &Host, name: &str) -> anyhow::Result<()> {
 }
 
 /// Returns the line to join with, once it works.
-pub(crate) fn new_token(home: &Home, settings: &Settings) -> anyhow::Result<String> {
+pub(crate) fn new_token(
+    home: &Home,
+    settings: &Settings,
+    public_address: Option<IpAddr>,
+) -> anyhow::Result<String> {
     let host = &home.host;
+    let public_address = remembered(home, settings, public_address)?;
     let addresses = settings.addresses();
     let token = Token::new(addresses.invitations(), host.clock.date());
     let seats =
@@ -117,7 +124,18 @@ pub(crate) fn new_token(home: &Home, settings: &Settings) -> anyhow::Result<Stri
     };
     host.retry(responds)
         .with_context(|| format!("no machine could join: see `journalctl -u {}`", home.invite_unit()))?;
-    Ok(format!("standby-runner join {token}"))
+
+    // This machine goes on using its own address, since many a NAT does not lead back in.
+    Ok(format!("standby-runner join {}", token.reached_at(public_address.unwrap_or(addresses.ip()))))
+}
+
+/// Each token of a single server is for a backup, so the address that was given last holds for later ones.
+fn remembered(home: &Home, settings: &Settings, given: Option<IpAddr>) -> anyhow::Result<Option<IpAddr>> {
+    match given {
+        _ if !home.is_alone(settings) => Ok(given),
+        Some(address) => home.write_json(PUBLIC_ADDRESS, &address).map(|()| given),
+        None => home.read_json(PUBLIC_ADDRESS),
+    }
 }
 
 /// Waits for the switch of a group that has only this machine.

@@ -59,6 +59,12 @@ pub fn join(host: &Host, token: &str, options: &JoinOptions) -> anyhow::Result<(
         home.name
     );
 
+    ensure!(
+        Settings::parse(&offer.settings)?.addresses().ip() == inviter.ip(),
+        "that token has a public address, and so is only for a backup: add `--backup DIR`, or get another with \
+         `standby-runner token`"
+    );
+
     let earlier = Earlier::find(&home)?;
     if let Some(earlier) = &earlier {
         settings = settings.with_choices_of(&earlier.settings.for_machine(ip)?)?;

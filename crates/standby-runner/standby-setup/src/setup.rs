@@ -33,6 +33,8 @@ pub struct SetupOptions {
     pub ignored: Vec<PathBuf>,
     /// This machine's address, if it is not that of the default route.
     pub address: Option<IpAddr>,
+    /// The address at which a backup reaches it, if that is not its own.
+    pub public_address: Option<IpAddr>,
     /// The first of the group's ports, if it is not to be the first that is free.
     pub first_port: Option<u16>,
     /// Such as an existing store, in place of an etcd of the group's own.
@@ -95,7 +97,7 @@ pub fn setup(host: &Host, options: &SetupOptions) -> anyhow::Result<()> {
     if earlier.is_none() {
         home.delete(&NOTES)?;
     }
-    let line = install(&home, &settings)?;
+    let line = install(&home, &settings, options.public_address)?;
     if options.is_alone {
         return switch_alone(&home, &line);
     }
@@ -178,6 +180,11 @@ fn choose_addresses(
         Some(ip) => ip,
         None => home.host.network.address_towards(None)?,
     };
+    ensure!(
+        !options.is_alone || place::has_address(&home.host, ip),
+        "this machine does not have the address {ip}: correct --address; if a NAT leads from it to this machine, give it \
+         as --public-address instead"
+    );
     place::check_address(&home.host, ip)?;
 
     match options.first_port.or(earlier.map(|earlier| earlier.runner.port())) {
@@ -249,7 +256,7 @@ fn show_plan(home: &Home, settings: &Settings, survey: &Survey) -> anyhow::Resul
     Ok(())
 }
 
-fn install(home: &Home, settings: &Settings) -> anyhow::Result<String> {
+fn install(home: &Home, settings: &Settings, public_address: Option<IpAddr>) -> anyhow::Result<String> {
     let _progress = spinner("setting up");
 
     // The role and the settings come first, because `leave` needs them to undo the rest.
@@ -284,5 +291,5 @@ fn install(home: &Home, settings: &Settings) -> anyhow::Result<String> {
         "the store has a group {} already: run `standby-runner leave`, and choose another --id",
         home.name
     );
-    new_token(home, settings)
+    new_token(home, settings, public_address)
 }

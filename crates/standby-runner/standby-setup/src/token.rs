@@ -34,6 +34,11 @@ impl Token {
         Self { address, expires: seconds(now + LIFETIME), secret: rand::random() }
     }
 
+    /// The same token for a machine that reaches the inviting one at another address.
+    pub(crate) fn reached_at(&self, ip: IpAddr) -> Self {
+        Self { address: SocketAddr::new(ip, self.address.port()), ..self.clone() }
+    }
+
     pub(crate) fn has_expired(&self, now: SystemTime) -> bool {
         seconds(now) >= self.expires
     }

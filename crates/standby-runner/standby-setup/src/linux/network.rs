@@ -133,7 +133,8 @@ fn explain(token: &Token, error: ConnectError) -> anyhow::Error {
         ConnectError::OtherProtocol(how) => anyhow!("another program listens on {address} ({how}): {advice}"),
         ConnectError::Io(error) => anyhow::Error::new(NoResponse(format!(
             "cannot reach {address} ({error}): check that the machine is up, and that no firewall closes that port; \
-             the port also closes when the token is revoked"
+             the port also closes when the token is revoked; behind a NAT, a backup needs a token from `standby-runner token \
+             --public-address IP`"
         ))),
     }
 }

@@ -117,7 +117,7 @@ impl Lab {
     }
 
     pub(super) fn token(&self, machine: usize) -> String {
-        self.run(machine, |host| invite::print_token(host, GROUP));
+        self.run(machine, |host| invite::print_token(host, GROUP, None));
         self.last_token()
     }
 
@@ -233,6 +233,7 @@ pub(super) fn setup_options(choices: &Choices) -> SetupOptions {
         name: None,
         directories: Vec::new(),
         address: None,
+        public_address: None,
         first_port: None,
         choices: choices.clone(),
         is_alone: false,

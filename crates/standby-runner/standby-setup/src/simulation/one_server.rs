@@ -10,6 +10,7 @@ use super::world::{BACKUP, DIRECTORIES, GROUP, SETTINGS_FILE, STATE_DIR, World};
 use crate::home::JOIN_KEY;
 use crate::host::Host;
 use crate::settings::Choices;
+use crate::token::Token;
 use crate::{
     Backup, InstalledGroup, JoinOptions, SetupOptions, join, join_as_backup, leave_as_backup, revoke_token,
     setup, setup_from,
@@ -104,6 +105,21 @@ fn a_backup_joins_and_leaves_and_no_member_can() {
         lab.run(1, |host| leave_as_backup(host, GROUP));
         lab.expect_has_left(1);
     });
+}
+
+#[test]
+fn the_tokens_of_a_server_behind_a_nat_have_its_public_address() {
+    let lab = Lab::of(World::new(1));
+    let public = "192.0.2.7".parse().unwrap();
+    lab.refuses(0, "--public-address", |host| {
+        setup(host, &SetupOptions { address: Some(public), ..alone() })
+    });
+
+    lab.run(0, |host| setup(host, &SetupOptions { public_address: Some(public), ..alone() }));
+    lab.expect_service_on(&[0]);
+    for token in [lab.last_token(), lab.token(0)] {
+        assert_eq!(token.parse::<Token>().unwrap().address.ip(), public);
+    }
 }
 
 #[test]
