@@ -1,16 +1,17 @@
 //! `join --backup`, and `leave` on such a machine. A backup is no member: it gets the secret, and a unit that follows.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use indicatif::HumanBytes;
 use serde::Deserialize;
 use terminal_text::word;
 use toml_edit::{Array, DocumentMut, value};
 
-use crate::home::{BACKUP_SETTINGS, Home, SECRET};
+use crate::home::{self, BACKUP_SETTINGS, Home, SECRET};
 use crate::host::{Host, MOMENT};
 use crate::inviter::Inviter;
 use crate::place;
@@ -19,6 +20,7 @@ use crate::settings::Settings;
 use crate::terminal::spinner;
 use crate::token::Token;
 
+const MOST_OF_ONE_NAME: usize = 1000;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// The unit goes on without this command, so that only waits while the disk fills.
 const LONGEST_STANDSTILL: Duration = Duration::from_secs(120);
@@ -34,6 +36,8 @@ const FIRST_SETTINGS: &str = "# Written by `standby-runner join --backup`. After
 #[derive(Deserialize)]
 #[serde(rename_all = "kebab-case")]
 struct BackupKeys {
+    /// The group's name. The backup's own files have another if two groups share it.
+    id: String,
     backup_dir: PathBuf,
     secret_file: PathBuf,
     machines: Vec<String>,
@@ -50,13 +54,20 @@ pub fn join_as_backup(host: &Host, token: &str, directory: &Path) -> anyhow::Res
 
     let offer: Offer = inviter.ask_patiently(Step::Describe)?;
     let settings = Settings::parse(&offer.settings)?;
-    let home = Home::new(host, settings.id())?;
+    let machines = runners_to_ask(&offer, &settings, &inviter);
+    let home = choose_home(host, settings.id(), directory, &machines)?;
     let _only_installer = home.lock()?;
 
     let has_history = host.runner.backup_time(directory).is_some();
     let runner = settings.addresses().at(inviter.ip()).runner;
-    check(&home, runner, directory, if has_history { 0 } else { offer.requirements.data_bytes })?;
-    show_plan(&home, &inviter, directory, has_history)?;
+    check(
+        &home,
+        settings.id(),
+        runner,
+        directory,
+        if has_history { 0 } else { offer.requirements.data_bytes },
+    )?;
+    show_plan(&home, settings.id(), &inviter, directory, has_history)?;
     host.operator.confirm()?;
 
     let secret: String = inviter.use_token(Step::AdmitBackup)?;
@@ -66,10 +77,8 @@ pub fn join_as_backup(host: &Host, token: &str, directory: &Path) -> anyhow::Res
     home.remove_unit(&home.backup_unit())?;
     let last_time = host.runner.backup_time(directory);
 
-    let machines =
-        offer.alive.iter().chain([&inviter.ip()]).map(|ip| settings.addresses().at(*ip).runner).collect();
     home.write_backup_file(SECRET, &secret)?;
-    write_settings(&home, directory, machines)?;
+    write_settings(&home, settings.id(), directory, &machines)?;
     host.runner.begin_backup(directory)?;
     home.start_backup(directory)?;
 
@@ -78,18 +87,92 @@ pub fn join_as_backup(host: &Host, token: &str, directory: &Path) -> anyhow::Res
     host.say(format!(
         "The backup follows {}. `standby-runner restore --list` shows what it has, and `standby-runner status` on the \
          service's machine shows its age.",
-        home.name
+        settings.id()
     ));
     Ok(())
 }
 
-fn check(home: &Home, runner: SocketAddr, directory: &Path, needed_bytes: u64) -> anyhow::Result<()> {
+/// The addresses that the machines have behind a NAT mean nothing here.
+fn runners_to_ask(offer: &Offer, settings: &Settings, inviter: &Inviter<'_>) -> BTreeSet<SocketAddr> {
+    let is_behind_nat = settings.addresses().ip() != inviter.ip();
+    let others = offer.alive.iter().copied().filter(|_| !is_behind_nat);
+    others.chain([inviter.ip()]).map(|ip| settings.addresses().at(ip).runner).collect()
+}
+
+/// This machine's backups of groups with this name.
+fn backups_of(host: &Host, id: &str) -> anyhow::Result<Vec<(Home, BackupKeys)>> {
+    let mut backups = Vec::new();
+    for (name, _) in home::backups(&*host.disk)?.into_iter().filter(|(name, _)| name.starts_with(id)) {
+        let home = Home::new(host, &name)?;
+        backups.extend(keys_of(&home)?.filter(|keys| keys.id == id).map(|keys| (home, keys)));
+    }
+    Ok(backups)
+}
+
+/// Two servers with the same unit have groups of the same name. So a backup takes the place of an earlier one only if
+/// it has that one's directory, or one of its machines.
+fn choose_home(
+    host: &Host,
+    id: &str,
+    directory: &Path,
+    machines: &BTreeSet<SocketAddr>,
+) -> anyhow::Result<Home> {
+    let addresses_in = |keys: &BackupKeys| -> BTreeSet<SocketAddr> {
+        keys.machines.iter().filter_map(|machine| machine.parse().ok()).collect()
+    };
+    let is_of_this_group = |keys: &BackupKeys| !addresses_in(keys).is_disjoint(machines);
+    let earlier = backups_of(host, id)?;
+
+    if let Some((home, keys)) = earlier.iter().find(|(_, keys)| keys.backup_dir == directory) {
+        let mut others = addresses_in(keys).into_iter().filter(|_| !is_of_this_group(keys));
+        if let Some(other) = others.find(|address| host.network.connects(*address)) {
+            bail!(
+                "{} has the backup of {other}, which still responds: name another directory",
+                directory.display()
+            );
+        }
+        return Ok(home.clone());
+    }
+    if let Some((home, _)) = earlier.into_iter().find(|(_, keys)| is_of_this_group(keys)) {
+        return Ok(home);
+    }
+
+    let numbered = (2..=MOST_OF_ONE_NAME).map(|number| format!("{id}-{number}"));
+    for name in std::iter::once(id.to_owned()).chain(numbered) {
+        let home = Home::new(host, &name)?;
+        if !home.disk().exists(&settings_file(&home))? {
+            return Ok(home);
+        }
+    }
+    bail!(
+        "this machine keeps {MOST_OF_ONE_NAME} backups of groups named {id}: stop one with `standby-runner leave`"
+    )
+}
+
+/// Without `--id`, the name is that of the group, and the only backup may be one with a number.
+fn home_of_backup(host: &Host, name: &str) -> anyhow::Result<Home> {
+    let home = Home::new(host, name)?;
+    if home.disk().exists(&settings_file(&home))? {
+        return Ok(home);
+    }
+
+    let mut numbered = backups_of(host, name)?;
+    Ok(numbered.pop().filter(|_| numbered.is_empty()).map_or(home, |(only, _)| only))
+}
+
+fn check(
+    home: &Home,
+    id: &str,
+    runner: SocketAddr,
+    directory: &Path,
+    needed_bytes: u64,
+) -> anyhow::Result<()> {
     let shown = directory.display();
     ensure!(
         directory.to_str().is_some_and(|text| !text.contains(char::is_control)),
         "{shown} cannot be written in a systemd unit: name a directory without control characters"
     );
-    home.host.runner.check_backup_directory(&home.name, directory)?;
+    home.host.runner.check_backup_directory(id, directory)?;
 
     // On a standby, those are not mounted yet.
     let own_groups = home.other_groups()?.into_iter().chain(home.settings().ok().flatten());
@@ -116,16 +199,27 @@ fn check(home: &Home, runner: SocketAddr, directory: &Path, needed_bytes: u64) -
     Ok(())
 }
 
-fn show_plan(home: &Home, inviter: &Inviter<'_>, directory: &Path, has_history: bool) -> anyhow::Result<()> {
+fn show_plan(
+    home: &Home,
+    id: &str,
+    inviter: &Inviter<'_>,
+    directory: &Path,
+    has_history: bool,
+) -> anyhow::Result<()> {
     let host = &home.host;
     host.say_lines(format!(
-        "This machine keeps a backup of {} in {}, which follows the service.\nIt cannot become the primary, \
+        "This machine keeps a backup of {id} in {}, which follows the service.\nIt cannot become the primary, \
          and the service never waits for it.\nThe files are not encrypted, and this machine gets the \
          group's secret, so it must be one that you trust.\n",
-        home.name,
         word(directory)
     ));
 
+    if home.name != id {
+        host.say(format!(
+            "It has a backup of another {id} too, which goes on. Name this one to `restore` and `leave` with `--id {}`.\n",
+            home.name
+        ));
+    }
     if has_history {
         host.say("That directory has a backup already. Its history stays, and expires as usual.\n");
     }
@@ -155,12 +249,13 @@ fn keys_of(home: &Home) -> anyhow::Result<Option<BackupKeys>> {
 /// What the operator has set, such as the retention, stays.
 fn write_settings(
     home: &Home,
+    id: &str,
     directory: &Path,
-    machines: std::collections::BTreeSet<SocketAddr>,
+    machines: &BTreeSet<SocketAddr>,
 ) -> anyhow::Result<()> {
     let mut file: DocumentMut =
         home.disk().read(&settings_file(home))?.as_deref().unwrap_or(FIRST_SETTINGS).parse()?;
-    file["id"] = value(&home.name);
+    file["id"] = value(id);
     file["backup-dir"] = value(directory.display().to_string());
     file["secret-file"] = value(home.backup_directory().join(SECRET).display().to_string());
     file["machines"] = value(Array::from_iter(machines.iter().map(ToString::to_string)));
@@ -194,11 +289,11 @@ fn until_current(home: &Home, directory: &Path, last_time: Option<i64>) -> anyho
 /// So that `status` passes as soon as this command has ended. If that takes longer, `status` says why.
 fn until_reported(home: &Home) -> anyhow::Result<()> {
     let host = &home.host;
-    let Some(BackupKeys { backup_dir, secret_file, machines }) = keys_of(home)? else { return Ok(()) };
+    let Some(BackupKeys { id, backup_dir, secret_file, machines }) = keys_of(home)? else { return Ok(()) };
     let deadline = host.clock.elapsed() + LONGEST_REPORT;
 
     while host.clock.elapsed() < deadline
-        && !host.runner.knows_backup(&home.name, &secret_file, &backup_dir, &machines)?
+        && !host.runner.knows_backup(&id, &secret_file, &backup_dir, &machines)?
     {
         host.clock.sleep(MOMENT);
     }
@@ -208,17 +303,14 @@ fn until_reported(home: &Home) -> anyhow::Result<()> {
 /// Returns whether the group has learnt of it.
 fn stop(home: &Home, keys: &BackupKeys) -> anyhow::Result<bool> {
     home.remove_unit(&home.backup_unit())?;
-    let told = home.host.runner.forget_backup(
-        &home.name,
-        &keys.secret_file,
-        &keys.backup_dir,
-        keys.machines.clone(),
-    );
+    let told =
+        home.host.runner.forget_backup(&keys.id, &keys.secret_file, &keys.backup_dir, keys.machines.clone());
     Ok(told.unwrap_or(false))
 }
 
 pub(crate) fn is_only_backup(home: &Home) -> anyhow::Result<bool> {
-    Ok(!home.disk().exists(&home.settings_file())? && home.disk().exists(&settings_file(home))?)
+    let is_member = home.disk().exists(&home.settings_file())?;
+    Ok(!is_member && home.disk().exists(&settings_file(&home_of_backup(&home.host, &home.name)?))?)
 }
 
 /// Asks, and stops following. The backup itself stays.
@@ -226,7 +318,7 @@ pub(crate) fn is_only_backup(home: &Home) -> anyhow::Result<bool> {
 /// # Errors
 /// If this machine keeps none, or a step has failed. This can be repeated.
 pub fn leave_as_backup(host: &Host, name: &str) -> anyhow::Result<()> {
-    let home = Home::new(host, name)?;
+    let home = home_of_backup(host, name)?;
     let _only_installer = home.lock()?;
     let keys = keys_of(&home)?.with_context(|| format!("this machine keeps no backup of {name}"))?;
     let directory = word(&keys.backup_dir);

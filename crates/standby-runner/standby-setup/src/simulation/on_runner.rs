@@ -9,7 +9,7 @@ use standby::Integrity;
 use standby::status::{Activity, Row, Status, StoreMember};
 
 use super::trial::Process;
-use super::world::{BACKUP, DIRECTORIES, GROUP, Record, World};
+use super::world::{DIRECTORIES, GROUP, Record, World};
 use crate::host::{CopyState, Network, Runner};
 use crate::installed::InstalledGroup;
 use crate::settings::Settings;
@@ -206,7 +206,7 @@ impl Runner for Process {
     }
 
     fn backup_time(&self, _directory: &Path) -> Option<i64> {
-        let follows = self.look(|machine| machine.units.contains(BACKUP));
+        let follows = self.look(|machine| machine.units.iter().any(|unit| is_backup(unit)));
         follows.then(|| self.in_world(|world| world.now.as_millis() as i64))
     }
 
@@ -221,7 +221,7 @@ impl Runner for Process {
         _directory: &Path,
         _machines: &[String],
     ) -> anyhow::Result<bool> {
-        Ok(self.look(|machine| machine.units.contains(BACKUP)))
+        Ok(self.look(|machine| machine.units.iter().any(|unit| is_backup(unit))))
     }
 
     fn forget_backup(
@@ -259,4 +259,8 @@ fn row(world: &World, record: &Record, ip: IpAddr) -> Row {
         Some(_) => Activity::Waiting,
     };
     Row { role, in_sync, ..Row::unreachable(&format!("{ip}:7160")) }
+}
+
+fn is_backup(unit: &str) -> bool {
+    unit.starts_with("standby-runner-backup-")
 }

@@ -108,6 +108,30 @@ fn a_backup_joins_and_leaves_and_no_member_can() {
 }
 
 #[test]
+fn a_second_server_with_the_same_unit_displaces_no_backup() {
+    let lab = Lab::of(World::new(2));
+    let other =
+        "id = 'wiki'\nbackup-dir = '/var/backups/shop'\nsecret-file = '/s'\nmachines = ['10.0.0.9:7160']\n";
+    lab.machine(1).files.write_durably("/etc/standby-runner/wiki.backup/settings.toml", other);
+    lab.run(0, |host| setup(host, &alone()));
+
+    let token = lab.last_token();
+    for _ in 0..2 {
+        lab.run(1, |host| join_as_backup(host, &token, Path::new(BACKUP_DIR)));
+    }
+
+    let settings = |name: &str| {
+        let file = format!("/etc/standby-runner/{name}.backup/settings.toml");
+        lab.machine(1).files.text(&file).map(str::to_owned)
+    };
+    assert_eq!((settings("wiki").as_deref(), settings("wiki-3")), (Some(other), None));
+    assert!(settings("wiki-2").unwrap().contains(r#"id = "wiki""#));
+
+    lab.run(1, |host| leave_as_backup(host, "wiki-2"));
+    assert_eq!((settings("wiki").as_deref(), settings("wiki-2")), (Some(other), None));
+}
+
+#[test]
 fn the_tokens_of_a_server_behind_a_nat_have_its_public_address() {
     let lab = Lab::of(World::new(1));
     let public = "192.0.2.7".parse().unwrap();
