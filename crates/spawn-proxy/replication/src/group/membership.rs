@@ -142,9 +142,12 @@ impl Step<'_> {
     ) -> u64 {
         let is_counted = |sequence: &u64| self.outcome(node, *sequence).as_ref().is_some_and(counts);
         let delivered = unfinished.rev().find(is_counted);
-        let in_doubt = self.group.replicas[node].writes.doubts.last().copied();
 
-        delivered.max(in_doubt).unwrap_or(0)
+        // A write that waits for its verdict may lie before those, and its client may still get this node's response.
+        let writes = &self.group.replicas[node].writes;
+        let undecided = writes.doubts.last().max(writes.open.keys().next_back()).copied();
+
+        delivered.max(undecided).unwrap_or(0)
     }
 
     /// A restart of the proxy is no absence of its nodes, and reads must see what they may have shown before it.
