@@ -1,6 +1,7 @@
 //! Final responses to writes: enters them, has them judged, and raises the floor.
 
 use common::delivery::{DeliveryState, Evidence};
+use smallvec::SmallVec;
 
 use super::absent::Response;
 use super::outcome::{self, Outcome};
@@ -153,9 +154,12 @@ impl Step<'_> {
         self.effects.push(Effect::AddToFloor { sequence, lacking });
     }
 
-    /// Decides the writes that wait for nothing any more, each node's oldest first.
+    /// Decides the writes that wait for nothing any more, the oldest first.
     pub(super) fn review_writes(&mut self) {
-        for node in self.group.nodes() {
+        let mut nodes: SmallVec<[usize; 4]> = self.group.nodes().collect();
+        nodes.sort_by_key(|node| self.group.replicas[*node].writes.open.keys().next().copied());
+
+        for node in nodes {
             self.review_failures(node);
 
             while let Some(&sequence) = self.group.replicas[node].writes.doubts.first() {

@@ -1,10 +1,12 @@
 //! Turns the outcomes of one write into the case that the [rules](crate::verdict) decide.
 
+use std::collections::BTreeMap;
+
 use common::delivery::{DeliveryState, Evidence};
 
 use super::Step;
 use super::outcome::{Outcome, Outcomes};
-use crate::replica::Replica;
+use crate::replica::{OpenCase, Replica};
 use crate::verdict::{Case, Vote, Votes};
 
 /// A node with more responses that wait for a verdict is judged without further waiting.
@@ -97,11 +99,15 @@ impl Step<'_> {
 
     /// Whether the case has waited long enough. A node with an open case serves nobody, so a slow one must not hold it up.
     fn is_overdue(&self, sequence: u64) -> bool {
-        self.group.replicas.iter().any(|replica| {
-            let open = &replica.writes.open;
-            let deadline = open.get(&sequence).map(|case| case.since + self.group.policy.write_timeout);
-            open.len() > MAX_OPEN || deadline.is_some_and(|deadline| self.now >= deadline)
-        })
+        let has_had_its_time = |case: &OpenCase| self.now >= case.since + self.group.policy.write_timeout;
+        let cases = || self.group.replicas.iter().map(|replica| &replica.writes.open);
+
+        // An earlier case may show that the reference lacks a write, so that one has its time first.
+        let earliest = cases().filter_map(BTreeMap::first_key_value).filter(|(other, _)| **other < sequence);
+        let is_next = self.group.policy.is_one_order || earliest.map(|(_, case)| case).all(has_had_its_time);
+
+        is_next && cases().filter_map(|open| open.get(&sequence)).any(has_had_its_time)
+            || cases().any(|open| open.len() > MAX_OPEN)
     }
 
     /// The replicas that will soon give a response which is worth waiting for.
