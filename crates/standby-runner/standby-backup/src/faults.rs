@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::{fs, io};
 
+use safe_path::Entry;
+
 use crate::archive::Archive;
 use crate::copy::Copy;
 use crate::disk;
@@ -89,7 +91,7 @@ impl Archive {
 
         let Some(what) = damage else {
             unsaved.remove(&part.file_name());
-            let _ = fs::remove_file(file);
+            let _ = Entry::at(&file).and_then(|note| note.remove());
             return;
         };
         if fs::read_to_string(&file).is_ok_and(|known| known == what) {

@@ -8,6 +8,7 @@ use mirror::{ContentReader, RelativePath, Scope};
 use crate::archive::Archive;
 use crate::checksums::{Flaw, flaws_in_words};
 use crate::copy::Copy;
+use crate::disk;
 use crate::faults::Part;
 use crate::log::Depth;
 
@@ -99,6 +100,6 @@ impl Archive {
 
     /// A backup that is only read, such as one on a disk that is mounted so, needs no such note.
     fn note_progress(&self, copy: &Copy) {
-        let _ = std::fs::write(self.directory.join(VERIFIED), copy.label());
+        let _ = disk::write_durably(&self.directory.join(VERIFIED), copy.label().as_bytes());
     }
 }
