@@ -373,6 +373,11 @@ components:
         problem:
           type: string
           nullable: true
+        faults:
+          type: array
+          description: Why it could not restore all that it lists, or could not bring the service back.
+          items:
+            type: string
     Standby:
       type: object
       required:
