@@ -12,7 +12,7 @@ use crate::copy::{Copy, scope_of};
 use crate::faults::Part;
 use crate::follower::Follower;
 use crate::log::Depth;
-use crate::next_copy::Course;
+use crate::next_copy::{Course, NextCopy};
 
 impl Follower {
     /// Repairs what it can of the known damage. If the newest state still depends on a damaged part, the backup goes on
@@ -29,25 +29,36 @@ impl Follower {
             return Ok(false);
         }
 
-        let copies = self.archive.copies()?.usable;
-        let mut is_done = true;
-        if copies.iter().any(|copy| self.archive.is_damaged(copy)) {
-            // It has links to the damaged files, and would keep them.
-            self.archive.discard(&mut next_copy);
-            self.find_all_days_of_damage(&copies)?;
+        let repaired = self.repair_unless_held(&mut next_copy);
+        self.leave_damaged_chain()?;
+        repaired
+    }
 
-            let lock = File::open(self.archive.directory.join(LOCK))?;
-            match lock.try_lock() {
-                Err(TryLockError::WouldBlock) => is_done = false,
-                locked => {
-                    locked?;
-                    self.repair_copies(&copies)?;
-                }
-            }
+    fn repair_unless_held(&self, next_copy: &mut Option<NextCopy>) -> anyhow::Result<bool> {
+        let copies = self.archive.copies()?.usable;
+        if !copies.iter().any(|copy| self.archive.is_damaged(copy)) {
+            return Ok(true);
         }
 
-        self.leave_damaged_chain()?;
-        Ok(is_done)
+        // It has links to the damaged files, and would keep them.
+        self.archive.discard(next_copy);
+
+        let lock = File::open(self.archive.directory.join(LOCK))?;
+        match lock.try_lock() {
+            Err(TryLockError::WouldBlock) => return Ok(false),
+            locked => locked?,
+        }
+        self.find_all_days_of_damage(&copies)?;
+
+        // The oldest is first, since each copy that is sound again can help the next. One that fails stops no other.
+        let mut reader = ContentReader::default();
+        let mut outcome = Ok(true);
+        for index in (0..copies.len()).filter(|index| self.archive.is_damaged(&copies[*index])) {
+            if let Err(error) = self.repair_copy(&copies, index, &mut reader) {
+                outcome = Err(error.into());
+            }
+        }
+        outcome
     }
 
     /// Days share their files, and so their damage.
@@ -71,24 +82,25 @@ impl Follower {
         Ok(())
     }
 
-    /// The oldest is first, since each copy that is sound again can help the next.
-    fn repair_copies(&self, copies: &[Copy]) -> io::Result<()> {
-        let mut reader = ContentReader::default();
+    /// Making it again comes first, because another day's file may have another mtime.
+    fn repair_copy(&self, copies: &[Copy], index: usize, reader: &mut ContentReader<'_>) -> io::Result<()> {
+        let copy = &copies[index];
+        if let Some(earlier) = copies[..index].last() {
+            self.make_again(copy, earlier)?;
+        }
 
-        for (index, copy) in copies.iter().enumerate().filter(|(_, copy)| self.archive.is_damaged(copy)) {
-            let flaws = self.archive.verify_copy(copy, &mut reader)?;
-            let mut others: Vec<(usize, &Copy)> = copies.iter().enumerate().collect();
-            others.sort_by_key(|(other, _)| other.abs_diff(index));
+        if self.archive.is_damaged(copy) {
+            let flaws = self.archive.verify_copy(copy, reader)?;
+            let mut others: Vec<usize> = (0..copies.len()).filter(|other| *other != index).collect();
+            others.sort_by_key(|other| other.abs_diff(index));
 
-            if mend(copy, flaws, others.into_iter().skip(1).map(|(_, other)| other))? {
-                self.archive.verify_copy(copy, &mut reader)?;
+            if mend(copy, flaws, others.into_iter().map(|other| &copies[other]))? {
+                self.archive.verify_copy(copy, reader)?;
             }
-            if let Some(earlier) = copies[..index].last().filter(|_| self.archive.is_damaged(copy)) {
-                self.make_again(copy, earlier)?;
-            }
-            if !self.archive.is_damaged(copy) {
-                tracing::warn!(copy = copy.label(), "repaired a damaged copy: check the disk");
-            }
+        }
+
+        if !self.archive.is_damaged(copy) {
+            tracing::warn!(copy = copy.label(), "repaired a damaged copy: check the disk");
         }
         Ok(())
     }
@@ -107,7 +119,7 @@ impl Follower {
                 self.archive.note(Part::Copy(copy.label()), None);
             }
             Ok(None) => {}
-            // Other copies may need no room for their repair.
+            // A file from another copy needs no room.
             Err(error) if mirror::is_full(&error) => {
                 tracing::warn!("there is no room to repair a damaged copy")
             }
