@@ -12,7 +12,8 @@ impl Follower {
     /// create the primary's version in an empty directory.
     ///
     /// Both versions are kept aside. If both are files, the history goes on with the backup's, which has a checksum to
-    /// show that it is as it arrived. Otherwise the service's next changes might not fit it, so it takes the primary's.
+    /// show that it is as it arrived. Otherwise the service's next changes might not fit it, so it takes the primary's,
+    /// and keeps the whole copy aside.
     ///
     /// # Errors
     /// Those of the disk.
@@ -49,6 +50,8 @@ impl Follower {
             theirs.inspect_err(|error| tracing::warn!(%error, "only the server has its version of {path}"));
 
         if !is_file_in(&ours) || theirs.is_ok_and(|theirs| !is_file_in(&theirs)) {
+            // Whatever has lost this file may have lost others, which the new chain drops without a word.
+            dispute.record(|tree| mirror::link_tree(&ours, tree))?;
             self.give_chain_up(format_args!("{path} is not the same kind of file on the server"));
         }
         Ok(())

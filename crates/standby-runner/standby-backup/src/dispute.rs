@@ -38,7 +38,7 @@ impl Dispute {
         let recorded = self
             .add_version(OF_BACKUP, fill)
             .and_then(|_| disk::write_durably(&self.directory.join(PATH), self.path.as_bytes()));
-        recorded.inspect_err(|_| drop(disk::remove_tree(&self.directory)))
+        recorded.inspect_err(|_| drop(fs::remove_dir(&self.directory)))
     }
 
     pub(crate) fn add_version_of_server(

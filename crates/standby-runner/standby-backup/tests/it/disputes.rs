@@ -43,12 +43,13 @@ fn rot_on_the_server_replaces_nothing_and_both_versions_are_kept() {
 
 #[test]
 fn a_file_that_the_server_has_lost_is_kept_aside_and_the_history_follows_the_server() {
-    let mut rig = Rig::with(&[("a", "good")]);
+    let mut rig = Rig::with(&[("a", "good"), ("b", "lost too")]);
+    fs::remove_file(rig.top.join("server/b")).unwrap();
     fs::remove_file(rig.top.join("server/a")).unwrap();
     let copy = rig.pass_a_day().unwrap();
 
     tell_of_difference(&rig, &copy, "a");
-    assert!(!rig.follower.is_on_course());
+    assert!(!rig.follower.is_on_course() && only_dispute(&rig).join("of-backup/b").exists());
     assert_eq!(fs::read_to_string(only_dispute(&rig).join("of-backup/a")).unwrap(), "good");
 }
 
