@@ -279,17 +279,24 @@ impl Restoring<'_> {
         Ok(restored)
     }
 
-    /// Removes the flawed files. A directory with a wrong owner or mode stays, since its files may be sound.
+    /// Removes the damaged files. A directory with a wrong owner or mode stays, since its files may be sound. So does
+    /// a file that the checksums lack, since it may be they that are damaged.
     fn leave_out(&self, flaws: &[Flaw], writer: &mut Writer, restored: &mut Restored) -> io::Result<Losses> {
         let mut losses = Losses::default();
         for Flaw { path, expected, .. } in flaws {
-            if expected.is_some() && self.tree.is_directory(path)? {
+            if expected.is_none() {
+                restored
+                    .remarks
+                    .push(format!("{path} has no checksum, and may be damaged or not the service's"));
+                continue;
+            }
+            if self.tree.is_directory(path)? {
                 restored.missing.push(format!("the owner or the mode of {path}"));
                 continue;
             }
 
             let identity = self.tree.metadata(path)?.map(|found| found.ino());
-            losses.0.extend(expected.map(|_| (path.clone(), identity)));
+            losses.0.insert(path.clone(), identity);
             writer.remove(path)?;
         }
         Ok(losses)

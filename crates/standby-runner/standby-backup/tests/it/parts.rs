@@ -78,3 +78,16 @@ fn a_partial_restore_has_each_file_that_it_does_not_name_as_missing() {
         assert_eq!(contents(&files), expected, "SEED={seed}");
     }
 }
+
+#[test]
+fn a_partial_restore_keeps_the_files_whose_checksums_are_lost() {
+    let rig = Rig::with(&[("a", "one"), ("b", "two")]);
+    let checksums = rig.copies()[0].files().with_file_name("checksums");
+    let lines = fs::read(&checksums).unwrap();
+    fs::write(&checksums, &lines[..lines.len() - "0123456789abcdef0123456789abcdef b\0".len()]).unwrap();
+
+    let (files, restored) =
+        rig.restore(Wanted::Newest, &Request { is_partial: true, ..Request::default() }).unwrap();
+    assert_eq!(fs::read_to_string(files.join("b")).unwrap(), "two");
+    assert!(restored.remarks[0].starts_with("./b has no checksum"), "{restored:?}");
+}
