@@ -122,7 +122,9 @@ impl CatchUp<'_> {
         let mut apply = || {
             if next.course != Course::Apart {
                 next.course = Course::Refilling;
-                follower.tip.lock().change(&follower.archive, encoded)?;
+                let mut tip = follower.tip.lock();
+                tip.is_refilling = true;
+                tip.change(&follower.archive, encoded)?;
             }
 
             let change = Change::decode(encoded)?;

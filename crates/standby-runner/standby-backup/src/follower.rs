@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
 use std::io;
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
 use anyhow::{Context, bail, ensure};
 use daemon::private;
 use mirror::{Change, Tree};
 use parking_lot::Mutex;
+use rustix::fs::OFlags;
 use standby::{Id, Position};
 
 use crate::archive::{Archive, CHANGES, COPIES, LOCK};
@@ -17,7 +18,7 @@ use crate::copy::Copy;
 use crate::faults::Part;
 use crate::log::{Cursor, Depth, Writer};
 use crate::mark::Mark;
-use crate::next_copy::{Course, NEXT, NextCopy};
+use crate::next_copy::{NEXT, NextCopy};
 use crate::timeline::State;
 use crate::{disk, place};
 
@@ -43,6 +44,8 @@ pub(crate) struct Tip {
     pub(crate) writer: Option<Writer>,
     /// Changes have been passed to the writer since the last mark.
     pub(crate) has_unmarked: bool,
+    /// Those are of a refill, and the next copy has them too. So they must not be dropped without it.
+    pub(crate) is_refilling: bool,
     /// The last refill has filled the disk.
     pub(crate) lacks_room_for_draft: bool,
     /// It is stored with the next mark.
@@ -182,14 +185,11 @@ impl Follower {
 
     /// The position after which it can take the service's changes. Without one, it needs to [catch up](Self::catch_up).
     pub fn resume(&self, origin: &Origin) -> Option<Position> {
-        // Whoever holds it for long is making a copy of a marked state.
-        let next_copy = self.next_copy.try_lock();
-        if next_copy.as_deref().and_then(Option::as_ref).is_some_and(|next| next.course == Course::Refilling)
-        {
+        let mut tip = self.tip.lock();
+        if tip.is_refilling {
             return None;
         }
 
-        let mut tip = self.tip.lock();
         tip.drop_unmarked();
         tip.continuable_for(origin).map(|newest| newest.mark.position)
     }
@@ -232,6 +232,7 @@ impl Tip {
 
     /// The next primary may lack them.
     pub(crate) fn drop_unmarked(&mut self) {
+        self.is_refilling = false;
         if std::mem::take(&mut self.has_unmarked) {
             self.writer = None;
         }
@@ -267,6 +268,7 @@ impl Tip {
         })?;
 
         self.has_unmarked = false;
+        self.is_refilling = false;
         self.description = None;
         if let Some(newest) = &mut self.newest {
             newest.mark = mark;
@@ -289,7 +291,8 @@ fn prepare(directory: &Path) -> io::Result<()> {
 
 /// Any user who can read the file can lock it. A private directory is not enough, since a copy may lose that mode.
 fn create_lock_file(path: &Path) -> io::Result<File> {
-    let file = private::file_options().append(true).create(true).open(path)?;
+    let no_link = OFlags::NOFOLLOW.bits().cast_signed();
+    let file = private::file_options().append(true).create(true).custom_flags(no_link).open(path)?;
     file.set_permissions(fs::Permissions::from_mode(0o600))?;
     Ok(file)
 }
