@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
+use twox_hash::XxHash3_64;
 
 /// It is stored, so a new field needs a default.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -14,6 +15,8 @@ pub struct Description {
     pub installer: String,
     /// Files outside the mirrored directories, such as units and keys, each after the directories above it.
     pub single_files: Vec<SingleFile>,
+    /// The mirrored directories. A single file in one of them only stands in until the data is there.
+    pub directories: Vec<PathBuf>,
     /// Those that no registry has.
     pub images: Vec<Image>,
     /// The address at which the backup has found the primary. Behind a NAT, that does not know it.
@@ -63,9 +66,9 @@ pub struct Image {
 }
 
 impl Image {
-    /// What its content is stored under.
+    /// What its content is stored under. That has its name in it, so one image with two names is stored twice.
     pub fn key(&self) -> String {
-        format!("image-{}", self.fingerprint)
+        format!("image-{}-{:016x}", self.fingerprint, XxHash3_64::oneshot(self.name.as_bytes()))
     }
 }
 

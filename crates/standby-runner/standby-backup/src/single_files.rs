@@ -27,10 +27,15 @@ impl Archive {
         let mut missing = Vec::new();
         let mut list = Vec::new();
 
-        for file in &description.single_files {
+        let is_mirrored =
+            |file: &SingleFile| description.directories.iter().any(|top| file.path.starts_with(top));
+        for file in description.single_files.iter().filter(|file| !is_mirrored(file)) {
             let Some(path) = below_root(&file.path).filter(|path| wanted.touches(path)) else { continue };
-            let has_parent = path.parent().map_or(Ok(false), |parent| tree.is_directory(&parent))?;
-            if !has_parent || tree.metadata(&path)?.is_some() {
+            if tree.metadata(&path)?.is_some() {
+                continue;
+            }
+            if !path.parent().map_or(Ok(false), |parent| tree.is_directory(&parent))? {
+                missing.push(format!("{path}, which lies behind a symbolic link"));
                 continue;
             }
 

@@ -71,6 +71,7 @@ pub(crate) fn describe(
     Ok(Description {
         installer: serde_json::to_string(&part)?,
         single_files: each_path_once(listed),
+        directories: settings.directories().to_vec(),
         images: own_images.map(image).collect(),
         ..Description::default()
     })
@@ -119,9 +120,11 @@ pub fn with_files_apart(mut description: Description) -> anyhow::Result<Descript
         listed.extend(entries);
     }
 
+    let settings = Settings::parse(&part.settings);
     Ok(Description {
         installer: serde_json::to_string(&part)?,
         single_files: each_path_once(listed),
+        directories: settings.map(|settings| settings.directories().to_vec()).unwrap_or_default(),
         ..description
     })
 }

@@ -8,7 +8,7 @@ use anyhow::{bail, ensure};
 use standby_backup::{Content, Description};
 
 use crate::description;
-use crate::home::Home;
+use crate::home::{Home, ROLE};
 use crate::host::Host;
 use crate::phase::{Phase, Role, unfinished};
 use crate::settings::Settings;
@@ -33,10 +33,17 @@ impl InstalledGroup {
     }
 
     /// Like [`Self::find`], for the runner that has its copy in this directory.
-    pub fn run_at(host: &Host, name: &str, state_dir: &Path) -> Option<Self> {
-        let (home, settings) = Home::existing(host, name).ok()?;
-        (settings.state_dir().canonicalize().ok()? == state_dir.canonicalize().ok()?)
-            .then_some(Self { home, settings })
+    ///
+    /// # Errors
+    /// If the installer has made the group, and its files cannot be used.
+    pub fn run_at(host: &Host, name: &str, state_dir: &Path) -> anyhow::Result<Option<Self>> {
+        if !Home::new(host, name).is_ok_and(|home| home.has(ROLE).unwrap_or(false)) {
+            return Ok(None);
+        }
+
+        let (home, settings) = Home::existing(host, name)?;
+        let is_ours = settings.state_dir().canonicalize().ok() == Some(state_dir.canonicalize()?);
+        Ok(is_ours.then_some(Self { home, settings }))
     }
 
     /// What a backup keeps, so that [`crate::setup_from`] can run the service. `machines` are those of the record.

@@ -3,7 +3,6 @@
 use std::io::{self, BufWriter, Write};
 use std::sync::Arc;
 
-use anyhow::Context;
 use standby::Record;
 use standby_backup::Content;
 use standby_setup::InstalledGroup;
@@ -27,19 +26,19 @@ pub(crate) enum Version {
 /// `None` for a group that was set up by hand, which has no description.
 async fn ask_installer<T: Send + 'static>(
     node: &Arc<Node>,
-    ask: impl FnOnce(InstalledGroup) -> T + Send + 'static,
-) -> Option<T> {
+    ask: impl FnOnce(InstalledGroup) -> anyhow::Result<T> + Send + 'static,
+) -> anyhow::Result<Option<T>> {
     let node = node.clone();
     let host = this_machine(&Handle::current(), false);
-    threads::blocking(move || {
-        InstalledGroup::run_at(&host, node.config.id.as_str(), node.copy.path()).map(ask)
-    })
-    .await
+    let find_and_ask = move || {
+        InstalledGroup::run_at(&host, node.config.id.as_str(), node.copy.path())?.map(ask).transpose()
+    };
+    threads::blocking(find_and_ask).await
 }
 
 /// Differs whenever a new description is worth asking for. A new image shows as a new run of the service.
 pub(super) async fn version(node: &Arc<Node>, record: &Record) -> u64 {
-    let of_files = ask_installer(node, |installed| installed.version_of_description()).await;
+    let of_files = ask_installer(node, |installed| Ok(installed.version_of_description())).await.ok();
     let run = node.service().map(|service| service.child.pid());
 
     let layout = node.layout();
@@ -61,7 +60,7 @@ pub(crate) async fn introduce(node: Arc<Node>, version: Version, sender: &mut Se
     });
 
     // The files are worth keeping without it, and the backup has the description from before.
-    let (description, trouble) = match described.await.transpose() {
+    let (description, trouble) = match described.await {
         Ok(description) => (description.unwrap_or_default(), None),
         Err(error) => {
             tracing::warn!("cannot describe the service to a backup, which `setup --from` needs: {error:#}");
@@ -83,9 +82,9 @@ pub(crate) async fn send_content(node: Arc<Node>, content: Content, stream: Stre
         let written = installed.write_content(&content, &mut pieces);
         let mut pieces = pieces.into_inner().map_err(io::IntoInnerError::into_error)?;
         pieces.send(&Piece::End(written.map_err(|error| format!("{error:#}"))))?;
-        io::Result::Ok(pieces)
+        Ok(pieces)
     });
-    let _open_stream = sent.await.context("the group has no description").map_err(io::Error::other)??;
+    let _open_stream = sent.await.map_err(io::Error::other)?;
 
     // The last pieces are lost if the stream ends before the backup has read them.
     receiver.frame().await.map(drop)
