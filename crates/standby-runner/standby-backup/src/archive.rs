@@ -6,6 +6,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use daemon::private;
@@ -20,6 +21,8 @@ pub(crate) const CHANGES: &str = "changes";
 pub(crate) const LATEST: &str = "latest";
 /// While anyone has a shared lock on this file, `latest` stays and nothing is deleted.
 pub(crate) const LOCK: &str = "lock";
+/// A copy may be unreadable only for the moment.
+const RETRY_AFTER: Duration = Duration::from_secs(60);
 
 /// The copies of a backup.
 #[derive(Default)]
@@ -41,10 +44,13 @@ pub struct Archive {
 #[derive(Debug, Default)]
 pub(crate) struct Memory {
     /// The follower looks at its copies every few seconds, and one of version 0.5 can take a second to read.
-    copies: Mutex<HashMap<PathBuf, (Version, Result<Copy, String>)>>,
+    copies: Mutex<HashMap<PathBuf, Reading>>,
     /// The notes of damage that the disk has refused, by their names.
     pub(crate) unsaved_notes: Mutex<HashMap<String, String>>,
 }
+
+/// What was read of a copy, from which files, and when.
+type Reading = (Version, Instant, Result<Copy, String>);
 
 /// The inodes and the ctimes of the files from which a copy is read.
 type Version = [Option<(u64, i64, i64)>; 2];
@@ -136,9 +142,11 @@ impl Archive {
         let mut earlier = std::mem::take(&mut *known);
         for path in paths {
             let version = version_of(&path);
-            let read = match earlier.remove(&path) {
-                Some((same, read)) if same == version => read,
-                _ => read_copy(&path),
+            let (at, read) = match earlier.remove(&path) {
+                Some((same, at, read)) if same == version && (read.is_ok() || at.elapsed() < RETRY_AFTER) => {
+                    (at, read)
+                }
+                _ => (Instant::now(), read_copy(&path)),
             };
 
             // One may expire while it is being read.
@@ -147,7 +155,7 @@ impl Archive {
                 Ok(copy) => copies.usable.push(copy.clone()),
                 Err(why) => copies.unreadable.push(why.clone()),
             }
-            known.insert(path, (version, read));
+            known.insert(path, (version, at, read));
         }
         copies.usable.sort_by_key(|copy| copy.point.next_change);
         Ok(copies)

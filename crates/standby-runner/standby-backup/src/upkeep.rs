@@ -139,7 +139,8 @@ impl Follower {
         let changes = self.archive.changes();
         let first_needed = copies[expiry.first_with_changes].point.next_change.file;
         let mut old_changes = log::numbers(&changes)?;
-        old_changes.retain(|number| *number < first_needed);
+        // Before the oldest copy, there may be one that cannot be read now, and whose changes are not old yet.
+        old_changes.retain(|number| expiry.first_with_changes > 0 && *number < first_needed);
         for number in &old_changes {
             fs::remove_file(log::path_of(&changes, *number))?;
         }

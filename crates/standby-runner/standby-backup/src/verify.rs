@@ -25,6 +25,8 @@ impl Archive {
     /// If the backup cannot be read for another reason than damage.
     pub fn verify(&self, pace: &mut dyn FnMut(u64)) -> anyhow::Result<()> {
         let mut reader = ContentReader::from_disk(pace);
+        self.verify_contents(&mut reader)?;
+
         let copies = self.copies()?.usable;
         let first = self.last_verified(&copies).map_or(0, |last| last + 1);
 
@@ -34,7 +36,10 @@ impl Archive {
             self.verify_changes(copy, copies.get(index + 1), &mut reader);
             self.note_progress(copy);
         }
+        Ok(())
+    }
 
+    fn verify_contents(&self, reader: &mut ContentReader<'_>) -> anyhow::Result<()> {
         for key in self.needed_contents()?.keys {
             let pace = |piece: &[u8]| {
                 reader.spend(piece.len() as u64);
@@ -52,8 +57,8 @@ impl Archive {
 
     /// Returns the flaws of single paths. Damage of another kind is only noted.
     pub(crate) fn verify_copy(&self, copy: &Copy, reader: &mut ContentReader<'_>) -> io::Result<Vec<Flaw>> {
-        // Without checksums nothing is found, which must not pass for the end of a known damage.
-        let has_checksums = copy.has_checksums();
+        // Without checksums nothing is found. And a damage that is noted meanwhile may be in a file that was read before.
+        let may_end_damage = copy.has_checksums() && self.is_damaged(copy);
         let flaws = copy.flaws(&Scope::everything(), reader);
         let part = Part::Copy(copy.label());
 
@@ -64,7 +69,7 @@ impl Archive {
                 self.note(part, Some(flaws_in_words(&flaws)));
                 return Ok(flaws);
             }
-            Ok(_) if has_checksums => self.note(part, None),
+            Ok(_) if may_end_damage => self.note(part, None),
             Ok(_) => {}
         }
         Ok(Vec::new())
