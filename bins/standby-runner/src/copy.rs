@@ -63,6 +63,8 @@ pub(crate) struct LocalCopy {
     journal: Mutex<Option<Arc<Journal>>>,
     reached: Reached,
     vetting: Option<Vetting>,
+    /// The position that the copy had when another program changed its files. A refill undoes that change.
+    pub(crate) changed_by_stranger_at: Mutex<Option<Position>>,
     /// `None` if the disk had no room even for an empty file.
     reserve: Option<Reserve>,
     has_room: AtomicBool,
@@ -112,6 +114,7 @@ impl LocalCopy {
             journal: Mutex::new(position.map(Journal::new)),
             reached,
             vetting,
+            changed_by_stranger_at: Mutex::default(),
             reserve: Reserve::open(&dir.file(reserve::FILE_NAME)).ok(),
             has_room: AtomicBool::new(true),
             stuck: Mutex::default(),
@@ -139,6 +142,7 @@ impl LocalCopy {
     pub(crate) fn distrust(&self, finding: &ForeignChange) {
         if finding.had_position {
             tracing::warn!("{}: this copy is no longer intact", finding.description);
+            *self.changed_by_stranger_at.lock() = self.reached.get();
             self.doubt();
         } else {
             tracing::warn!("{}: all files will be compared", finding.description);

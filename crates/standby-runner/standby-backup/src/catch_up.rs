@@ -85,7 +85,8 @@ impl CatchUp<'_> {
     }
 
     /// The refill is about to overwrite a file that differs although nobody has written it. Unless the backup's own
-    /// checksums explain that, its version is kept aside.
+    /// checksums explain that, its version is kept aside. The root stands for all files: those of the newest copy are
+    /// kept, which takes no room.
     ///
     /// # Errors
     /// Those of the disk.
@@ -103,6 +104,9 @@ impl CatchUp<'_> {
         let dispute = archive.dispute(path, base.point.next_change);
         if dispute.is_recorded() {
             return Ok(());
+        }
+        if *path == RelativePath::root() {
+            return dispute.record(|tree| mirror::link_tree(&base.tree()?, tree));
         }
         dispute.record(|tree| {
             let mut applier = Applier::new(tree.clone());

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use mirror::{Reader, RelativePath};
+use mirror::{History, Reader, RelativePath};
 use standby::{Entry, Machine, Position, Urgency};
 use standby_backup::Mark;
 use tokio::sync::mpsc;
@@ -31,13 +31,15 @@ const MOST_PARCELS: usize = 64;
 /// A backup, as the target of a refill.
 struct Backup {
     revision: u32,
+    /// When another program has changed the primary's files, if it has. The only server leads with them all the same.
+    changed_by_stranger_at: Option<Position>,
 }
 
 impl Backup {
     /// It keeps no trail, and knows only the first orders.
-    const OF_OLD_VERSION: Self = Self { revision: 0 };
+    const OF_OLD_VERSION: Self = Self { revision: 0, changed_by_stranger_at: None };
     /// It tells its position, and has nothing to rescue.
-    const WITH_HISTORY: Self = Self { revision: 2 };
+    const WITH_HISTORY: Self = Self { revision: 2, changed_by_stranger_at: None };
 }
 
 impl Recipient for Backup {
@@ -60,6 +62,11 @@ impl Recipient for Backup {
 
     fn revision(&self) -> u32 {
         self.revision
+    }
+
+    fn may_have_better_files(&self, history: &History) -> bool {
+        let last_epoch = history.spans.last().map(|span| span.epoch);
+        last_epoch.zip(self.changed_by_stranger_at).is_some_and(|(epoch, changed)| epoch <= changed.epoch)
     }
 }
 
@@ -95,7 +102,9 @@ pub(crate) async fn serve(node: &Node, term: &Arc<Term>, feed: Feed, mut stream:
                 stream_changes(node, term, &link, &term.journal.reader_for_backup(position), None).await
             }
             Feed::CatchUp => {
-                let reader = refill::refill(&link, term.source.clone(), Backup::WITH_HISTORY).await?.reader;
+                let changed_by_stranger_at = *node.copy.changed_by_stranger_at.lock();
+                let backup = Backup { changed_by_stranger_at, ..Backup::WITH_HISTORY };
+                let reader = refill::refill(&link, term.source.clone(), backup).await?.reader;
                 let refilled = Mark::new(reader.position(), reader.created());
                 stream_changes(node, term, &link, &reader, Some(refilled)).await
             }

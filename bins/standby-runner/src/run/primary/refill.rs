@@ -19,6 +19,11 @@ pub(super) trait Recipient: Send + 'static {
     fn may_have_more(&self) -> bool;
     /// Which orders it knows: see [`protocol::REVISION`].
     fn revision(&self) -> u32;
+
+    /// Whether it should keep all of its files aside before any is overwritten.
+    fn may_have_better_files(&self, _: &History) -> bool {
+        false
+    }
 }
 
 pub(super) struct Refilled {
@@ -96,6 +101,9 @@ impl<R: Recipient> Target for Remote<R> {
             return Ok(None);
         }
         let Reply::History(history) = self.call(&Order::History)? else { return Err(unexpected()) };
+        if self.recipient.may_have_better_files(&history) {
+            self.keep_aside(&RelativePath::root(), Vec::new())?.map_err(io::Error::other)?;
+        }
         Ok(Some(history))
     }
 
