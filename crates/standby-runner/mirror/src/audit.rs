@@ -47,8 +47,14 @@ pub fn audit(
     })?;
 
     let changed = read_trail()?;
-    let unexplained = suspects.into_iter().find(|difference| !explains(&changed, difference));
-    Ok(unexplained.map(|(Difference::Replaced(path, _) | Difference::Edited(path, ..))| path))
+    suspects.retain(|difference| !explains(&changed, difference));
+    let gravest = suspects.into_iter().min_by_key(is_of_attributes);
+    Ok(gravest.map(|(Difference::Replaced(path, _) | Difference::Edited(path, ..))| path))
+}
+
+/// A lost file also changes the mtime of its directory, which would be named first and say little.
+fn is_of_attributes(difference: &Difference) -> bool {
+    matches!(difference, Difference::Edited(_, _, range) if range.is_empty())
 }
 
 /// Passes on the changes that create the primary's version of this path in an empty directory. Of a directory, they
