@@ -23,9 +23,10 @@ pub(super) fn list(backup: &Path) -> anyhow::Result<()> {
     let archive = Archive::open(backup)?;
     let _held = archive.hold()?;
     let timeline = archive.timeline()?;
+    archive.note_damage_in(&timeline);
 
     write!(io::stdout(), "{}", overview(&archive, &timeline, backup, &clock))?;
-    fail_for([timeline.damage(&clock), archive.faults()?].concat())
+    fail_for(archive.faults()?)
 }
 
 pub(super) fn verify(backup: &Path) -> anyhow::Result<()> {

@@ -23,7 +23,13 @@ pub(super) fn keep_verifying(shared: &Following) -> Infallible {
         shared.outcome(Topic::Verifying, verified.err().map(explain));
 
         let rested_after = began.elapsed() * (1 + REST_PER_WORK);
-        let is_due = || began.elapsed() >= rested_after && shared.follower.newest_copy() != newest_copy;
+        let copies = shared.follower.archive().count_copies();
+
+        // If the owner deletes a copy, the changes after it count as those of the one before.
+        let have_copies_changed = || {
+            shared.follower.newest_copy() != newest_copy || shared.follower.archive().count_copies() != copies
+        };
+        let is_due = || began.elapsed() >= rested_after && have_copies_changed();
         while !is_due() && began.elapsed() < LONGEST_INTERVAL {
             std::thread::sleep(LOOK_EVERY);
         }

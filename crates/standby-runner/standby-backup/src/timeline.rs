@@ -60,6 +60,15 @@ struct Place {
     described_at: Option<Cursor>,
 }
 
+/// A damage that cuts the changes after a copy short.
+#[derive(Debug)]
+struct Break {
+    copy: usize,
+    /// The time of the last mark before it.
+    last_good: i64,
+    what: String,
+}
+
 /// All that a backup can restore.
 #[derive(Debug, Default)]
 pub struct Timeline {
@@ -67,8 +76,7 @@ pub struct Timeline {
     /// Of the states of the chronology.
     places: Vec<Place>,
     chronology: Chronology,
-    /// The time of the last mark before each damage, and a sentence about it.
-    damage: Vec<(i64, String)>,
+    breaks: Vec<Break>,
     /// Damage that may hide later states than the last one here.
     hidden_by: Option<String>,
 }
@@ -94,12 +102,9 @@ impl Timeline {
         &self.copies
     }
 
-    /// A sentence for each damage that has cut the marks short.
-    pub fn damage(&self, clock: &Clock) -> Vec<String> {
-        let sentence = |(time, what): &(i64, String)| {
-            format!("{what}; the last good time before it is {}", clock.show(*time))
-        };
-        self.damage.iter().map(sentence).collect()
+    /// Each copy whose changes are cut short by damage, and the next one.
+    pub(crate) fn copies_with_damaged_changes(&self) -> impl Iterator<Item = (&Copy, Option<&Copy>)> {
+        self.breaks.iter().map(|found| (&self.copies[found.copy], self.copies.get(found.copy + 1)))
     }
 
     /// # Errors
@@ -151,10 +156,10 @@ impl Timeline {
         let before = seconds.iter().map(|seconds| *seconds.end()).filter(|end| *end <= time).max();
         let after = seconds.iter().map(|seconds| *seconds.start()).filter(|start| *start > time).min();
         let is_just_before =
-            |(good, _): &&(i64, String)| before.is_some_and(|before| (before - good).abs() <= 2 * SECOND);
+            |found: &&Break| before.is_some_and(|before| (before - found.last_good).abs() <= 2 * SECOND);
 
-        let reason = match (self.damage.iter().find(is_just_before), before, after) {
-            (Some((_, what)), ..) => what.as_str(),
+        let reason = match (self.breaks.iter().find(is_just_before), before, after) {
+            (Some(found), ..) => found.what.as_str(),
             (None, Some(_), Some(_)) => "the backup was not following then, or no longer keeps those changes",
             (None, Some(_), None) => "the backup ends earlier",
             (None, None, _) => "the backup begins later",
@@ -237,7 +242,8 @@ impl Archive {
             if let Some(damage) = ending.damage
                 && !self.have_changes_expired(copy, next.is_none())?
             {
-                timeline.damage.push((ending.last.mark.second(), damage.to_string()));
+                let last_good = ending.last.mark.second();
+                timeline.breaks.push(Break { copy: index, last_good, what: damage.to_string() });
                 if next.is_none() {
                     timeline.hidden_by = Some(damage.to_string());
                 }

@@ -11,6 +11,7 @@ use crate::copy::Copy;
 use crate::disk;
 use crate::faults::Part;
 use crate::log::Depth;
+use crate::timeline::Timeline;
 
 /// Has the label of the copy that was verified last.
 const VERIFIED: &str = "verified";
@@ -37,6 +38,18 @@ impl Archive {
             self.note_progress(copy);
         }
         Ok(())
+    }
+
+    /// How many copies can be used. It reads none of their files.
+    pub fn count_copies(&self) -> usize {
+        self.copies().map_or(0, |copies| copies.usable.len())
+    }
+
+    /// Notes the damage that a timeline has met, so that [`Self::faults`] has it.
+    pub fn note_damage_in(&self, timeline: &Timeline) {
+        for (copy, next) in timeline.copies_with_damaged_changes() {
+            self.verify_changes(copy, next, &mut ContentReader::default());
+        }
     }
 
     fn verify_contents(&self, reader: &mut ContentReader<'_>) -> anyhow::Result<()> {
