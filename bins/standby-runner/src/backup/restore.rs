@@ -133,6 +133,9 @@ fn restore(backup: &Path, target: &Path, values: &Values) -> anyhow::Result<()> 
 
 /// A backup has each directory under its whole path, so a slash at the beginning makes no difference.
 fn path_in_backup(text: &str) -> Result<RelativePath, Failure> {
+    if text.is_empty() {
+        return Err(Failure::usage("--path is empty: name a path, or leave the flag out to get all files"));
+    }
     let is_name = |part: &Component<'_>| !matches!(part, Component::RootDir | Component::CurDir);
     let names: PathBuf = Path::new(text).components().filter(is_name).collect();
 

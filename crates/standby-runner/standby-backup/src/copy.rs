@@ -97,7 +97,7 @@ impl Copy {
                 read_json::<Versioned>(&file).with_context(|| format!("{POINT} cannot be read"))?.format
             }
         };
-        ensure!(format == FORMAT, "it has format {format}, and needs a newer version");
+        ensure!(format == FORMAT, "it has format {format}, so it is damaged or needs a newer version");
 
         Checksums::of(&path)?;
         Ok(Self { point: point.with_context(|| format!("{POINT} cannot be read"))?, path })
