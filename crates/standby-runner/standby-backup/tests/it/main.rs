@@ -1,5 +1,7 @@
 //! A backup on a real disk, which follows a simulated server.
 
+#![expect(clippy::unwrap_used, reason = "helpers of tests")]
+
 mod damage;
 mod disputes;
 mod parts;

@@ -45,7 +45,7 @@ impl Rig {
     pub(crate) fn with(files: &[(&str, &str)]) -> Self {
         let top = TempDir::new();
         fs::create_dir(top.join("server")).unwrap();
-        files.iter().for_each(|(name, text)| _ = top.write(&format!("server/{name}"), text));
+        files.iter().for_each(|(name, text)| _ = top.write(format!("server/{name}"), text));
 
         let mut rig = Self {
             follower: Follower::open(&top.join("backup"), "wiki").unwrap(),
