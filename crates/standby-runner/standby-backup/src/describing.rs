@@ -54,7 +54,7 @@ impl Follower {
 
     /// If it is in doubt, it keeps them until more has expired.
     pub(crate) fn delete_unneeded_contents(&self) -> anyhow::Result<()> {
-        // Whoever holds it is storing contents that no description names yet.
+        // If the lock is taken, another thread is storing contents that no description names yet.
         let Some(described) = self.described.try_lock() else { return Ok(()) };
 
         let mut needed = self.archive.needed_contents()?;

@@ -1,5 +1,5 @@
-//! What is known to be wrong with a backup. Each damage has a note in the directory `damage`, so that it outlasts a
-//! restart, and so that whoever finds it can tell the follower and the list.
+//! What is known to be wrong with a backup. Each damaged part has a note in the directory `damage`. The notes outlast
+//! a restart, and let the follower and `restore` see what the other has found.
 
 use std::collections::BTreeMap;
 use std::{fs, io};
