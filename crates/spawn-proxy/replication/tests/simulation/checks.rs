@@ -161,7 +161,8 @@ impl World {
         };
         let must_last = |own: &&u64| facts.acknowledged.contains_key(own) || !has_failed(own);
         for sequence in due.iter().filter(must_last).filter(|_| !facts.is_misled) {
-            assert!(data.applied.contains(sequence), "write {sequence} was taken back at {}", IDS[node]);
+            let (write, _) = self.writes[sequence];
+            assert!(data.shows(*sequence, write), "write {sequence} was taken back at {}", IDS[node]);
             let row = facts.acknowledged.get(sequence).copied().flatten();
             assert!(
                 row.is_none_or(|row| data.rows.get(row) == Some(sequence)),

@@ -142,6 +142,13 @@ impl Data {
         response
     }
 
+    /// Whether a client finds the effect of this write. That of a DELETE is that no older note is left, even if an
+    /// earlier DELETE has removed it.
+    pub(crate) fn shows(&self, sequence: u64, write: Write) -> bool {
+        let has_older_note = || self.notes.get(&write.request(sequence).1).is_some_and(|own| *own < sequence);
+        self.applied.contains(&sequence) || matches!(write, Write::Delete(_)) && !has_older_note()
+    }
+
     pub(crate) fn state(&self) -> String {
         format!("{:?} {:?} {:?} {:?}", self.rows, self.notes, self.forms, self.names)
     }

@@ -395,3 +395,30 @@ fn a_denial_that_one_node_has_skipped_does_not_excuse_the_lower_id_of_the_primar
     cluster.wait_until(|cluster| cluster.is_out_of_sync(A));
     assert_eq!(cluster.finding(A).sequence, Some(row), "only an audit has found the loss");
 }
+
+#[test]
+fn a_note_stays_deleted_when_the_primary_that_denied_its_first_delete_is_emptied() {
+    let mut cluster = Cluster::new(2, primary_mode(), Weather::Losses);
+    cluster.write(Write::Create);
+    cluster.write(Write::Put(1));
+    cluster.settle();
+
+    // B is away, so it gets both DELETEs only after A has lost its data.
+    cluster.stop(B);
+    cluster.refuse_writes(A, 403);
+    let denied = cluster.write(Write::Delete(1));
+    cluster.wait_for_response(A, denied, 403);
+    cluster.accept_writes(A);
+    let acknowledged = cluster.write(Write::Delete(1));
+    cluster.wait_until(|cluster| cluster.is_acknowledged(acknowledged));
+
+    cluster.stop(A);
+    cluster.wipe(A);
+    cluster.start(A);
+    cluster.start(B);
+    cluster.finish();
+
+    assert_eq!(cluster.serving(), [B]);
+    assert!(cluster.has_applied(B, denied) && !cluster.has_applied(B, acknowledged));
+    assert!(cluster.read().unwrap().notes.is_empty());
+}
