@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use standby::Machine;
 use tokio::net::TcpListener;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{Mutex, Semaphore, oneshot};
 use tokio::task::JoinSet;
 
 use super::checks::probe;
 use super::clients::gate;
+use super::host::fingerprints::Fingerprints;
 use super::primary::{adoption, backup_feed, backups, description, feed, jobs};
 use super::state::node::Node;
 use super::state::term::Term;
@@ -21,17 +22,30 @@ use crate::protocol::{Answer, Call, Details, READY_TO_TAKE_OVER, Setup};
 const HANDSHAKES: usize = 512;
 const NO_SERVICE: &str = "the service is not running: see `standby-runner status`";
 
+/// Locked while a thread reads the files.
+type SharedFingerprints = Arc<Mutex<Fingerprints>>;
+
 pub(super) async fn listen(node: Arc<Node>, listener: TcpListener) {
-    let (handshakes, mut connections) = (Arc::new(Semaphore::new(HANDSHAKES)), JoinSet::new());
+    let handshakes = Arc::new(Semaphore::new(HANDSHAKES));
+    let fingerprints = SharedFingerprints::default();
+    let mut connections = JoinSet::new();
+
     loop {
-        let (node, (socket, from, permit)) = (node.clone(), gate::accept(&listener, &handshakes).await);
+        let (socket, from, permit) = gate::accept(&listener, &handshakes).await;
         while connections.try_join_next().is_some() {}
+
+        let node = node.clone();
+        let fingerprints = fingerprints.clone();
         connections.spawn(async move {
             let accepted = Incoming::accept(&node.keys, socket).await;
             drop(permit);
             match accepted {
                 Ok(connection) => {
-                    connection.serve(|stream| drop(tokio::spawn(answer(node.clone(), stream)))).await
+                    connection
+                        .serve(|stream| {
+                            drop(tokio::spawn(answer(node.clone(), fingerprints.clone(), stream)))
+                        })
+                        .await
                 }
                 Err(error) => tracing::debug!(%from, %error, "refused a connection without the secret"),
             }
@@ -39,15 +53,20 @@ pub(super) async fn listen(node: Arc<Node>, listener: TcpListener) {
     }
 }
 
-async fn answer(node: Arc<Node>, mut stream: Stream) -> io::Result<()> {
+async fn answer(node: Arc<Node>, fingerprints: SharedFingerprints, mut stream: Stream) -> io::Result<()> {
     match stream.receiver.json().await? {
         Call::Relay(client) => gate::relayed(&node, &client, stream).await,
         // Boxed, or the task of each relayed client would be as large as that of a refill.
-        call => Box::pin(answer_call(node, call, stream)).await,
+        call => Box::pin(answer_call(node, fingerprints, call, stream)).await,
     }
 }
 
-async fn answer_call(node: Arc<Node>, call: Call, mut stream: Stream) -> io::Result<()> {
+async fn answer_call(
+    node: Arc<Node>,
+    fingerprints: SharedFingerprints,
+    call: Call,
+    mut stream: Stream,
+) -> io::Result<()> {
     let sender = &mut stream.sender;
     let ours = node.ask(|machine| machine.record().map(|record| record.group));
     match (call, node.term()) {
@@ -78,7 +97,7 @@ async fn answer_call(node: Arc<Node>, call: Call, mut stream: Stream) -> io::Res
         (Call::Relay(_), _) => unreachable!("`answer` serves these itself"),
         (Call::Fingerprints(paths), _) => {
             // The thread keeps the lock, so a disk that hangs holds only one.
-            let mut fingerprints = node.fingerprints.clone().lock_owned().await;
+            let mut fingerprints = fingerprints.lock_owned().await;
             sender.answer(Ok(threads::blocking(move || fingerprints.of(&paths)).await)).await
         }
         (Call::TimerRuns, _) => {

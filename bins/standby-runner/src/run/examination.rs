@@ -60,7 +60,7 @@ fn examine_here(
         running_units.extend((!parts.is_empty()).then(|| unit.clone()));
     }
 
-    let touched = node.touched.lock();
+    let touched = node.board.read().touched.unwrap_or_default();
     let written =
         new.iter().chain(&resolved.files).filter(|path| touched.has_written_in(path)).cloned().collect();
     Ok(Examination { resolved, bytes, written, running_units, own_files: Vec::new() })

@@ -17,6 +17,7 @@ use tokio::time::timeout;
 use super::checks::{damage, preflight, verify};
 use super::primary::{adoption, deadline, service, takeover_command};
 use super::standby::follow;
+use super::state::board::Observations;
 use super::state::node::{Node, Topic};
 use super::state::term::{Fence, Term, VerifyRequest};
 use crate::copy::LocalCopy;
@@ -44,7 +45,6 @@ pub(super) async fn take_turns(node: Arc<Node>) {
 
 /// Why the service left this machine stays in `status` for a while, or until an operator pauses it for a repair.
 async fn forget_last_term(node: &Node) {
-    node.solved(Topic::Quorum);
     node.solved(Topic::Ports);
     node.solved(Topic::Room);
     let _ = timeout(Duration::from_secs(300), node.until(|plan| plan.pause)).await;
@@ -113,7 +113,6 @@ async fn lead(node: &Arc<Node>, fence: &Fence, will: Option<Arc<Will>>) {
     };
     tracing::info!(epoch, "this machine is the primary");
     node.counters.terms.inc();
-    *node.bare_obstacle.lock() = None;
     node.solved(Topic::Primary);
     node.solved(Topic::Disk);
     node.update(Machine::begin_term);
@@ -198,24 +197,20 @@ async fn begin(
         syncs_released: Notify::new(),
         jobs: Default::default(),
         will,
-        takeover_trouble: Mutex::default(),
     })
 }
 
 async fn report_quorum(node: &Node) {
+    let section = node.board.section();
     loop {
         tokio::time::sleep(SILENCE).await;
-        let (has, needs) = (
-            node.ask(|machine| machine.in_sync().count()) + 1,
-            node.record().map_or(0, |record| record.min_copies),
-        );
-        if has >= needs {
-            node.solved(Topic::Quorum);
-        } else {
-            let which = if has == 1 { "a second" } else { "another" };
-            let advice = "clients wait until then; start `standby-runner run` there";
-            node.problem(Topic::Quorum, format!("waiting for {which} machine to be in sync: {advice}"));
-        }
+        let has = node.ask(|machine| machine.in_sync().count()) + 1;
+        let needs = node.record().map_or(0, |record| record.min_copies);
+
+        let which = if has == 1 { "a second" } else { "another" };
+        let advice = "clients wait until then; start `standby-runner run` there";
+        let problem = (has < needs).then(|| format!("waiting for {which} machine to be in sync: {advice}"));
+        section.publish(Observations::of_problems(problem));
     }
 }
 

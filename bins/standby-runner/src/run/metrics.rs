@@ -9,6 +9,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 use standby::status::{Check, Outcome};
+use tokio::sync::watch;
 
 use super::state::node::Node;
 use crate::commands::status::run_checks;
@@ -17,19 +18,18 @@ use crate::protocol::{Details, ServiceState, StandbyDetails};
 const JUDGE_EVERY: Duration = Duration::from_secs(5);
 
 /// The primary asks what `status` asks, so that an alert never disagrees with that command for long.
-pub(super) async fn keep_judging(node: Arc<Node>) {
+pub(super) async fn keep_judging(node: Arc<Node>, checks: watch::Sender<Vec<Check>>) {
     loop {
         node.until(|plan| plan.lead.is_some()).await;
         let judge = async {
             loop {
                 tokio::time::sleep(JUDGE_EVERY).await;
                 let Some(record) = node.record() else { continue };
-                let checks = run_checks(&node.config, &node.keys, record).await;
-                *node.checks.lock() = checks;
+                checks.send_replace(run_checks(&node.config, &node.keys, record).await);
             }
         };
         node.unless(|plan| plan.lead.is_none(), judge).await;
-        node.checks.lock().clear();
+        checks.send_replace(Vec::new());
     }
 }
 
@@ -43,7 +43,9 @@ impl runner::api::Routes for Node {
     }
 }
 
-pub(super) fn register(node: &Arc<Node>, metrics: &daemon::metrics::Metrics) {
+/// Returns where [`keep_judging`] puts its results.
+pub(super) fn register(node: &Arc<Node>, metrics: &daemon::metrics::Metrics) -> watch::Sender<Vec<Check>> {
+    let checks = watch::Sender::default();
     metrics.register(|registry| {
         let (registry, all) = (registry.sub_registry_with_prefix("standby_runner"), &node.counters);
         for (name, help, counter) in [
@@ -60,11 +62,15 @@ pub(super) fn register(node: &Arc<Node>, metrics: &daemon::metrics::Metrics) {
         ] {
             registry.register(name, help, counter.clone());
         }
-        registry.register_collector(Box::new(Gauges(node.clone())));
+        registry.register_collector(Box::new(Gauges { node: node.clone(), checks: checks.subscribe() }));
     });
+    checks
 }
 
-struct Gauges(Arc<Node>);
+struct Gauges {
+    node: Arc<Node>,
+    checks: watch::Receiver<Vec<Check>>,
+}
 
 impl fmt::Debug for Gauges {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -74,10 +80,10 @@ impl fmt::Debug for Gauges {
 
 impl Collector for Gauges {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let (node, Details { report, service_runs, reaches_store, standbys, backups, .. }) =
-            (&self.0, self.0.details());
+        let node = &self.node;
+        let Details { report, service_runs, reaches_store, standbys, backups, .. } = node.details();
         let works = node.term().is_some_and(|term| term.service_state() == ServiceState::Working);
-        let checks = node.checks.lock().clone();
+        let checks = self.checks.borrow().clone();
         let has_failed = |check: &Check| check.result == Outcome::Failed;
         let can_lose_machine = works && !checks.is_empty() && !checks.iter().any(has_failed);
         let count = |which: fn(&&StandbyDetails) -> bool| standbys.iter().filter(which).count() as u64;

@@ -33,7 +33,7 @@ use tokio::task::JoinSet;
 use crate::config::Config;
 use crate::copy::LocalCopy;
 use crate::store::Store;
-use checks::{kept, owners, preflight, probe, unprotected, upkeep};
+use checks::{kept, owners, preflight, probe, upkeep, usage};
 use clients::gate;
 use preparation::{Prepared, prepare_with_amendments};
 use primary::{floating, service};
@@ -61,11 +61,13 @@ pub(crate) async fn run(start: &Start<Config>) -> anyhow::Result<()> {
 
     // Last of all that can fail, because only a clean stop gives the copy its position back.
     let copy = LocalCopy::open(config.state_dir()?)?;
-    let node = Node::new(config.clone(), run, beginning, installation, keys, copy, lifecycle.drain.clone());
+    let (node, uses) =
+        Node::new(config.clone(), run, beginning, installation, keys, copy, lifecycle.drain.clone());
     if let Some(warning) = node.warning_about_clients() {
         tracing::warn!("{warning}");
     }
-    metrics::register(&node, &lifecycle.metrics);
+    let recorder = usage::Recorder::load(node.clone());
+    let checks = metrics::register(&node, &lifecycle.metrics);
     let api = api.map(|api| api.serve(node.clone(), lifecycle.admin.clone(), Drain::new()));
     let (mut tasks, clients) = (JoinSet::new(), Drain::new());
     tasks.spawn(observe::tick(node.clone(), lifecycle.readiness.condition("in-sync", true)));
@@ -82,10 +84,10 @@ pub(crate) async fn run(start: &Start<Config>) -> anyhow::Result<()> {
     tasks.spawn(calls::listen(node.clone(), peers));
     tasks.spawn(preflight::keep_inspecting(node.clone()));
     tasks.spawn(owners::keep_looking(node.clone()));
-    tasks.spawn(unprotected::keep_reviewing(node.clone()));
+    tasks.spawn(recorder.keep_recording(uses));
     tasks.spawn(timers::keep_following(node.clone()));
     tasks.spawn(amendments::restart_in_turn(node.clone()));
-    tasks.spawn(metrics::keep_judging(node.clone()));
+    tasks.spawn(metrics::keep_judging(node.clone(), checks));
     tasks.spawn(service::forward_signals(node.clone(), forwarded));
     for (port, listener) in ports.into_iter().enumerate() {
         tasks.spawn(gate::listen(node.clone(), port, listener, clients.clone()));

@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::checks::probe;
+use super::state::board::Observations;
 use super::state::node::{Node, Topic};
 use crate::copy::LocalCopy;
 use crate::dismissed::Dismissed;
@@ -28,10 +29,18 @@ const REPORT_EVERY: Duration = Duration::from_millis(400);
 const UNREACHED_AFTER: Duration = Duration::from_secs(5);
 
 pub(super) async fn tick(node: Arc<Node>, ready: ConditionHandle) {
+    let section = node.board.section();
+    let mut has_stalled = false;
     loop {
         node.update(|_| {});
-        report_stale_copy(&node);
-        probe::report_stall(&node);
+
+        let stall = probe::stall(&node);
+        if has_stalled && stall.is_none() {
+            tracing::info!("the disk responds again");
+        }
+        has_stalled = stall.is_some();
+        section.publish(Observations::of_problems(stall.into_iter().chain(stale_copy(&node))));
+
         let in_sync = node.is_in_sync();
         ready.set(
             in_sync,
@@ -118,8 +127,8 @@ async fn note_floor(node: &Arc<Node>, record: &Record) {
     }
 }
 
-/// Says why this copy does not lead, if it is a snapshot or a clone.
-fn report_stale_copy(node: &Node) {
+/// Why this copy does not lead, if it is a snapshot or a clone.
+fn stale_copy(node: &Node) -> Option<String> {
     let dir = node.copy.path().display();
 
     if let Some(original) = node.ask(|machine| machine.original().map(str::to_owned)) {
@@ -127,16 +136,11 @@ fn report_stale_copy(node: &Node) {
             "either empty {dir} to add this machine, or stop {original} for good to move it here. Then \
              start this runner again"
         );
-        node.problem(
-            Topic::Copy,
-            format!("this disk is a clone of that of {original}, and is not used: {advice}"),
-        );
-    } else if node.ask(Machine::is_rolled_back) {
-        let why = "lacks changes that it once had, as after a rollback to a snapshot: it leads only when it has caught up";
-        node.problem(Topic::Copy, format!("the copy in {dir} {why}"));
-    } else {
-        node.solved(Topic::Copy);
+        return Some(format!("this disk is a clone of that of {original}, and is not used: {advice}"));
     }
+
+    let why = "lacks changes that it once had, as after a rollback to a snapshot: it leads only when it has caught up";
+    node.ask(Machine::is_rolled_back).then(|| format!("the copy in {dir} {why}"))
 }
 
 fn explain(node: &Node, halt: Halt) -> Failure {
@@ -183,7 +187,6 @@ pub(super) async fn exchange_reports(node: Arc<Node>) {
     loop {
         if let Some(Record { group, copies, .. }) = node.record().filter(|record| record.copies != known) {
             tasks.shutdown().await;
-            node.unreached.lock().clear();
             for (copy, address) in copies.iter().filter(|(_, address)| **address != node.run.address) {
                 tasks.spawn(exchange_with(node.clone(), group, *copy, address.clone()));
             }
@@ -194,6 +197,7 @@ pub(super) async fn exchange_reports(node: Arc<Node>) {
 }
 
 async fn exchange_with(node: Arc<Node>, group: Id, copy: Id, address: String) {
+    let section = node.board.section();
     let mut connection = None;
     let mut last_success = Instant::now();
     loop {
@@ -211,10 +215,10 @@ async fn exchange_with(node: Arc<Node>, group: Id, copy: Id, address: String) {
 
         if connection.is_some() {
             last_success = Instant::now();
-            node.unreached.lock().remove(&address);
-        } else if last_success.elapsed() > UNREACHED_AFTER {
-            node.unreached.lock().insert(address.clone());
         }
+        let unreached = Vec::from_iter((last_success.elapsed() > UNREACHED_AFTER).then(|| address.clone()));
+        section.publish(Observations { unreached, ..Observations::default() });
+
         node.unless(|plan| (plan.lead, plan.contend) != (before.lead, before.contend), sleep(REPORT_EVERY))
             .await;
     }

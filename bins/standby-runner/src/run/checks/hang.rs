@@ -8,13 +8,14 @@ use tokio::time::sleep;
 
 use crate::protocol::{Concern, Finding};
 use crate::run::host::entrances::Entrance;
+use crate::run::state::board::{Observations, Section};
 use crate::run::state::term::Service;
 
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// A service may be busy with one request for a while, and read no other meanwhile.
 const LOOKS_OF_A_HANG: u32 = 6;
 
-pub(crate) async fn watch(service: &Service) -> Infallible {
+pub(crate) async fn watch(service: &Service, section: Section) -> Infallible {
     let entrances = service.until_started().await;
     service.readiness.until_working().await;
 
@@ -32,7 +33,9 @@ pub(crate) async fn watch(service: &Service) -> Infallible {
             false => BTreeMap::new(),
         };
         backlog.update(unread);
-        *service.hang.lock() = backlog.is_stuck().then(finding);
+
+        let findings = backlog.is_stuck().then(finding).into_iter().collect();
+        section.publish(Observations { findings, ..Observations::default() });
     }
 }
 

@@ -10,9 +10,12 @@ use tokio::time::sleep;
 
 use crate::copy::{OUTVOTED, RESCUED};
 use crate::protocol::Answer;
+use crate::run::state::board::Observations;
 use crate::run::state::node::{Node, Topic};
 
 const LIST_EVERY: Duration = Duration::from_secs(1);
+/// Files are kept during a refill, and should be named by the time that it ends.
+const LIST_EVERY_OUT_OF_SYNC: Duration = Duration::from_millis(50);
 
 const ABOUT_OUTVOTED: &str = "has versions of files that a repair has replaced: check that the service's own are right, and then delete them";
 const ABOUT_RESCUED: &str = "has versions of files that only this machine had, such as writes that the group lost \
@@ -21,10 +24,7 @@ const ABOUT_RESCUED: &str = "has versions of files that only this machine had, s
 /// Saves a part of this copy that a refill is about to overwrite. Waits for the disk.
 pub(crate) fn rescue(node: &Node, scope: &Scope) -> Answer<()> {
     let directory = node.copy.path().join(RESCUED);
-    let Err(error) = mirror::rescue(&node.copy.tree, scope, &directory) else {
-        show(node, Topic::Rescued, RESCUED, ABOUT_RESCUED);
-        return Ok(());
-    };
+    let Err(error) = mirror::rescue(&node.copy.tree, scope, &directory) else { return Ok(()) };
 
     let remedy = if mirror::is_full(&error) { "make room there" } else { "check the disk" };
     let why = format!(
@@ -39,26 +39,26 @@ pub(crate) fn rescue(node: &Node, scope: &Scope) -> Answer<()> {
 
 /// `status` names each directory for as long as it has files, also after a restart.
 pub(crate) async fn keep_showing(node: Arc<Node>) {
+    let section = node.board.section();
     loop {
-        let node = node.clone();
-        threads::blocking(move || {
-            show(&node, Topic::Outvoted, OUTVOTED, ABOUT_OUTVOTED);
-            show(&node, Topic::Rescued, RESCUED, ABOUT_RESCUED);
-        })
-        .await;
-        sleep(LIST_EVERY).await;
+        let was_in_sync = node.is_in_sync();
+        section.publish(node.on_disk(|copy| problems(copy.path())).await);
+        sleep(if was_in_sync { LIST_EVERY } else { LIST_EVERY_OUT_OF_SYNC }).await;
     }
 }
 
-fn show(node: &Node, topic: Topic, name: &str, about: &str) {
-    let directory = node.copy.path().join(name);
+fn problems(state_dir: &Path) -> Observations {
+    let kinds = [(OUTVOTED, ABOUT_OUTVOTED), (RESCUED, ABOUT_RESCUED)];
+    Observations::of_problems(
+        kinds.into_iter().filter_map(|(name, about)| problem(&state_dir.join(name), about)),
+    )
+}
+
+fn problem(directory: &Path, about: &str) -> Option<String> {
     let shown = directory.display();
-    match has_finished_entries(&directory) {
-        Ok(true) => node.problem(topic, format!("{shown} {about}")),
-        Ok(false) => _ = node.solved(topic),
-        Err(error) => {
-            node.problem(topic, format!("cannot read {shown} ({error}): check the disk and the permissions"))
-        }
+    match has_finished_entries(directory) {
+        Ok(has_files) => has_files.then(|| format!("{shown} {about}")),
+        Err(error) => Some(format!("cannot read {shown} ({error}): check the disk and the permissions")),
     }
 }
 

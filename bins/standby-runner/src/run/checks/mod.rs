@@ -8,5 +8,6 @@ pub(super) mod preflight;
 pub(super) mod probe;
 pub(super) mod unprotected;
 pub(super) mod upkeep;
+pub(super) mod usage;
 pub(super) mod used_files;
 pub(super) mod verify;

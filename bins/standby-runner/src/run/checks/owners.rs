@@ -1,7 +1,7 @@
 //! Tells who owns the files of units on this machine. A service such as PostgreSQL changes to its user by itself, so
 //! its unit does not say, and it fails on a machine where that user has another id.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +9,7 @@ use std::time::Duration;
 use nix::unistd::{Uid, User};
 
 use crate::copy::DATA;
+use crate::run::state::board::Observations;
 use crate::run::state::node::Node;
 
 const LOOK_EVERY: Duration = Duration::from_secs(5);
@@ -23,15 +24,16 @@ pub(crate) async fn keep_looking(node: Arc<Node>) {
         return;
     }
 
+    let section = node.board.section();
     loop {
         let looker = node.clone();
         let owners = threads::blocking(move || owners(&looker)).await;
-        *node.owners.lock() = owners;
+        section.publish(Observations { owners, ..Observations::default() });
         tokio::time::sleep(LOOK_EVERY).await;
     }
 }
 
-fn owners(node: &Node) -> BTreeMap<u32, Option<String>> {
+fn owners(node: &Node) -> Vec<(u32, Option<String>)> {
     let layout = node.layout();
     let data = node.copy.path().join(DATA);
 

@@ -18,7 +18,8 @@ use tokio::time::sleep;
 use crate::copy::DATA;
 use crate::layout::Layout;
 use crate::run::host::bare;
-use crate::run::state::node::{Findings, Node, Topic};
+use crate::run::state::board::Observations;
+use crate::run::state::node::Node;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 const LOOK_AT_BARE_EVERY: Duration = Duration::from_secs(5);
@@ -27,45 +28,45 @@ const LONGEST_SHEBANG: u64 = 256;
 /// The bits of `CAP_SETGID` and `CAP_SETUID`.
 const CHANGE_USER: u64 = (1 << 6) | (1 << 7);
 
+/// The primary's own service holds its ports, and shows by itself whether it can start.
 pub(crate) async fn keep_inspecting(node: Arc<Node>) {
     loop {
         node.until(|plan| plan.lead.is_none()).await;
+        node.unless(|plan| plan.lead.is_some(), inspect_repeatedly(&node)).await;
+    }
+}
+
+async fn inspect_repeatedly(node: &Arc<Node>) -> Infallible {
+    let section = node.board.section();
+    loop {
         let inspected = node.clone();
-        let findings = threads::blocking(move || inspect(&inspected)).await;
-
-        // The primary's own service holds its ports, and shows by itself whether it can start.
-        let is_standby = node.plan().lead.is_none();
-        let findings = if is_standby { findings } else { Findings::default() };
-        let previous = std::mem::replace(&mut *node.findings.lock(), findings.clone());
-        if let Some(obstacle) = findings.obstacle.filter(|new| previous.obstacle.as_ref() != Some(new)) {
-            tracing::warn!("the service could not start here, because {obstacle}");
-        }
-
-        if node.unless(|plan| plan.lead.is_some(), sleep(LOOK_EVERY)).await.is_none() {
-            *node.findings.lock() = Findings::default();
-        }
+        section.publish(threads::blocking(move || inspect(&inspected)).await);
+        sleep(LOOK_EVERY).await;
     }
 }
 
 /// Keeps `status` informed about the bare directory while this machine is a standby.
 pub(crate) async fn watch_bare_directory(node: &Node) -> Infallible {
+    let section = node.board.section();
     loop {
         let layout = node.layout();
-        let (has_files, obstacle) =
-            threads::blocking(move || (bare::has_files(&layout.mount), bare::obstacle(&layout))).await;
-        *node.bare_obstacle.lock() = obstacle;
-
-        if has_files.unwrap_or(false) {
-            let why = "has files that are in no copy, and that will stop the next start: move them away";
-            node.problem(Topic::Mount, format!("{} {why}", node.layout().mount.display()));
-        } else {
-            node.solved(Topic::Mount);
-        }
+        section.publish(threads::blocking(move || inspect_bare_directory(&layout)).await);
         sleep(LOOK_AT_BARE_EVERY).await;
     }
 }
 
-fn inspect(node: &Node) -> Findings {
+fn inspect_bare_directory(layout: &Layout) -> Observations {
+    let why = "has files that are in no copy, and that will stop the next start: move them away";
+    let has_files = bare::has_files(&layout.mount).unwrap_or(false);
+
+    Observations {
+        problems: Vec::from_iter(has_files.then(|| format!("{} {why}", layout.mount.display()))),
+        obstacles: Vec::from_iter(bare::obstacle(layout)),
+        ..Observations::default()
+    }
+}
+
+fn inspect(node: &Node) -> Observations {
     let user = node.config.user.as_ref();
     let layout = &*node.installation.update_layout(&node.amendments());
     let data = node.copy.path().join(DATA);
@@ -79,7 +80,12 @@ fn inspect(node: &Node) -> Findings {
     let obstacle = mount_obstacle(&layout.mount)
         .or_else(|| node.is_in_sync().then(|| layout.mismatch(&data))?)
         .or_else(command_obstacle);
-    Findings { obstacle, taken_addresses: taken_addresses(&node.installation.entrances.host_addresses()) }
+
+    Observations {
+        obstacles: Vec::from_iter(obstacle),
+        taken_addresses: taken_addresses(&node.installation.entrances.host_addresses()),
+        ..Observations::default()
+    }
 }
 
 fn mount_obstacle(mount: &Path) -> Option<String> {

@@ -8,7 +8,7 @@ use gone::clock;
 use standby::Machine;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::run::state::node::{Node, Topic};
+use crate::run::state::node::Node;
 
 const INSPECT_EVERY: Duration = Duration::from_millis(100);
 /// A disk that takes longer must not keep the runner from saying that it hangs.
@@ -72,11 +72,9 @@ async fn probe(node: &Arc<Node>) -> io::Result<()> {
     .await
 }
 
-pub(crate) fn report_stall(node: &Node) {
-    if node.ask(Machine::disk_stalls) {
-        let dir = node.copy.path().display();
-        node.problem(Topic::Stall, format!("the disk of {dir} has completed no write for seconds: check it"));
-    } else if node.solved(Topic::Stall) {
-        tracing::info!("the disk responds again");
-    }
+/// The problem, while the disk stalls.
+pub(crate) fn stall(node: &Node) -> Option<String> {
+    let dir = node.copy.path().display();
+    node.ask(Machine::disk_stalls)
+        .then(|| format!("the disk of {dir} has completed no write for seconds: check it"))
 }

@@ -1,4 +1,4 @@
-//! Looks for [gaps](Gap) in what the service has open, and keeps this machine's findings up to date.
+//! Looks for [gaps](Gap) in what the service has open.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -13,19 +13,20 @@ use rustix::time::{ClockId, clock_gettime};
 use standby_setup::ContainerFiles;
 use tokio::time::{Instant, sleep};
 
+use super::usage::tell;
 use super::used_files::note_written;
 use crate::coverage::without_dots;
 use crate::mount_name::is_ours;
-use crate::run::host::gaps::{self, Gap};
+use crate::run::host::gaps::Gap;
 use crate::run::host::processes::{Location, MOST_DESCRIPTORS, Processes, View};
-use crate::run::host::touched::Touched;
+use crate::run::host::touched::Use;
+use crate::run::state::board::Observations;
 use crate::run::state::node::Node;
 use crate::run::state::term::Service;
 
 const FIRST_LOOK: Duration = Duration::from_secs(1);
 const LOOK_EVERY: Duration = Duration::from_secs(15);
 const LOOK_AT_MAPPINGS_EVERY: Duration = Duration::from_secs(60);
-const REVIEW_EVERY: Duration = Duration::from_secs(1);
 /// The pause after a search of the containers is this many times its processor time.
 const REST_FACTOR: u32 = 200;
 const LONGEST_REST: Duration = Duration::from_secs(10 * 60);
@@ -45,39 +46,8 @@ pub(crate) async fn watch(node: &Arc<Node>, service: &Service) -> Infallible {
     }
 }
 
-/// For the life of the runner: forgets what is settled, saves the rest, and logs each new finding.
-pub(crate) async fn keep_reviewing(node: Arc<Node>) {
-    let mut saved = node.touched.lock().clone();
-    let mut logged = Vec::new();
-    loop {
-        let reviewer = node.clone();
-        saved = threads::blocking(move || review(&reviewer, saved)).await;
-
-        let findings = node.findings(&node.coverage());
-        for finding in findings.iter().filter(|finding| !logged.contains(*finding)) {
-            tracing::warn!("{}", finding.text);
-        }
-        logged = findings;
-        sleep(REVIEW_EVERY).await;
-    }
-}
-
-/// Returns what is on disk now.
-fn review(node: &Node, saved: Touched) -> Touched {
-    let coverage = node.coverage();
-    let undecided = coverage.undecided().map(|subject| gaps::of_undecided(subject, Path::is_file)).collect();
-    *node.undecided.lock() = undecided;
-
-    let before = node.touched.lock().clone();
-    let obsolete = before.obsolete(&coverage);
-    node.touched.lock().forget(&obsolete);
-
-    // A write that fails is repeated, and the probes report the disk.
-    let touched = node.touched.lock().clone();
-    if touched == saved || touched.save(node.copy.path()).is_ok() { touched } else { saved }
-}
-
 async fn keep_looking(node: &Arc<Node>, service: &Service) -> Infallible {
+    let section = node.board.section();
     let began = Instant::now();
     loop {
         sleep(began.elapsed().clamp(FIRST_LOOK, LOOK_EVERY)).await;
@@ -85,7 +55,7 @@ async fn keep_looking(node: &Arc<Node>, service: &Service) -> Infallible {
         let looker = node.clone();
         let processes = service.processes.clone();
         let gaps = threads::blocking(move || look(&looker, &processes)).await;
-        *service.present_gaps.lock() = gaps;
+        section.publish(Observations::of_gaps(gaps));
     }
 }
 
@@ -142,8 +112,7 @@ fn search_containers(node: &Node, processes: &Processes) {
         found.extend(files.into_iter().filter(|files| !files.is_starting).flat_map(|files| files.places));
     }
 
-    let is_in_volume = |file: &Path| views.iter().any(|view| view.locate(file) != Location::Container);
-    node.touched.lock().note_containers(found, is_in_volume);
+    tell(node, Use::InContainers { found, views });
 }
 
 /// Tested on the path that the service uses, since a container's `/var/log` may be any volume.
@@ -177,6 +146,8 @@ fn of_ports(node: &Node, open: &OpenFiles) -> BTreeSet<Gap> {
 
 /// The search reads every directory, so it runs once, and does not compete with a recovery.
 async fn search_links(node: &Arc<Node>, service: &Service) -> Infallible {
+    let section = node.board.section();
+
     // In a container a link means something else than here. Its volumes are checked instead.
     if !matches!(node.run.service, managed_service::Service::Compose(_)) {
         service.readiness.until_working().await;
@@ -184,7 +155,7 @@ async fn search_links(node: &Arc<Node>, service: &Service) -> Infallible {
 
         let searcher = node.clone();
         let gaps = threads::blocking(move || of_links(&searcher)).await;
-        service.lasting_gaps.lock().extend(gaps);
+        section.publish(Observations::of_gaps(gaps));
     }
     std::future::pending().await
 }
@@ -207,7 +178,7 @@ fn of_links(node: &Node) -> Vec<Gap> {
     for (link, target) in links {
         let Some(target) = target.canonicalize().ok().filter(leads_out) else { continue };
         if target.is_file() {
-            node.touched.lock().note_read(&target);
+            tell(node, Use::Read(target));
         } else if target.is_dir() && !places::is_shared(&target) {
             gaps.push(Gap::Link { target, link });
         }

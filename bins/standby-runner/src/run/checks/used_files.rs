@@ -12,8 +12,10 @@ use std::time::{Duration, Instant};
 use managed_service::{Service, places};
 use tokio_util::sync::CancellationToken;
 
+use super::usage::tell;
 use crate::run::host::file_events::{FileEvent, FileEvents};
 use crate::run::host::processes::{Location, Processes, View};
+use crate::run::host::touched::Use;
 use crate::run::state::node::Node;
 
 const LONGEST_WAIT: Duration = Duration::from_millis(200);
@@ -130,7 +132,7 @@ impl Follower {
         if event.is_write() {
             self.settling.push_back(Write { event, view, at: Instant::now() });
         } else if let Some(file) = file_on_host(&event, &view) {
-            self.node.touched.lock().note_read(&file);
+            tell(&self.node, Use::Read(file));
             self.events.mute(&event);
         }
     }
@@ -166,6 +168,7 @@ pub(super) fn note_written(node: &Node, files: &[PathBuf]) {
     }
 
     let coverage = node.coverage();
-    let mut touched = node.touched.lock();
-    files.iter().filter(|file| coverage.leaves_out(file)).for_each(|file| touched.note_write(file));
+    for file in files.iter().filter(|file| coverage.leaves_out(file)) {
+        tell(node, Use::Write(file.clone()));
+    }
 }

@@ -11,12 +11,25 @@ use std::{fs, io};
 use managed_service::places;
 use serde::{Deserialize, Serialize};
 
+use super::gaps::Gap;
+use super::processes::{Location, View};
 use crate::copy::TOUCHED;
 use crate::coverage::Coverage;
 
 /// A few files stand for the rest of their directory, so that a busy one hides no other.
 const MOST_OF_A_DIRECTORY: usize = 200;
 const MOST_FILES: usize = 2000;
+
+/// Something that the service was seen to do.
+pub(crate) enum Use {
+    Read(PathBuf),
+    Write(PathBuf),
+    /// The result of a search of its containers, and their mounts.
+    InContainers {
+        found: BTreeMap<PathBuf, PathBuf>,
+        views: Vec<View>,
+    },
+}
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -41,22 +54,30 @@ impl Touched {
         daemon::durable::write(&state_dir.join(TOUCHED), &serde_json::to_vec(self)?, 0o600)
     }
 
-    pub(crate) fn note_write(&mut self, file: &Path) {
+    pub(crate) fn note(&mut self, used: Use) {
+        match used {
+            Use::Read(file) => self.note_read(&file),
+            Use::Write(file) => self.note_write(&file),
+            Use::InContainers { found, views } => {
+                let is_in_volume =
+                    |file: &Path| views.iter().any(|view| view.locate(file) != Location::Container);
+                self.note_containers(found, is_in_volume);
+            }
+        }
+    }
+
+    fn note_write(&mut self, file: &Path) {
         insert_if_room(&mut self.written, &as_text(file));
     }
 
-    pub(crate) fn note_read(&mut self, file: &Path) {
+    fn note_read(&mut self, file: &Path) {
         if file.to_str().is_some() {
             insert_if_room(&mut self.read, file);
         }
     }
 
     /// A place ends when it has become a volume, and not when its container has taken the data along.
-    pub(crate) fn note_containers(
-        &mut self,
-        found: BTreeMap<PathBuf, PathBuf>,
-        is_in_volume: impl Fn(&Path) -> bool,
-    ) {
+    fn note_containers(&mut self, found: BTreeMap<PathBuf, PathBuf>, is_in_volume: impl Fn(&Path) -> bool) {
         self.in_containers.retain(|_, file| !is_in_volume(file));
 
         let room = MOST_FILES.saturating_sub(self.in_containers.len());
@@ -65,8 +86,12 @@ impl Touched {
         }
     }
 
-    pub(crate) fn places_in_containers(&self) -> BTreeMap<PathBuf, PathBuf> {
-        self.in_containers.clone()
+    pub(crate) fn gaps(&self, coverage: &Coverage<'_>) -> Vec<Gap> {
+        let written =
+            self.written_places(coverage).into_iter().map(|(place, file)| Gap::Written { place, file });
+        let in_containers =
+            self.in_containers.clone().into_iter().map(|(place, file)| Gap::InContainer { place, file });
+        written.chain(in_containers).collect()
     }
 
     pub(crate) fn has_written_in(&self, top: &Path) -> bool {
@@ -74,7 +99,7 @@ impl Touched {
     }
 
     /// The places that no standby gets: each directory to mirror, or single file, with a file that was written.
-    pub(crate) fn written_places(&self, coverage: &Coverage<'_>) -> BTreeMap<PathBuf, PathBuf> {
+    fn written_places(&self, coverage: &Coverage<'_>) -> BTreeMap<PathBuf, PathBuf> {
         let files = self.written.iter().rev().filter(|file| coverage.leaves_out(file));
         files.map(|file| (coverage.directory_for(file).unwrap_or(file.clone()), file.clone())).collect()
     }
@@ -99,7 +124,7 @@ impl Touched {
             .filter(|file| !coverage.leaves_out(file) || is_gone(file) && !has_successors(file));
         let read = self.read.iter().filter(|file| coverage.layout.contains(file) || is_gone(file));
 
-        let mut in_containers = self.places_in_containers();
+        let mut in_containers = self.in_containers.clone();
         in_containers.retain(|_, file| coverage.ignores_path(file));
 
         Self { written: written.cloned().collect(), read: read.cloned().collect(), in_containers }
@@ -165,7 +190,7 @@ mod tests {
 
         touched.note_containers(BTreeMap::new(), |_| false);
         touched.forget(&touched.obsolete(&coverage(&["/app/cache"])));
-        assert!(touched.places_in_containers().keys().eq([Path::new("/app/uploads")]));
+        assert!(touched.in_containers.keys().eq([Path::new("/app/uploads")]));
 
         touched.note_containers(BTreeMap::new(), |file| file.starts_with("/app/uploads"));
         assert_eq!(touched, Touched::default());

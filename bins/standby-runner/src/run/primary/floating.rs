@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use floating_address::FloatingAddress;
 use gone::clock;
-use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use crate::run::state::board::Observations;
 use crate::run::state::node::Node;
 
 /// For two expiries, the last primary may still answer for the address. After that, an announcement now and then wins
@@ -31,8 +31,12 @@ pub(crate) async fn keep(node: Arc<Node>) {
 
 /// The primary and the standbys make the same check, or the service would move from each machine to the next.
 async fn watch_uplink(node: &Node) {
+    let section = node.board.section();
     loop {
-        let is_up = for_each_address(node, &node.uplink_troubles, FloatingAddress::check_link).await;
+        let uplink_troubles = for_each_address(node, FloatingAddress::check_link).await;
+        let is_up = uplink_troubles.is_empty();
+        section.publish(Observations { uplink_troubles, ..Observations::default() });
+
         node.update(|machine| machine.set_uplink(is_up));
         sleep(INSPECT_EVERY).await;
     }
@@ -51,7 +55,6 @@ async fn hold_in_each_term(node: &Node) {
             () = hold(node, &mut held_until) => {}
         }
         node.has_tried_addresses.send_replace(false);
-        node.address_troubles.lock().clear();
     }
 }
 
@@ -63,6 +66,7 @@ pub(super) async fn until_tried(node: &Node) {
 }
 
 async fn hold(node: &Node, held_until: &mut Option<Instant>) {
+    let section = node.board.section();
     let expiry = node.run.timing.expiry;
     let began = Instant::now();
     let mut announced: Option<Instant> = None;
@@ -79,7 +83,10 @@ async fn hold(node: &Node, held_until: &mut Option<Instant>) {
             let renew = move |address: FloatingAddress| {
                 address.hold(seconds).and_then(|()| if announces { address.announce() } else { Ok(()) })
             };
-            let is_well = for_each_address(node, &node.address_troubles, renew).await;
+            let address_troubles = for_each_address(node, renew).await;
+            let is_well = address_troubles.is_empty();
+            section.publish(Observations { address_troubles, ..Observations::default() });
+
             if announces || !is_well {
                 announced = is_well.then(Instant::now);
             }
@@ -99,24 +106,16 @@ async fn stand_by(node: &Node, held_until: Option<Instant>) {
     std::future::pending().await
 }
 
-/// Keeps the failures in `shown`, for `status`, and returns whether there were none.
+/// Returns the failures.
 async fn for_each_address(
     node: &Node,
-    shown: &Mutex<Vec<String>>,
     work: impl Fn(FloatingAddress) -> io::Result<()> + Send + 'static,
-) -> bool {
+) -> Vec<String> {
     let addresses = node.run.floating_addresses.clone();
     let trouble = move |address: FloatingAddress| {
         work(address)
             .err()
             .map(|error| format!("it cannot have the floating address {address}, because {error}"))
     };
-    let troubles: Vec<String> =
-        threads::blocking(move || addresses.into_iter().filter_map(trouble).collect()).await;
-
-    let known = std::mem::replace(&mut *shown.lock(), troubles.clone());
-    for new in troubles.iter().filter(|trouble| !known.contains(trouble)) {
-        tracing::warn!("on this machine, {new}");
-    }
-    troubles.is_empty()
+    threads::blocking(move || addresses.into_iter().filter_map(trouble).collect()).await
 }

@@ -187,7 +187,7 @@ async fn until_failure(
         error = until_unmounted(node, term) => Err(Failure::Other(error)),
         never = watch_start(node, service) => match never {},
         never = listening::watch(node, service) => match never {},
-        never = hang::watch(service) => match never {},
+        never = hang::watch(service, node.board.section()) => match never {},
         never = unprotected::watch(node, service) => match never {},
     }
 }

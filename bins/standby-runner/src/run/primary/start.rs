@@ -1,5 +1,6 @@
 //! Starts one run of the service, and follows it until its ports are known.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ use crate::run::host::file_events::FileEvents;
 use crate::run::host::gaps::Gap;
 use crate::run::host::processes::Processes;
 use crate::run::host::readiness::Readiness;
+use crate::run::state::board::Observations;
 use crate::run::state::node::Node;
 use crate::run::state::term::{Fence, Service, Term};
 use crate::run::state::traffic::Traffic;
@@ -52,9 +54,6 @@ pub(super) async fn start(
         traffic: Traffic::default(),
         refuses: false.into(),
         readiness: Readiness::default(),
-        lasting_gaps: Default::default(),
-        present_gaps: Default::default(),
-        hang: Default::default(),
         over: CancellationToken::new(),
     };
     if let Some(events) = file_events {
@@ -105,11 +104,18 @@ pub(super) async fn follow(
         return open_entrances(node, service, Started::default()).await.map(|()| None);
     };
 
+    let section = node.board.section();
+    let mut gaps = BTreeSet::new();
+
     let mut lines = BufReader::new(reports.take(LONGEST_REPORT)).lines();
     while let Some(line) = lines.next_line().await? {
         lines.get_mut().get_mut().set_limit(LONGEST_REPORT);
         match serde_json::from_str(&line)? {
-            Report::Started(started) => open_entrances(node, service, started).await?,
+            Report::Started(started) => {
+                gaps.extend(Gap::of_containers(&started));
+                section.publish(Observations::of_gaps(gaps.iter().cloned()));
+                open_entrances(node, service, started).await?;
+            }
             Report::Ended(reason) => return Ok(Some(reason)),
         }
     }
@@ -117,8 +123,6 @@ pub(super) async fn follow(
 }
 
 async fn open_entrances(node: &Arc<Node>, service: &Service, started: Started) -> anyhow::Result<()> {
-    service.lasting_gaps.lock().extend(Gap::of_containers(&started));
-
     let opener = node.clone();
     let open = move || match opener.installation.entrances.open(&started) {
         // The driver reports again when it has restarted that container, or ends.

@@ -9,6 +9,7 @@ use tokio::time::{sleep, timeout};
 
 use super::start;
 use crate::config::LOCK_VARIABLE;
+use crate::run::state::board::{Observations, Section};
 use crate::run::state::node::Node;
 use crate::run::state::term::{Fence, Term};
 
@@ -19,17 +20,22 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 
 /// Dropping this future kills the command.
 pub(crate) async fn run(node: &Node, term: &Term, fence: &Fence) -> Infallible {
+    let section = node.board.section();
     if let Some(line) = &node.run.on_takeover {
-        *term.takeover_trouble.lock() = Some("`on-takeover` has not finished yet".to_owned());
+        show(&section, "`on-takeover` has not finished yet".to_owned());
 
         // A primary that cannot serve, or gives the lease back at once, must not draw the clients to itself.
         node.until(|plan| plan.resign.is_none() && (plan.serve || plan.pause)).await;
-        node.unless(|plan| plan.resign.is_some(), until_success(node, term, fence, line)).await;
+        node.unless(|plan| plan.resign.is_some(), until_success(node, term, fence, line, &section)).await;
     }
     std::future::pending().await
 }
 
-async fn until_success(node: &Node, term: &Term, fence: &Fence, line: &str) {
+fn show(section: &Section, trouble: String) {
+    section.publish(Observations { takeover_troubles: vec![trouble], ..Observations::default() });
+}
+
+async fn until_success(node: &Node, term: &Term, fence: &Fence, line: &str, section: &Section) {
     let mut pause = SHORTEST_PAUSE;
     loop {
         let attempt = timeout(LONGEST_ATTEMPT, attempt(node, term, fence, line)).await;
@@ -38,14 +44,13 @@ async fn until_success(node: &Node, term: &Term, fence: &Fence, line: &str) {
         };
 
         tracing::warn!("`on-takeover` {how}, and runs again in {pause:?}");
-        *term.takeover_trouble.lock() =
-            Some(format!("`on-takeover` {how}, and is being repeated: its output is in the log"));
+        show(section, format!("`on-takeover` {how}, and is being repeated: its output is in the log"));
         sleep(pause).await;
         pause = LONGEST_PAUSE.min(pause * 2);
     }
 
     tracing::info!("`on-takeover` has succeeded");
-    *term.takeover_trouble.lock() = None;
+    section.publish(Observations::default());
 }
 
 /// Its guard has the lease's deadline, so it cannot take an address back from a successor.

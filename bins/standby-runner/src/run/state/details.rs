@@ -10,7 +10,8 @@ use mirror::RelativePath;
 use runner::service::Condition;
 use rustix::process::geteuid;
 
-use super::node::{Findings, Node, Topic};
+use super::board::Observations;
+use super::node::{Node, Topic};
 use crate::coverage::Coverage;
 use crate::port::Port;
 use crate::protocol::{Backup, Concern, Details, Finding, ServiceDetails, unix_time};
@@ -48,17 +49,12 @@ impl Node {
     }
 
     /// All that this machine has seen and that makes a check fail.
-    pub(crate) fn findings(&self, coverage: &Coverage<'_>) -> Vec<Finding> {
-        let service = self.service();
-        let mut gaps = service.as_ref().map(|service| service.gaps()).unwrap_or_default();
-        let written = self.touched.lock().written_places(coverage);
-        gaps.extend(written.into_iter().map(|(place, file)| Gap::Written { place, file }));
-        let in_containers = self.touched.lock().places_in_containers();
-        gaps.extend(in_containers.into_iter().map(|(place, file)| Gap::InContainer { place, file }));
+    pub(crate) fn findings(&self, seen: &Observations, coverage: &Coverage<'_>) -> Vec<Finding> {
+        let mut gaps: BTreeSet<Gap> = seen.gaps.iter().cloned().collect();
+        gaps.extend(seen.touched.iter().flat_map(|touched| touched.gaps(coverage)));
 
         let mut findings = gaps::findings(&gaps, coverage);
-        findings.extend(self.undecided.lock().iter().cloned());
-        findings.extend(service.and_then(|service| service.hang.lock().clone()));
+        findings.extend(seen.findings.iter().cloned());
 
         let of_amendments = self.refused_amendments().into_iter().chain(self.unapplied_amendments());
         findings.extend(of_amendments.map(|text| Finding { concern: Concern::Amendment, text }));
@@ -103,14 +99,13 @@ impl Node {
         definition.into_iter().map(|(subject, value)| (subject.to_owned(), value)).collect()
     }
 
-    fn service_details(&self) -> ServiceDetails {
+    fn service_details(&self, seen: &Observations) -> ServiceDetails {
         let failure = self.problems.lock().get(&Topic::Service).cloned();
-        let Findings { obstacle, taken_addresses } = self.findings.lock().clone();
         let installed = self.installation.condition.borrow().findings.clone();
         let uid = self.config.user.as_ref().map_or(geteuid().as_raw(), |user| user.uid);
 
         let coverage = self.coverage();
-        let findings = self.findings(&coverage);
+        let findings = self.findings(seen, &coverage);
         let mut warnings = self.warnings();
         warnings.extend(findings.iter().map(|finding| finding.text.clone()));
 
@@ -119,15 +114,15 @@ impl Node {
             .filter(|file| !coverage.ignores_path(file) && !coverage.layout.contains(file))
             .cloned()
             .collect();
-        compared_files.extend(self.touched.lock().only_read(&coverage).cloned());
+        compared_files.extend(seen.touched.iter().flat_map(|touched| touched.only_read(&coverage)).cloned());
         compared_files.extend(installed.files.into_iter().filter(|file| coverage.leaves_out(file)));
 
         ServiceDetails {
             state: self.term().map(|term| term.service_state()).unwrap_or_default(),
             failure,
-            obstacle: obstacle.or(installed.obstacle).or_else(|| self.bare_obstacle.lock().clone()),
+            obstacle: seen.obstacles.first().cloned().or(installed.obstacle),
             addresses: self.run.ports.iter().map(Port::service_name).collect(),
-            taken_addresses,
+            taken_addresses: seen.taken_addresses.clone(),
             warnings,
             findings,
             compared_files,
@@ -138,20 +133,21 @@ impl Node {
             uid: (!self.installation.managed.launch.is_driver).then_some(uid),
             users: installed.users,
             images: installed.images,
-            owners: self.owners.lock().iter().map(|(id, name)| (id.to_string(), name.clone())).collect(),
+            owners: seen.owners.iter().map(|(id, name)| (id.to_string(), name.clone())).collect(),
         }
     }
 
     pub(crate) fn details(&self) -> Details {
         let (report, in_sync) = self.ask(|machine| (machine.report(), machine.in_sync().collect::<Vec<_>>()));
-        let problems = self.problems.lock().values().cloned().collect();
-        let unreached = self.unreached.lock().iter().cloned().collect();
         let standbys = self.term().map(|term| term.details(&in_sync)).unwrap_or_default();
+
+        let seen = self.board.read();
+        let problems = self.problems.lock().values().chain(&seen.problems).cloned().collect();
         Details {
             address: self.run.address.clone(),
             report,
             service_runs: self.service_runs(),
-            service: Some(self.service_details()),
+            service: Some(self.service_details(&seen)),
             service_refuses: self.service().is_some_and(|service| *service.refuses.lock())
                 && self.has_problem(Topic::Service),
             standbys_are_full: self.term().is_some_and(|term| term.journal.are_standbys_full()),
@@ -159,10 +155,10 @@ impl Node {
             reaches_store: self.reaches_store(),
             store: Some(self.config.lock.address()),
             problems,
-            unreached,
+            unreached: seen.unreached.clone(),
             standbys,
             backups: self.backup_details(),
-            address_troubles: self.all_address_troubles(),
+            address_troubles: address_troubles(seen),
         }
     }
 
@@ -170,14 +166,12 @@ impl Node {
         let record = self.term().and_then(|_| self.record());
         record.map(|record| self.backups.lock().describe(&record, unix_time())).unwrap_or_default()
     }
+}
 
-    fn all_address_troubles(&self) -> Vec<String> {
-        let mut troubles = self.uplink_troubles.lock().clone();
-        // Without the uplink, the others only follow from that.
-        if troubles.is_empty() {
-            troubles.clone_from(&self.address_troubles.lock());
-        }
-        troubles.extend(self.term().and_then(|term| term.takeover_trouble.lock().clone()));
-        troubles
-    }
+fn address_troubles(seen: Observations) -> Vec<String> {
+    // Without the uplink, the others only follow from that.
+    let mut troubles =
+        if seen.uplink_troubles.is_empty() { seen.address_troubles } else { seen.uplink_troubles };
+    troubles.extend(seen.takeover_troubles);
+    troubles
 }

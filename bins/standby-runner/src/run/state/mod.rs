@@ -4,6 +4,7 @@
 mod accepted;
 pub(super) mod backups;
 mod beginning;
+pub(super) mod board;
 mod details;
 pub(super) mod link;
 pub(super) mod node;

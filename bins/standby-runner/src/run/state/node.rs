@@ -1,6 +1,6 @@
 //! What the tasks of a runner share: the state machine, and the plan that it makes for them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
@@ -9,11 +9,11 @@ use gone::clock;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use runner::health::HealthConfig;
-use standby::status::Check;
 use standby::{Accepted, Amendments, Gate, Id, LinkId, Machine, Plan, Record};
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, mpsc, watch};
 
 use super::backups::BackupReports;
+use super::board::Board;
 use super::term::{Service, Term};
 use super::traffic::Traffic;
 use crate::config::{Config, RunConfig, Tuning};
@@ -21,31 +21,26 @@ use crate::copy::LocalCopy;
 use crate::coverage::{Coverage, Declared};
 use crate::layout::Layout;
 use crate::peer::{Keys, within};
-use crate::protocol::{Finding, Setup};
-use crate::run::host::fingerprints::Fingerprints;
+use crate::protocol::Setup;
 use crate::run::host::installation::Installation;
-use crate::run::host::touched::Touched;
+use crate::run::host::touched::Use;
 
-/// What a problem is about. Each has at most one at a time.
+const MOST_PENDING_USES: usize = 10_000;
+
+/// What a problem is about that one task meets, and another may see end. Each has at most one at a time. A problem
+/// that a single task finds and ends goes on the [`Board`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Topic {
     Store,
     Lease,
     Disk,
-    Stall,
-    Copy,
     Service,
     Primary,
-    Quorum,
     Ports,
-    Mount,
     /// The service cannot write, because standbys are full.
     Room,
     Refill,
     Damage,
-    /// Files that were kept aside.
-    Outvoted,
-    Rescued,
 }
 
 #[derive(Default)]
@@ -56,13 +51,6 @@ pub(crate) struct Counters {
     pub(crate) differences: Counter,
     pub(crate) connections: Counter,
     pub(crate) timeouts: Counter,
-}
-
-/// What a standby has found that would keep the service from starting.
-#[derive(Clone, Default)]
-pub(crate) struct Findings {
-    pub(crate) obstacle: Option<String>,
-    pub(crate) taken_addresses: Vec<String>,
 }
 
 /// What a runner has started with.
@@ -108,27 +96,12 @@ pub(crate) struct Node {
     /// The clients that are passed to another machine.
     pub(crate) relayed: Traffic,
     pub(super) problems: Mutex<BTreeMap<Topic, String>>,
-    pub(crate) findings: Mutex<Findings>,
-    /// This machine's names for the ids that own the files of units.
-    pub(crate) owners: Mutex<BTreeMap<u32, Option<String>>>,
-    /// On a standby: who would go on using the bare directory.
-    pub(crate) bare_obstacle: Mutex<Option<String>>,
-    pub(crate) touched: Mutex<Touched>,
-    /// One for each path or unit that `setup` has left to the owner, and that is still open.
-    pub(crate) undecided: Mutex<Vec<Finding>>,
-    /// Locked while a thread reads the files.
-    pub(crate) fingerprints: Arc<tokio::sync::Mutex<Fingerprints>>,
-    /// The addresses of the machines with which the last exchanges of reports have failed.
-    pub(crate) unreached: Mutex<BTreeSet<String>>,
+    pub(crate) board: Board,
+    /// Leads to the task that records what the service uses.
+    pub(crate) uses: mpsc::Sender<Use>,
     /// The address of the last other machine that this one has seen as the primary.
     pub(crate) predecessor: Mutex<Option<String>>,
-    /// On the primary: the checks of `status`, as they were a moment ago.
-    pub(crate) checks: Mutex<Vec<Check>>,
     pub(crate) backups: Mutex<BackupReports>,
-    /// Why this machine cannot be reached on the subnet of a floating address.
-    pub(crate) uplink_troubles: Mutex<Vec<String>>,
-    /// On the primary: why it has failed to add a floating address, or to announce it.
-    pub(crate) address_troubles: Mutex<Vec<String>>,
     /// In this term, it has added the floating addresses, or has failed to.
     pub(crate) has_tried_addresses: watch::Sender<bool>,
     /// Resets the connections to the floating addresses, which this machine is about to lose.
@@ -139,6 +112,7 @@ pub(crate) struct Node {
 }
 
 impl Node {
+    /// Also returns the other end of [`Self::uses`].
     pub(crate) fn new(
         config: Config,
         run: RunConfig,
@@ -147,19 +121,15 @@ impl Node {
         keys: Keys,
         copy: LocalCopy,
         drain: Drain,
-    ) -> Arc<Self> {
+    ) -> (Arc<Self>, mpsc::Receiver<Use>) {
         let mut machine =
             Machine::new(copy.id, run.address.clone(), run.timing.expiry, copy.local(), clock::now());
         if copy.was_interrupted {
             machine.may_have_promised();
         }
 
-        let touched = Touched::load(copy.path()).unwrap_or_else(|error| {
-            tracing::warn!(%error, "cannot read which files the service has used outside the mirror: `status` names only those that it uses from now on");
-            Touched::default()
-        });
-
-        Arc::new(Self {
+        let (uses, to_record) = mpsc::channel(MOST_PENDING_USES);
+        let node = Self {
             machine: Mutex::new(machine),
             accepted: Mutex::new(beginning.accepted.clone()),
             health: watch::Sender::new(run.health.clone()),
@@ -183,23 +153,16 @@ impl Node {
             inspecting: Arc::default(),
             relayed: Traffic::default(),
             problems: Mutex::default(),
-            findings: Mutex::default(),
-            owners: Mutex::default(),
-            bare_obstacle: Mutex::default(),
-            touched: Mutex::new(touched),
-            undecided: Mutex::default(),
-            fingerprints: Arc::default(),
-            unreached: Mutex::default(),
+            board: Board::default(),
+            uses,
             predecessor: Mutex::default(),
-            checks: Mutex::default(),
             backups: Mutex::default(),
-            uplink_troubles: Mutex::default(),
-            address_troubles: Mutex::default(),
             has_tried_addresses: watch::Sender::new(false),
             addresses_end: Notify::new(),
             counters: Counters::default(),
             fatal: Mutex::default(),
-        })
+        };
+        (Arc::new(node), to_record)
     }
 
     /// Tells the state machine something, and publishes its new plan.

@@ -1,6 +1,6 @@
 //! What exists only while this machine is the primary.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -16,9 +16,8 @@ use transparent_relay::Attachment;
 
 use super::link::Link;
 use super::traffic::Traffic;
-use crate::protocol::{Answer, Details, Finding, ServiceState, StandbyDetails};
+use crate::protocol::{Answer, Details, ServiceState, StandbyDetails};
 use crate::run::host::entrances::Entrance;
-use crate::run::host::gaps::Gap;
 use crate::run::host::processes::Processes;
 use crate::run::host::readiness::Readiness;
 
@@ -48,8 +47,6 @@ pub(crate) struct Term {
     pub(crate) jobs: Jobs,
     /// Has the lease released if this runner is killed.
     pub(crate) will: Option<Arc<Will>>,
-    /// Present until `on-takeover` has succeeded.
-    pub(crate) takeover_trouble: Mutex<Option<String>>,
     pub(crate) verify: mpsc::Sender<VerifyRequest>,
     /// How far the running or last comparison has come.
     pub(crate) verified_bytes: Mutex<u64>,
@@ -83,12 +80,6 @@ pub(crate) struct Service {
     /// The last attempt to connect to it has failed.
     pub(crate) refuses: Mutex<bool>,
     pub(crate) readiness: Readiness,
-    /// What a failover would not protect, for as long as this run lasts: its volumes, published ports and links.
-    pub(crate) lasting_gaps: Mutex<BTreeSet<Gap>>,
-    /// The same for the ports and the containers' files that it had open at the last look.
-    pub(crate) present_gaps: Mutex<BTreeSet<Gap>>,
-    /// Present while it leaves its clients' input unread.
-    pub(crate) hang: Mutex<Option<Finding>>,
     /// Ends its connections.
     pub(crate) over: CancellationToken,
 }
@@ -99,12 +90,6 @@ impl Service {
         let mut entrances = self.entrances.subscribe();
         let entrances = entrances.wait_for(Option::is_some).await.expect("the sender is ours");
         entrances.clone().unwrap_or_default()
-    }
-
-    pub(crate) fn gaps(&self) -> BTreeSet<Gap> {
-        let mut gaps = self.lasting_gaps.lock().clone();
-        gaps.extend(self.present_gaps.lock().iter().cloned());
-        gaps
     }
 
     /// `index` is a place among the ports.
