@@ -6,7 +6,7 @@ use std::path::Path;
 use managed_service::places;
 use terminal_text::word;
 
-use super::{Facts, service};
+use super::{Facts, Flaw, service};
 use crate::protocol::{Concern, Details, Fingerprint};
 
 const MOST_NAMED_FILES: usize = 8;
@@ -14,14 +14,14 @@ const MOST_NAMED_FILES: usize = 8;
 const MOST_FILES_OF_A_DIRECTORY: usize = 3;
 
 /// Standbys that reach only the primary could not go on without it.
-pub(super) fn are_connected(&Facts { survey, .. }: &Facts<'_>) -> Vec<String> {
+pub(super) fn are_connected(&Facts { survey, .. }: &Facts<'_>) -> Vec<Flaw> {
     let responds = |address: &&String| survey.answering().any(|other| other.address == **address);
     let sentence = |machine: &Details, other: &String| {
-        format!(
-            "The service runs, but {} cannot reach {other}, so they could not go on together: let the group's ports \
+        Flaw::not_protected(format!(
+            "{} cannot reach {other}, so they could not go on together: let the group's ports \
              through between all its machines.",
             machine.address
-        )
+        ))
     };
 
     let pairs = survey
@@ -30,7 +30,7 @@ pub(super) fn are_connected(&Facts { survey, .. }: &Facts<'_>) -> Vec<String> {
     pairs.map(|(machine, other)| sentence(machine, other)).collect()
 }
 
-pub(super) fn on_the_service(facts: &Facts<'_>) -> Vec<String> {
+pub(super) fn on_the_service(facts: &Facts<'_>) -> Vec<Flaw> {
     // That explains any difference.
     let unapplied = service::reported(facts, Concern::Amendment);
     if !unapplied.is_empty() {
@@ -42,18 +42,18 @@ pub(super) fn on_the_service(facts: &Facts<'_>) -> Vec<String> {
     in_sync.flat_map(|machine| disagreements(facts.primary, machine)).collect()
 }
 
-fn disagreements(primary: &Details, standby: &Details) -> Vec<String> {
+fn disagreements(primary: &Details, standby: &Details) -> Vec<Flaw> {
     let Some((ours, theirs)) = primary.service.as_ref().zip(standby.service.as_ref()) else {
         return Vec::new();
     };
 
     let disagreement = |(subject, value): (&String, &String)| {
         let other = theirs.definition.get(subject).filter(|other| *other != value)?;
-        Some(format!(
+        Some(Flaw::stated(format!(
             "The machines disagree about {subject}: {} has {value}, and {} has {other}. Give both the same settings, \
              and restart the runner where you change them.",
             primary.address, standby.address
-        ))
+        )))
     };
     ours.definition.iter().filter_map(disagreement).collect()
 }
@@ -66,7 +66,7 @@ struct Difference<'a> {
     theirs: &'a Fingerprint,
 }
 
-pub(super) fn on_files(&Facts { primary, files, .. }: &Facts<'_>) -> Vec<String> {
+pub(super) fn on_files(&Facts { primary, files, .. }: &Facts<'_>) -> Vec<Flaw> {
     let mut sentences = Vec::new();
     for (address, answer) in &files.machines {
         if let Err(why) = answer {
@@ -75,7 +75,9 @@ pub(super) fn on_files(&Facts { primary, files, .. }: &Facts<'_>) -> Vec<String>
             ));
         }
     }
-    let Some(Ok(primarys)) = files.machines.get(&primary.address) else { return sentences };
+    let Some(Ok(primarys)) = files.machines.get(&primary.address) else {
+        return sentences.into_iter().map(Flaw::stated).collect();
+    };
 
     let mut by_directory: BTreeMap<_, Vec<Difference<'_>>> = BTreeMap::new();
     for (index, (file, primarys)) in files.paths.iter().zip(primarys).enumerate() {
@@ -104,7 +106,7 @@ pub(super) fn on_files(&Facts { primary, files, .. }: &Facts<'_>) -> Vec<String>
         let rest = sentences.split_off(MOST_NAMED_FILES).len();
         sentences.push(format!("There are {rest} more of that kind."));
     }
-    sentences
+    sentences.into_iter().map(Flaw::stated).collect()
 }
 
 fn of_directory(directory: &Path, differences: &[Difference<'_>]) -> String {

@@ -1,35 +1,38 @@
 //! The checks of the copies and their disks.
 
-use super::Facts;
+use super::{Facts, Flaw};
 use crate::commands::group::Survey;
 use crate::protocol::Details;
 
 const ADD_MACHINE: &str = "add one more machine. `standby-runner token` prints the command for it; in a group that was \
                            set up by hand, start `standby-runner run` there";
 
-pub(super) fn are_equal(facts: &Facts<'_>) -> Vec<String> {
-    difference(facts.primary).into_iter().collect()
+pub(super) fn are_equal(facts: &Facts<'_>) -> Vec<Flaw> {
+    difference(facts.primary).into_iter().map(Flaw::stated).collect()
 }
 
-pub(super) fn primary_disk_responds(&Facts { primary, .. }: &Facts<'_>) -> Vec<String> {
+pub(super) fn primary_disk_responds(&Facts { primary, .. }: &Facts<'_>) -> Vec<Flaw> {
     if !primary.report.disk_stalls {
         return Vec::new();
     }
-    vec![format!(
+    vec![Flaw::stated(format!(
         "The service cannot write, because the disk of {} does not respond: check it; a standby takes over if that lasts.",
         primary.address
-    )]
+    ))]
 }
 
-pub(super) fn are_enough(&Facts { survey, .. }: &Facts<'_>) -> Vec<String> {
+pub(super) fn are_enough(&Facts { survey, .. }: &Facts<'_>) -> Vec<Flaw> {
     let needed = survey.record.min_copies;
     if survey.answering().filter(|machine| survey.is_in_sync(machine)).count() >= needed {
         return Vec::new();
     }
-    vec![format!("Clients wait, because {needed} machines must be in sync: {}.", next_step(survey))]
+    vec![Flaw::stated(format!(
+        "Clients wait, because {needed} machines must be in sync: {}.",
+        next_step(survey)
+    ))]
 }
 
-pub(super) fn have_room(&Facts { primary, .. }: &Facts<'_>) -> Vec<String> {
+pub(super) fn have_room(&Facts { primary, .. }: &Facts<'_>) -> Vec<Flaw> {
     let disks = if !primary.report.local.has_room {
         format!("{}, and of the others", primary.address)
     } else if primary.standbys_are_full {
@@ -37,10 +40,12 @@ pub(super) fn have_room(&Facts { primary, .. }: &Facts<'_>) -> Vec<String> {
     } else {
         return Vec::new();
     };
-    vec![format!("The service cannot write: delete data through it, or make room on the disk of {disks}.")]
+    vec![Flaw::stated(format!(
+        "The service cannot write: delete data through it, or make room on the disk of {disks}."
+    ))]
 }
 
-pub(super) fn have_a_spare(&Facts { survey, .. }: &Facts<'_>) -> Vec<String> {
+pub(super) fn have_a_spare(&Facts { survey, .. }: &Facts<'_>) -> Vec<Flaw> {
     if survey.is_alone() || survey.machines.len() - hindrances(survey).len() > survey.record.min_copies {
         return Vec::new();
     }
@@ -52,15 +57,15 @@ pub(super) fn have_a_spare(&Facts { survey, .. }: &Facts<'_>) -> Vec<String> {
     } else {
         next_step(survey)
     };
-    vec![format!("The service runs, but no machine can be lost now: {step}.")]
+    vec![Flaw::not_protected(format!("no machine can be lost now: {step}."))]
 }
 
 /// With more than three machines, one can be away while there is still a spare.
-pub(super) fn are_all_ready(facts: &Facts<'_>) -> Vec<String> {
+pub(super) fn are_all_ready(facts: &Facts<'_>) -> Vec<Flaw> {
     if !have_a_spare(facts).is_empty() {
         return Vec::new();
     }
-    hindrances(facts.survey)
+    hindrances(facts.survey).into_iter().map(Flaw::stated).collect()
 }
 
 fn next_step(survey: &Survey) -> String {

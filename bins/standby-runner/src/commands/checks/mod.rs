@@ -5,6 +5,7 @@
 mod agreement;
 mod backups;
 pub(super) mod copies;
+mod flaw;
 pub(super) mod leadership;
 mod service;
 mod store;
@@ -17,6 +18,7 @@ use super::compared_files::ComparedFiles;
 use super::group::Survey;
 use super::store_members::StoreMembers;
 use crate::protocol::Details;
+use flaw::Flaw;
 
 /// The check that all others depend on.
 const HAS_PRIMARY: &str = "has_primary";
@@ -31,9 +33,8 @@ pub(super) struct Facts<'a> {
     files: &'a ComparedFiles,
 }
 
-/// A code, what a finding means, and the function that returns the findings: a sentence for each failure, and
-/// what to do for each warning.
-type Row = (&'static str, Outcome, fn(&Facts<'_>) -> Vec<String>);
+/// A code, what a flaw means, and the function that finds the flaws.
+type Row = (&'static str, Outcome, fn(&Facts<'_>) -> Vec<Flaw>);
 
 /// The most urgent comes first, since its first sentence is the advice.
 const CHECKS: [Row; 25] = [
@@ -76,20 +77,11 @@ pub(super) fn run(survey: &Survey, store: &StoreMembers, files: &ComparedFiles) 
     let facts = Facts { survey, primary, store, files };
     let mut checks = vec![check(HAS_PRIMARY, Outcome::Passed, Vec::new())];
     for (code, with_findings, function) in CHECKS {
-        let mut findings = function(&facts);
-        if checks.iter().any(|earlier| earlier.result == Outcome::Failed) {
-            findings = findings.into_iter().map(without_reassurance).collect();
-        }
+        let is_first = checks.iter().all(|earlier| earlier.result != Outcome::Failed);
+        let findings: Vec<String> = function(&facts).iter().map(|flaw| flaw.sentence(is_first)).collect();
         checks.push(check(code, if findings.is_empty() { Outcome::Passed } else { with_findings }, findings));
     }
     checks
-}
-
-/// A finding may say that the service runs only if all the checks before it have passed.
-fn without_reassurance(finding: String) -> String {
-    let Some(rest) = finding.strip_prefix("The service runs, but ") else { return finding };
-    let subject = if rest.starts_with("could not") { "the service " } else { "" };
-    format!("Also, {subject}{rest}")
 }
 
 /// `Ok` if the service works, and would work as it does now after the loss of any one machine. For a group that
@@ -107,13 +99,15 @@ pub(super) fn advice(checks: &[Check], is_alone: bool) -> Result<String, String>
     }
 }
 
-fn no_problems(facts: &Facts<'_>) -> Vec<String> {
+fn no_problems(facts: &Facts<'_>) -> Vec<Flaw> {
     let troubled = facts.survey.answering().filter(|machine| !machine.problems.is_empty());
-    troubled.map(|machine| format!("fix the problem that {} reports", machine.address)).collect()
+    troubled
+        .map(|machine| Flaw::stated(format!("fix the problem that {} reports", machine.address)))
+        .collect()
 }
 
-fn no_warnings(facts: &Facts<'_>) -> Vec<String> {
+fn no_warnings(facts: &Facts<'_>) -> Vec<Flaw> {
     let warning =
         facts.survey.answering().filter(|machine| machine.warnings().len() > machine.findings().len());
-    warning.map(|machine| format!("read the warnings of {}", machine.address)).collect()
+    warning.map(|machine| Flaw::stated(format!("read the warnings of {}", machine.address))).collect()
 }

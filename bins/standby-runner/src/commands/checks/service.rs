@@ -1,35 +1,38 @@
 //! The checks of the service: whether it works, and whether all that it touches would follow it.
 
-use super::Facts;
+use super::{Facts, Flaw};
 use crate::commands::takeover;
 use crate::protocol::{Concern, Details, ServiceState};
 
-pub(super) fn is_not_paused(&Facts { survey, primary, .. }: &Facts<'_>) -> Vec<String> {
+pub(super) fn is_not_paused(&Facts { survey, primary, .. }: &Facts<'_>) -> Vec<Flaw> {
     if !survey.record.paused {
         return Vec::new();
     }
-    vec![format!(
+    vec![Flaw::stated(format!(
         "The service is paused, and clients wait: when the work on {} is done, run `standby-runner resume`.",
         primary.address
-    )]
+    ))]
 }
 
-pub(super) fn works(facts: &Facts<'_>) -> Vec<String> {
-    service_trouble(facts.primary).filter(|_| !facts.survey.record.paused).into_iter().collect()
+pub(super) fn works(facts: &Facts<'_>) -> Vec<Flaw> {
+    service_trouble(facts.primary)
+        .filter(|_| !facts.survey.record.paused)
+        .into_iter()
+        .map(Flaw::stated)
+        .collect()
 }
 
-pub(super) fn reads_its_clients(facts: &Facts<'_>) -> Vec<String> {
+pub(super) fn reads_its_clients(facts: &Facts<'_>) -> Vec<Flaw> {
     reported(facts, Concern::Hang)
 }
 
-pub(super) fn has_its_address(&Facts { survey, primary, .. }: &Facts<'_>) -> Vec<String> {
-    let of_primary = primary
-        .address_troubles
-        .iter()
-        .map(|trouble| format!("Clients may not find the service on {}: {trouble}.", primary.address));
+pub(super) fn has_its_address(&Facts { survey, primary, .. }: &Facts<'_>) -> Vec<Flaw> {
+    let of_primary = primary.address_troubles.iter().map(|trouble| {
+        Flaw::stated(format!("Clients may not find the service on {}: {trouble}.", primary.address))
+    });
     let of_standbys = survey.answering().filter(|machine| !survey.is_primary(machine)).flat_map(|standby| {
         let sentence = |trouble| {
-            format!("The service runs, but clients would not find it on {}: {trouble}.", standby.address)
+            Flaw::not_protected(format!("clients would not find it on {}: {trouble}.", standby.address))
         };
         standby.address_troubles.iter().map(sentence)
     });
@@ -37,36 +40,36 @@ pub(super) fn has_its_address(&Facts { survey, primary, .. }: &Facts<'_>) -> Vec
 }
 
 /// Any standby may win the lease, so each must be able to start the service.
-pub(super) fn could_start_elsewhere(&Facts { survey, .. }: &Facts<'_>) -> Vec<String> {
+pub(super) fn could_start_elsewhere(&Facts { survey, .. }: &Facts<'_>) -> Vec<Flaw> {
     let trouble = |standby: &Details| {
         let obstacle = takeover::obstacle(survey, standby)?;
-        Some(format!("The service runs, but could not start on {}, because {obstacle}.", standby.address))
+        Some(Flaw::cannot_start(&standby.address, &obstacle))
     };
     survey.answering().filter(|machine| survey.is_in_sync(machine)).filter_map(trouble).collect()
 }
 
 /// A standby reports what the service has left there while that was the primary.
-pub(super) fn writes_are_mirrored(facts: &Facts<'_>) -> Vec<String> {
+pub(super) fn writes_are_mirrored(facts: &Facts<'_>) -> Vec<Flaw> {
     reported(facts, Concern::Write)
 }
 
-pub(super) fn ports_are_covered(facts: &Facts<'_>) -> Vec<String> {
+pub(super) fn ports_are_covered(facts: &Facts<'_>) -> Vec<Flaw> {
     reported(facts, Concern::Port)
 }
 
-pub(super) fn nothing_is_undecided(facts: &Facts<'_>) -> Vec<String> {
+pub(super) fn nothing_is_undecided(facts: &Facts<'_>) -> Vec<Flaw> {
     reported(facts, Concern::Undecided)
 }
 
 /// What the runners have found, each thing once, and that of the primary first.
-pub(super) fn reported(&Facts { survey, primary, .. }: &Facts<'_>, concern: Concern) -> Vec<String> {
+pub(super) fn reported(&Facts { survey, primary, .. }: &Facts<'_>, concern: Concern) -> Vec<Flaw> {
     let mut texts = Vec::new();
     let mut sentences = Vec::new();
     for machine in std::iter::once(primary).chain(survey.answering()) {
         for finding in machine.findings().iter().filter(|finding| finding.concern == concern) {
             if !texts.contains(&&finding.text) {
                 texts.push(&finding.text);
-                sentences.push(format!("On {}, {}.", machine.address, finding.text));
+                sentences.push(Flaw::stated(format!("On {}, {}.", machine.address, finding.text)));
             }
         }
     }
