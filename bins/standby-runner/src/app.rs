@@ -5,7 +5,7 @@ use daemon::{Failure, Start};
 use standby_setup::InstalledGroup;
 use tokio::runtime::Handle;
 
-use crate::commands::{backup, exec, init, pause, primary, protect, record, status};
+use crate::commands::{backup, drill, exec, init, pause, primary, protect, record, status};
 use crate::config::Config;
 use crate::own_program::this_machine;
 use crate::run;
@@ -40,6 +40,7 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
             "exec" => exec::run(config, values, start.arguments.all("job")).await,
             "backup" => backup::run(config, values, argument("dir").as_ref()).await,
             "switchover" => primary::switchover(config, values).await,
+            "drill" => drill::run(config, values).await,
             "pause" => pause::pause(config).await,
             "resume" => pause::resume(config).await,
             "protect" => protect::protect(config, host(values.switch(key!("yes"))), values).await,

@@ -28,9 +28,11 @@ pub(crate) const RESCUED: &str = "rescued";
 const TRAIL: &str = "trail";
 /// Lists the files that the service has used on this machine outside the mirror.
 pub(crate) const TOUCHED: &str = "touched.json";
+/// Says when the service has last run on this machine, and whether its last start has failed.
+pub(crate) const STARTS: &str = "starts.json";
 /// The runner's own entries in the state directory. Any other may have data of the service.
-pub(crate) const BOOKKEEPING: [&str; 6] =
-    [MARKS, TRAIL, TOUCHED, last_record::FILE_NAME, reached::FILE_NAME, reserve::FILE_NAME];
+pub(crate) const BOOKKEEPING: [&str; 7] =
+    [MARKS, TRAIL, TOUCHED, STARTS, last_record::FILE_NAME, reached::FILE_NAME, reserve::FILE_NAME];
 /// How long a start looks for files that were changed after the last stop.
 const LONGEST_CHECK: Duration = Duration::from_secs(10);
 

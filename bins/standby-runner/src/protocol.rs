@@ -18,7 +18,7 @@ use standby::{Accepted, Amendments, Hello, Id, Position, Report, Room};
 use standby_backup::{Content, Mark};
 pub use standby_setup::Examination;
 
-pub use crate::service_details::{Concern, Finding, ServiceDetails, ServiceState};
+pub use crate::service_details::{Concern, FailedStart, Finding, ServiceDetails, ServiceState, Starts};
 pub use crate::setup::Setup;
 
 /// The path of every call, with the version of this protocol.
@@ -293,6 +293,14 @@ impl Details {
 
     pub(crate) fn findings(&self) -> &[Finding] {
         self.service.as_ref().map_or(&[], |service| &service.findings)
+    }
+
+    pub(crate) fn starts(&self) -> Option<&Starts> {
+        self.service.as_ref()?.starts.as_ref()
+    }
+
+    pub(crate) fn failed_start(&self) -> Option<&FailedStart> {
+        self.starts()?.failed.as_ref()
     }
 
     pub(crate) fn awaits_restart(&self) -> bool {

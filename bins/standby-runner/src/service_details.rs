@@ -14,6 +14,10 @@ pub struct ServiceDetails {
     pub state: ServiceState,
     /// Why it last failed here, until it works again.
     pub failure: Option<String>,
+    /// What its starts here have shown. Versions up to 0.5 do not send it.
+    pub starts: Option<Starts>,
+    /// It has worked for a few seconds since its last start.
+    pub is_steady: bool,
     /// On a standby: what would keep it from starting here, and what to do about that.
     pub obstacle: Option<String>,
     /// Its addresses, from `--port`.
@@ -42,6 +46,25 @@ pub struct ServiceDetails {
     pub images: BTreeMap<String, String>,
     /// For units: the ids that own the service's files, each with its name on this machine if it has one.
     pub owners: BTreeMap<String, Option<String>>,
+}
+
+/// What the starts of the service on one machine have shown. The state directory keeps it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Starts {
+    /// When the service was last seen to work there, in seconds since 1970.
+    pub last_ran: Option<u64>,
+    /// Present if the last start has failed.
+    pub failed: Option<FailedStart>,
+}
+
+/// A start after which the service did not work.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct FailedStart {
+    /// In seconds since 1970.
+    pub time: u64,
+    /// How it has failed, and where to look.
+    pub reason: String,
 }
 
 /// Something that a runner has seen on its machine.

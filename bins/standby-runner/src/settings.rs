@@ -31,6 +31,7 @@ pub static PROGRAM: Program = Program {
         commands::PROTECT,
         commands::IGNORE,
         commands::SWITCHOVER,
+        commands::DRILL,
         commands::PAUSE,
         commands::RESUME,
         commands::EXEC,

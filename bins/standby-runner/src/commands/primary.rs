@@ -1,77 +1,43 @@
 //! The commands that the primary carries out: `switchover`, `verify` and `reload`.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use daemon::Failure;
 use daemon::settings::{Values, key};
 use rustix::process::Signal;
-use terminal_text::printable;
 
 use super::checks::copies::difference;
 use super::group::{Group, say};
-use super::{progress, takeover};
+use super::handover::{Handover, Proof};
+use super::progress;
 use crate::config::Config;
-use crate::protocol::{Call, Details, READY_TO_TAKE_OVER, ServiceState};
+use crate::protocol::{Call, Details};
 
 const LONGEST_SWITCHOVER: Duration = Duration::from_secs(300);
 /// A standby is not ready for a moment when it has just reconnected, or has missed a response of the store.
 const WAIT_FOR_SUCCESSOR: Duration = Duration::from_secs(10);
-const ASK_AGAIN: Duration = Duration::from_millis(250);
 
 pub(crate) async fn switchover(config: &Config, values: &Values) -> anyhow::Result<()> {
     let mut group = Group::find(config).await?;
-    let (epoch, to) = (group.record.epoch, values.opt_address(key!("to")).map(|to| to.to_string()));
-    if to.as_deref() == Some(group.primary()?)
-        && group.call_primary::<Details>(&Call::Status).await?.0.report.leads
-    {
-        return say(format!("{} is the primary already.", group.primary()?));
+    let to = values.opt_address(key!("to")).map(|to| to.to_string());
+    let former = group.primary()?.to_owned();
+    if to.as_ref() == Some(&former) && group.call_primary::<Details>(&Call::Status).await?.0.report.leads {
+        return say(format!("{former} is the primary already."));
     }
 
-    let successor = begin_switchover(&group, to.as_deref()).await?;
-    let progress = standby_setup::spinner(&format!("stopping the service on {}", group.primary()?));
-    let taken_over = async {
-        let serves = |(primary, _): (Details, _)| {
-            primary.service_runs || primary.service_state() == ServiceState::Paused
-        };
-        while group.record.epoch == epoch || !group.call_primary(&Call::Status).await.is_ok_and(serves) {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-            group.record = group.store.existing().await?;
-            if group.record.epoch != epoch {
-                progress.set_message(format!("starting the service on {}", printable(&successor)));
-            }
-        }
-        anyhow::Ok(())
-    };
-    let taken_over = tokio::time::timeout(LONGEST_SWITCHOVER, taken_over).await;
-    drop(progress);
-    taken_over.ok().context("the service has not started again: see `standby-runner status`")??;
-
-    let primary = group.primary()?;
-    ensure!(to.is_none_or(|to| to == primary), "{primary} took over instead: see `standby-runner status`");
-    say(format!("{primary} is the primary now."))
-}
-
-/// Returns the address of the standby that the primary has chosen.
-async fn begin_switchover(group: &Group, to: Option<&str>) -> anyhow::Result<String> {
-    let is_known = to.is_none_or(|to| group.record.copies.values().any(|address| address == to));
-    let may_become_ready = is_known && group.record.copies.len() > 1;
-    let _progress = standby_setup::spinner("waiting for a standby to be ready");
-    let began = Instant::now();
-
-    loop {
-        let preferred = takeover::successor(&group.survey().await, to).map_err(anyhow::Error::msg)?;
-        let refusal = match group.call_primary::<String>(&Call::Switchover { to: preferred }).await {
-            Ok((successor, _)) => return Ok(successor),
-            Err(refusal) => refusal,
-        };
-
-        let lacks_successor = refusal.root_cause().to_string().contains(READY_TO_TAKE_OVER);
-        if !(lacks_successor && may_become_ready && began.elapsed() < WAIT_FOR_SUCCESSOR) {
-            return Err(refusal);
-        }
-        tokio::time::sleep(ASK_AGAIN).await;
+    let handover = Handover::begin(&group, to.as_deref(), WAIT_FOR_SUCCESSOR).await?;
+    let arrival = handover.until_started(&mut group, Proof::Listens, LONGEST_SWITCHOVER).await?;
+    let primary = arrival.context("the service has not started again: see `standby-runner status`")?.primary;
+    if primary == handover.successor {
+        return say(format!("{primary} is the primary now."));
     }
+
+    let failure = handover.failure(&group).await;
+    let cause = failure.map_or(String::new(), |why| format!(", because on {} {why}", handover.successor));
+    ensure!(primary != former, "the service has come back to {former}{cause}");
+    ensure!(to.is_none(), "{primary} took over instead{cause}: see `standby-runner status`");
+    say(format!("{primary} is the primary now{cause}."))
 }
 
 pub(crate) async fn verify(config: &Config) -> anyhow::Result<()> {

@@ -18,7 +18,7 @@ use super::takeover;
 use crate::backup::listing::age_in_words;
 use crate::config::Config;
 use crate::peer::Keys;
-use crate::protocol::{Answer, Backup, Comparison, Details, Progress, unix_time};
+use crate::protocol::{Answer, Backup, Comparison, Details, Progress, ServiceState, unix_time};
 use crate::store::{NoGroup, Unreachable};
 
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
@@ -208,6 +208,15 @@ fn row(survey: &Survey, address: &str, answer: &Answer<Details>) -> Row {
         problems: machine.problems.clone(),
         warnings: machine.warnings().to_vec(),
         obstacle: takeover::obstacle(survey, machine),
+        last_ran: last_ran(machine),
+        failed_start: machine.failed_start().map(|failed| failed.reason.clone()),
+    }
+}
+
+fn last_ran(machine: &Details) -> Option<u64> {
+    match machine.service_state() {
+        ServiceState::Working => Some(unix_time()),
+        _ => machine.starts()?.last_ran,
     }
 }
 
@@ -217,10 +226,12 @@ fn table(rows: &[Row], survey: &Survey) -> Vec<String> {
         survey.answering().flat_map(Details::findings).any(|finding| finding.text == *warning)
     };
     let width = rows.iter().map(|row| row.address.len()).fold(7, usize::max);
-    let line = |[machine, role, in_sync, lag, copy]: [&str; 5]| {
-        format!("{machine:width$}  {role:11}  {in_sync:7}  {lag:5}  {copy}")
+    let width_of_copy = rows.iter().map(|row| state_of_copy(row).chars().count()).fold(4, usize::max);
+    let line = |[machine, role, in_sync, lag, copy, ran]: [&str; 6]| {
+        format!("{machine:width$}  {role:11}  {in_sync:7}  {lag:5}  {copy:width_of_copy$}  {ran}")
     };
-    let mut lines = vec![line(["MACHINE", "ROLE", "IN SYNC", "LAG", "COPY"])];
+
+    let mut lines = vec![line(["MACHINE", "ROLE", "IN SYNC", "LAG", "COPY", "RAN THE SERVICE"])];
     for row in rows {
         let lag = row.lag.map_or("-".to_owned(), |lag| lag.to_string());
         lines.push(line([
@@ -229,6 +240,7 @@ fn table(rows: &[Row], survey: &Survey) -> Vec<String> {
             if row.in_sync { "yes" } else { "no" },
             &lag,
             &state_of_copy(row),
+            &last_run_in_words(row),
         ]));
         lines.extend(row.problems.iter().map(|problem| format!("  {problem}")));
         let warnings = row.warnings.iter().filter(|warning| !is_finding(warning));
@@ -256,6 +268,17 @@ fn table_of_backups(backups: &[Backup]) -> Vec<String> {
     }
     lines.push(String::new());
     lines
+}
+
+/// Whole minutes, so that `--watch` does not print a new state every second.
+fn last_run_in_words(row: &Row) -> String {
+    match row.last_ran.map(|time| unix_time().saturating_sub(time)) {
+        None if row.responds() => "not seen".to_owned(),
+        None => "-".to_owned(),
+        Some(..2) if row.role == Activity::Primary => "now".to_owned(),
+        Some(..120) => "a moment ago".to_owned(),
+        Some(seconds) => format!("{} ago", age_in_words(seconds)),
+    }
 }
 
 fn state_of_copy(row: &Row) -> String {

@@ -28,18 +28,28 @@ pub(super) fn successor(survey: &Survey, wanted: Option<&str>) -> Result<Option<
             && survey.is_in_sync(machine)
             && wanted.is_none_or(|wanted| wanted == machine.address)
     };
-    let mut candidates = survey.answering().filter(is_candidate);
+    let candidates = survey.answering().filter(is_candidate);
 
-    let hindered = candidates.clone().find_map(|machine| Some((machine, obstacle(survey, machine)?)));
-    let Some((hindered, why)) = hindered else { return Ok(wanted.map(str::to_owned)) };
-
-    match candidates.find(|machine| obstacle(survey, machine).is_none()) {
-        Some(able) => Ok(Some(able.address.clone())),
-        None => Err(format!(
-            "the service stays where it is: it could not start on {}, because {why}",
-            hindered.address
-        )),
+    let is_clear =
+        |machine: &Details| obstacle(survey, machine).is_none() && machine.failed_start().is_none();
+    if candidates.clone().all(is_clear) {
+        return Ok(wanted.map(str::to_owned));
     }
+
+    // A failed start rules no machine out, since only another start can show that its cause is gone.
+    let able = candidates.clone().filter(|machine| obstacle(survey, machine).is_none());
+    if let Some(best) = able.min_by_key(|machine| machine.failed_start().is_some()) {
+        return Ok(Some(best.address.clone()));
+    }
+
+    let refusal = |machine: &Details| {
+        let why = obstacle(survey, machine)?;
+        Some(format!(
+            "the service stays where it is: it could not start on {}, because {why}",
+            machine.address
+        ))
+    };
+    candidates.clone().find_map(refusal).map_or(Ok(None), Err)
 }
 
 fn taken_address(survey: &Survey, standby: &Details) -> Option<String> {

@@ -38,6 +38,7 @@ use clients::gate;
 use preparation::{Prepared, prepare_with_amendments};
 use primary::{floating, service};
 use state::node::Node;
+use state::starts;
 
 /// How long the last sync may take before the shutdown is reported as late.
 const LAST_SYNC: Duration = Duration::from_secs(60);
@@ -80,6 +81,7 @@ pub(crate) async fn run(start: &Start<Config>) -> anyhow::Result<()> {
     tasks.spawn(observe::exchange_reports(node.clone()));
     tasks.spawn(kept::keep_showing(node.clone()));
     tasks.spawn(lease::take_turns(node.clone()));
+    tasks.spawn(starts::keep_saving(node.clone()));
     tasks.spawn(floating::keep(node.clone()));
     tasks.spawn(calls::listen(node.clone(), peers));
     tasks.spawn(preflight::keep_inspecting(node.clone()));

@@ -116,6 +116,15 @@ pub(super) const SWITCHOVER: Subcommand = Subcommand {
     ..subcommand("switchover", "Move the service to another machine; new connections wait meanwhile")
 };
 
+pub(super) const DRILL: Subcommand = Subcommand {
+    settings: &[
+        option("start-timeout", Kind::WAIT, "How long each machine may take to start the service")
+            .default("2m"),
+        YES,
+    ],
+    ..subcommand("drill", "Run the service on each standby in turn, to prove that every machine can start it")
+};
+
 pub(super) const PAUSE: Subcommand = subcommand(
     "pause",
     "Stop the service, but keep its files mounted and mirrored, so that `exec` can work on them",

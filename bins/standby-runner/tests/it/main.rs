@@ -9,6 +9,7 @@ mod bare;
 mod catch_up;
 mod commands;
 mod damage;
+mod drill;
 mod faults;
 mod follower;
 mod following;

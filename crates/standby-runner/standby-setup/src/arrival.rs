@@ -56,6 +56,10 @@ impl Arrival<'_> {
             status.advice
         );
         host.say(format!("This machine has joined. {}", status.advice));
+
+        if status.machines.len() > 1 {
+            host.say("To prove that each machine can start the service, run `standby-runner drill`.");
+        }
         Ok(())
     }
 

@@ -103,5 +103,5 @@ pub use requirements::size_of;
 pub use settings::Choices;
 pub use setup::{SetupOptions, setup};
 pub use single_file::{LARGEST_SINGLE_FILE, REPLACED_FILES, SingleFile};
-pub use terminal::{byte_bar, byte_counter, spinner};
+pub use terminal::{ask, byte_bar, byte_counter, spinner};
 pub use token::is_token;

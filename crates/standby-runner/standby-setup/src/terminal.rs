@@ -32,8 +32,8 @@ pub(crate) fn list(heading: &str, items: impl IntoIterator<Item = impl Display>)
     (!lines.is_empty()).then(|| format!("{}\n{lines}", printable(heading)))
 }
 
-/// `None` without a terminal, or without a clear answer.
-pub(crate) fn ask(question: &str) -> Option<bool> {
+/// Asks a question of yes or no. `None` without a terminal, or without a clear answer.
+pub fn ask(question: &str) -> Option<bool> {
     if !io::stdin().is_terminal() {
         return None;
     }

@@ -113,6 +113,12 @@ pub struct Row {
     pub warnings: Vec<String>,
     /// Why the service could not start there.
     pub obstacle: Option<String>,
+    /// When the service has last worked there, in seconds since 1970.
+    #[serde(default)]
+    pub last_ran: Option<u64>,
+    /// Why its last start there has failed, if it has.
+    #[serde(default)]
+    pub failed_start: Option<String>,
 }
 
 /// What a machine does in its group.
@@ -214,6 +220,8 @@ impl Row {
             problems: Vec::new(),
             warnings: Vec::new(),
             obstacle: None,
+            last_ran: None,
+            failed_start: None,
         }
     }
 

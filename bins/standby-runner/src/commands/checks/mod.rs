@@ -37,7 +37,7 @@ pub(super) struct Facts<'a> {
 type Row = (&'static str, Outcome, fn(&Facts<'_>) -> Vec<Flaw>);
 
 /// The most urgent comes first, since its first sentence is the advice.
-const CHECKS: [Row; 25] = [
+const CHECKS: [Row; 26] = [
     ("copies_equal", Outcome::Failed, copies::are_equal),
     ("primary_disk_responds", Outcome::Failed, copies::primary_disk_responds),
     ("enough_copies", Outcome::Failed, copies::are_enough),
@@ -56,6 +56,7 @@ const CHECKS: [Row; 25] = [
     (CHECKS_OF_COVERAGE[1], Outcome::Failed, agreement::on_files),
     (CHECKS_OF_COVERAGE[2], Outcome::Failed, service::ports_are_covered),
     (CHECKS_OF_COVERAGE[3], Outcome::Failed, service::nothing_is_undecided),
+    ("starts_succeed", Outcome::Failed, service::has_started_everywhere),
     (CHECKS_OF_BACKUPS[0], Outcome::Failed, backups::are_current),
     (CHECKS_OF_BACKUPS[1], Outcome::Failed, backups::are_sound),
     ("backups_well", Outcome::Warning, backups::are_well),
@@ -100,7 +101,15 @@ pub(super) fn advice(checks: &[Check], is_alone: bool) -> Result<String, String>
 }
 
 fn no_problems(facts: &Facts<'_>) -> Vec<Flaw> {
-    let troubled = facts.survey.answering().filter(|machine| !machine.problems.is_empty());
+    // Why the service has left a standby is history. A start that has failed there has a check of its own.
+    let is_present = |machine: &Details, problem: &String| {
+        let failure = machine.service.as_ref().and_then(|service| service.failure.as_ref());
+        facts.survey.is_primary(machine) || failure != Some(problem)
+    };
+    let has_problem =
+        |machine: &&Details| machine.problems.iter().any(|problem| is_present(machine, problem));
+
+    let troubled = facts.survey.answering().filter(has_problem);
     troubled
         .map(|machine| Flaw::stated(format!("fix the problem that {} reports", machine.address)))
         .collect()

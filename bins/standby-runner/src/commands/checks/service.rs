@@ -1,8 +1,9 @@
 //! The checks of the service: whether it works, and whether all that it touches would follow it.
 
 use super::{Facts, Flaw};
+use crate::backup::listing::age_in_words;
 use crate::commands::takeover;
-use crate::protocol::{Concern, Details, ServiceState};
+use crate::protocol::{Concern, Details, FailedStart, ServiceState, unix_time};
 
 pub(super) fn is_not_paused(&Facts { survey, primary, .. }: &Facts<'_>) -> Vec<Flaw> {
     if !survey.record.paused {
@@ -46,6 +47,19 @@ pub(super) fn could_start_elsewhere(&Facts { survey, .. }: &Facts<'_>) -> Vec<Fl
         Some(Flaw::cannot_start(&standby.address, &obstacle))
     };
     survey.answering().filter(|machine| survey.is_in_sync(machine)).filter_map(trouble).collect()
+}
+
+/// Only a start on that machine shows that the cause is gone.
+pub(super) fn has_started_everywhere(&Facts { survey, .. }: &Facts<'_>) -> Vec<Flaw> {
+    let flaw = |standby: &Details| {
+        let FailedStart { time, reason } = standby.failed_start()?;
+        Some(Flaw::not_protected(format!(
+            "the last start on {} has failed, {} ago ({reason}): correct the cause, and run `standby-runner drill`.",
+            standby.address,
+            age_in_words(unix_time().saturating_sub(*time))
+        )))
+    };
+    survey.answering().filter(|machine| !survey.is_primary(machine)).filter_map(flaw).collect()
 }
 
 /// A standby reports what the service has left there while that was the primary.

@@ -20,11 +20,14 @@ use crate::mount_watchdog::MountWatchdog;
 use crate::run::checks::{hang, unprotected};
 use crate::run::host::{bare, mount_point};
 use crate::run::state::node::{Node, Topic};
+use crate::run::state::starts::Ending;
 use crate::run::state::term::{Fence, Service, Term};
 use crate::run::timers;
 
 /// Units and containers get at least this long to start, and more if `--check-start` is longer.
 const START_TIMEOUT: Duration = Duration::from_secs(600);
+/// A shell or a driver exits with one of these when its program was killed.
+const CODES_OF_SIGNALS: std::ops::RangeInclusive<i32> = 129..=192;
 
 fn resigns(plan: &Plan) -> bool {
     plan.resign.is_some()
@@ -36,8 +39,26 @@ fn stops_service(plan: &Plan) -> bool {
 
 /// Why a run of the service has ended without being asked to.
 enum Failure {
+    /// With a code of its own.
     Exited(anyhow::Error),
+    Killed(anyhow::Error),
+    Unmounted(anyhow::Error),
     Other(anyhow::Error),
+}
+
+impl Failure {
+    fn text(&self) -> String {
+        let (Self::Exited(error) | Self::Killed(error) | Self::Unmounted(error) | Self::Other(error)) = self;
+        format!("{error:#}")
+    }
+
+    fn ending(&self) -> Ending {
+        match self {
+            Self::Exited(_) => Ending::Exited,
+            Self::Killed(_) | Self::Other(_) => Ending::Failed,
+            Self::Unmounted(_) => Ending::Stopped,
+        }
+    }
 }
 
 /// Returns when the machine has resigned, the service is dead and the mount is gone.
@@ -65,11 +86,14 @@ async fn run_until_resignation(node: &Arc<Node>, term: &Term, mount: &Arc<Mount>
     while let Some(plan) = node.unless(resigns, node.until(|plan| plan.serve || plan.pause)).await {
         if !term.is_mounted() {
             // Nothing watches the mount between two runs.
-            report(node, Failure::Other(until_unmounted(node, term).await));
+            report(node, &Failure::Unmounted(until_unmounted(node, term).await));
         } else if plan.pause {
             sit_out_pause(node, term).await;
         } else if let Err(failure) = run_once(node, term, mount, fence).await {
-            report(node, failure);
+            report(node, &failure);
+        } else {
+            node.starts
+                .ended(Ending::Stopped, "the service had not begun to work when it was stopped".to_owned());
         }
     }
 }
@@ -81,19 +105,19 @@ async fn sit_out_pause(node: &Node, term: &Term) {
 
     tokio::select! {
         _ = node.until(|plan| resigns(plan) || !plan.pause) => {}
-        error = until_unmounted(node, term) => report(node, Failure::Other(error)),
+        error = until_unmounted(node, term) => report(node, &Failure::Unmounted(error)),
     }
     *term.is_paused.lock() = false;
 }
 
-fn report(node: &Node, failure: Failure) {
-    let (Failure::Exited(error) | Failure::Other(error)) = &failure;
+fn report(node: &Node, failure: &Failure) {
     node.counters.service_failures.inc();
-    node.problem(Topic::Service, format!("{error:#}"));
+    node.problem(Topic::Service, failure.text());
+    node.starts.ended(failure.ending(), failure.text());
 
     match failure {
-        Failure::Exited(_) => node.update(Machine::service_exited),
-        Failure::Other(_) => node.update(Machine::service_failed),
+        Failure::Exited(_) | Failure::Killed(_) => node.update(Machine::service_exited),
+        Failure::Unmounted(_) | Failure::Other(_) => node.update(Machine::service_failed),
     }
 }
 
@@ -134,6 +158,8 @@ fn obstacle_in_files(node: &Node, mount: &Mount) -> Option<String> {
 
 async fn run_once(node: &Arc<Node>, term: &Term, mount: &Arc<Mount>, fence: &Fence) -> Result<(), Failure> {
     let Some(_turn) = node.unless(stops_service, term.turn.lock()).await else { return Ok(()) };
+    node.starts.begins();
+
     let preparation = async {
         tokio::join!(listening::ports_are_free(node), timers::catch_up(node), floating::until_tried(node))
     };
@@ -184,7 +210,7 @@ async fn until_failure(
         _ = is_turn_wanted.wait_for(|is_wanted| *is_wanted) => Ok(()),
         ended = until_exit(node, service, reports) => ended,
         error = until_unhealthy(node, term, service) => Err(Failure::Other(error)),
-        error = until_unmounted(node, term) => Err(Failure::Other(error)),
+        error = until_unmounted(node, term) => Err(Failure::Unmounted(error)),
         never = watch_start(node, service) => match never {},
         never = listening::watch(node, service) => match never {},
         never = hang::watch(service, node.board.section()) => match never {},
@@ -204,11 +230,15 @@ async fn until_exit(
         return Ok(());
     }
 
-    Err(Failure::Exited(match (reason, exit.succeeded(Duration::ZERO)) {
+    let error = match (reason, exit.succeeded(Duration::ZERO)) {
         (Some(reason), _) => anyhow!(reason),
         (None, Ok(())) => anyhow!("the service exited with code 0: it must stay in the foreground"),
         (None, Err(how)) => anyhow!("the service {how}: its output is in the runner's log"),
-    }))
+    };
+    match exit.status {
+        Status::Code(code) if !CODES_OF_SIGNALS.contains(&code) => Err(Failure::Exited(error)),
+        _ => Err(Failure::Killed(error)),
+    }
 }
 
 async fn until_unhealthy(node: &Node, term: &Term, service: &Service) -> anyhow::Error {
@@ -241,6 +271,7 @@ async fn watch_start(node: &Node, service: &Service) -> Infallible {
     }
 
     node.update(Machine::service_works);
+    node.starts.works();
     node.solved(Topic::Service);
     std::future::pending().await
 }

@@ -120,6 +120,8 @@ impl Node {
         ServiceDetails {
             state: self.term().map(|term| term.service_state()).unwrap_or_default(),
             failure,
+            starts: Some(self.starts.summary()),
+            is_steady: self.starts.is_steady(),
             obstacle: seen.obstacles.first().cloned().or(installed.obstacle),
             addresses: self.run.ports.iter().map(Port::service_name).collect(),
             taken_addresses: seen.taken_addresses.clone(),

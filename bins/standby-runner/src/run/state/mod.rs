@@ -8,5 +8,6 @@ pub(super) mod board;
 mod details;
 pub(super) mod link;
 pub(super) mod node;
+pub(super) mod starts;
 pub(super) mod term;
 pub(super) mod traffic;

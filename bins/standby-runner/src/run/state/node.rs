@@ -14,6 +14,7 @@ use tokio::sync::{Notify, mpsc, watch};
 
 use super::backups::BackupReports;
 use super::board::Board;
+use super::starts::StartLog;
 use super::term::{Service, Term};
 use super::traffic::Traffic;
 use crate::config::{Config, RunConfig, Tuning};
@@ -97,6 +98,7 @@ pub(crate) struct Node {
     pub(crate) relayed: Traffic,
     pub(super) problems: Mutex<BTreeMap<Topic, String>>,
     pub(crate) board: Board,
+    pub(crate) starts: StartLog,
     /// Leads to the task that records what the service uses.
     pub(crate) uses: mpsc::Sender<Use>,
     /// The address of the last other machine that this one has seen as the primary.
@@ -131,6 +133,7 @@ impl Node {
         let (uses, to_record) = mpsc::channel(MOST_PENDING_USES);
         let node = Self {
             machine: Mutex::new(machine),
+            starts: StartLog::load(copy.path()),
             accepted: Mutex::new(beginning.accepted.clone()),
             health: watch::Sender::new(run.health.clone()),
             tuning: watch::Sender::new(run.tuning),

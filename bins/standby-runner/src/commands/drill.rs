@@ -1,0 +1,141 @@
+//! `drill`: runs the service on each standby in turn, and ends where it began.
+
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use daemon::Failure;
+use daemon::settings::{Values, key};
+use tokio::time::{sleep, timeout};
+
+use super::group::{Group, Survey, say};
+use super::handover::{Arrival, Handover, Proof};
+use crate::config::Config;
+use crate::protocol::ServiceState;
+
+/// A machine on which the service has failed holds back for up to 20 s, and a former primary has to catch up.
+const WAIT_FOR_MACHINE: Duration = Duration::from_secs(60);
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+
+pub(crate) async fn run(config: &Config, values: &Values) -> anyhow::Result<()> {
+    let group = Group::find(config).await?;
+    let (origin, standbys) = route(&group.survey().await)?;
+
+    let moves = standbys.len() + 1;
+    say(format!("The service moves {moves} times: to {}, and back to {origin}.", standbys.join(", to ")))?;
+    say("Each time, open connections end, and new ones wait until it has started.")?;
+    if !values.switch(key!("yes")) {
+        ensure!(standby_setup::ask("Go on?") != Some(false), "nothing was changed");
+    }
+    say("")?;
+
+    let machines: Vec<&String> = standbys.iter().chain([&origin]).collect();
+    let width = machines.iter().map(|machine| machine.len()).max().unwrap_or(0);
+    let mut drill = Drill { group, start_timeout: values.duration(key!("start-timeout")) };
+    let mut failed = Vec::new();
+
+    for machine in machines {
+        let result = drill.start_on(machine).await;
+        failed.extend(result.is_err().then_some(machine.as_str()));
+        say(format!("{machine:width$}  {}", result.unwrap_or_else(|error| format!("FAILED: {error:#}"))))?;
+    }
+    say("")?;
+
+    if failed.is_empty() {
+        return say(format!("Every machine has started the service, and {origin} is the primary again."));
+    }
+    say(format!(
+        "The drill has failed for {}, and {} is the primary: see `standby-runner status`.",
+        failed.join(" and "),
+        drill.group.primary()?
+    ))?;
+    Err(Failure::silent(1).into())
+}
+
+/// The primary, and the standbys in the order of their turns.
+fn route(survey: &Survey) -> anyhow::Result<(String, Vec<String>)> {
+    ensure!(!survey.record.paused, "the service is paused: run `standby-runner resume` first");
+    let primary = survey.primary().filter(|primary| primary.service_state() == ServiceState::Working);
+    let primary = primary.context("a drill needs a service that works: see `standby-runner status`")?;
+
+    let addresses = survey.machines.iter().map(|(address, _)| address.clone());
+    let standbys: Vec<String> = addresses.filter(|address| *address != primary.address).collect();
+    ensure!(!standbys.is_empty(), "the group has no standby on which the service could start");
+    Ok((primary.address.clone(), standbys))
+}
+
+struct Drill {
+    group: Group,
+    start_timeout: Duration,
+}
+
+impl Drill {
+    /// Moves the service to this machine, and says how that went.
+    async fn start_on(&mut self, machine: &str) -> anyhow::Result<String> {
+        let survey = self.until_settled().await?;
+        if let Some((_, Err(why))) = survey.machines.iter().find(|(address, _)| address == machine) {
+            bail!("it was not tried, because its runner does not respond ({why})");
+        }
+
+        // After a failed start, any machine may have taken over.
+        let primary = survey.primary().filter(|primary| primary.address == machine);
+        if primary.is_some_and(|primary| primary.service_state() == ServiceState::Working) {
+            return Ok("runs the service".to_owned());
+        }
+
+        let handover = Handover::begin(&self.group, Some(machine), WAIT_FOR_MACHINE).await;
+        let handover = handover.context("it was not tried")?;
+        let arrival = handover.until_started(&mut self.group, Proof::IsSteady, self.start_timeout).await?;
+
+        let Some(Arrival { primary, pause }) = arrival else {
+            let limit = self.start_timeout.as_secs();
+            bail!(
+                "the service has not started within {limit} s: read the log there, or raise --start-timeout"
+            );
+        };
+        let waited = format!("clients waited {:.1} s", pause.as_secs_f64());
+        if primary == machine {
+            return Ok(format!("started the service; {waited}"));
+        }
+
+        let why = handover.failure(&self.group).await.unwrap_or("it did not take over".to_owned());
+        bail!("{why}; {waited}, until {primary} had started it")
+    }
+
+    /// The former primary follows again before the next move, so that the group is as safe as it was. A machine that
+    /// does not get there shows that in its own turn.
+    async fn until_settled(&mut self) -> anyhow::Result<Survey> {
+        let settled = async {
+            loop {
+                self.group.record = self.group.store.existing().await?;
+                let survey = self.group.survey().await;
+                if survey.answering().all(|machine| survey.is_in_sync(machine)) {
+                    return anyhow::Ok(survey);
+                }
+                sleep(LOOK_EVERY).await;
+            }
+        };
+
+        match timeout(WAIT_FOR_MACHINE, settled).await {
+            Ok(survey) => survey,
+            Err(_) => Ok(self.group.survey().await),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::commands::samples::{service, survey_after};
+
+    #[test]
+    fn a_drill_takes_every_standby_and_needs_a_service_that_works() {
+        let (origin, standbys) = route(&survey_after(|_| {})).unwrap();
+        assert_eq!((origin.as_str(), standbys), ("m0:1", vec!["m1:1".to_owned(), "m2:1".to_owned()]));
+
+        assert!(route(&survey_after(|all| service(&mut all[0]).state = ServiceState::Starting)).is_err());
+
+        let mut alone = survey_after(|_| {});
+        alone.machines.truncate(1);
+        assert!(route(&alone).is_err());
+    }
+}

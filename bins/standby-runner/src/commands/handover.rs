@@ -1,0 +1,118 @@
+//! One move of the service to another machine, as a command follows it.
+
+use std::time::{Duration, Instant};
+
+use terminal_text::printable;
+use tokio::time::{sleep, timeout};
+
+use super::group::{Group, ask_machine};
+use super::takeover;
+use crate::protocol::{Call, Details, READY_TO_TAKE_OVER, ServiceState};
+
+const ASK_AGAIN: Duration = Duration::from_millis(250);
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+
+/// What shows that the service has started.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Proof {
+    /// It listens, and has passed its check. One without a port has to be steady.
+    Listens,
+    /// It has done so for a few seconds.
+    IsSteady,
+}
+
+pub(super) struct Handover {
+    /// The address of the standby that the primary has chosen.
+    pub(super) successor: String,
+    /// That of the former primary.
+    epoch: u64,
+    began: Instant,
+}
+
+/// The machine on which the service has started in the end, which need not be the successor.
+pub(super) struct Arrival {
+    pub(super) primary: String,
+    /// From the moment at which new clients had to wait, until the service took them again.
+    pub(super) pause: Duration,
+}
+
+impl Handover {
+    /// Has the primary hand over. It waits up to `patience` for a standby to be ready.
+    pub(super) async fn begin(group: &Group, to: Option<&str>, patience: Duration) -> anyhow::Result<Self> {
+        let is_known = to.is_none_or(|to| group.record.copies.values().any(|address| address == to));
+        let may_become_ready = is_known && group.record.copies.len() > 1;
+        let _progress = standby_setup::spinner("waiting for a standby to be ready");
+        let deadline = Instant::now() + patience;
+
+        loop {
+            let preferred = takeover::successor(&group.survey().await, to).map_err(anyhow::Error::msg)?;
+            let refusal = match group.call_primary::<String>(&Call::Switchover { to: preferred }).await {
+                Ok((successor, _)) => {
+                    return Ok(Self { successor, epoch: group.record.epoch, began: Instant::now() });
+                }
+                Err(refusal) => refusal,
+            };
+
+            let lacks_successor = refusal.root_cause().to_string().contains(READY_TO_TAKE_OVER);
+            if !(lacks_successor && may_become_ready && Instant::now() < deadline) {
+                return Err(refusal);
+            }
+            sleep(ASK_AGAIN).await;
+        }
+    }
+
+    /// `None` if the service has started nowhere within `limit`.
+    pub(super) async fn until_started(
+        &self,
+        group: &mut Group,
+        proof: Proof,
+        limit: Duration,
+    ) -> anyhow::Result<Option<Arrival>> {
+        timeout(limit, self.follow(group, proof)).await.ok().transpose()
+    }
+
+    async fn follow(&self, group: &mut Group, proof: Proof) -> anyhow::Result<Arrival> {
+        let progress = standby_setup::spinner(&format!("stopping the service on {}", group.primary()?));
+        let mut pause = None;
+
+        loop {
+            sleep(LOOK_EVERY).await;
+            group.record = group.store.existing().await?;
+            if group.record.epoch == self.epoch {
+                continue;
+            }
+            progress.set_message(format!("starting the service on {}", printable(group.primary()?)));
+
+            let primary = ask_machine(&group.keys, group.primary()?).await;
+            let Some(primary) = primary.ok().filter(takes_clients) else {
+                pause = None;
+                continue;
+            };
+            let pause = *pause.get_or_insert(self.began.elapsed());
+            if has_started(&primary, proof) {
+                return Ok(Arrival { primary: primary.address, pause });
+            }
+        }
+    }
+
+    /// Why the service has not started on the successor, if that says so.
+    pub(super) async fn failure(&self, group: &Group) -> Option<String> {
+        let successor = ask_machine(&group.keys, &self.successor).await.ok()?;
+        successor.failed_start().map(|failed| failed.reason.clone()).or(successor.service?.failure)
+    }
+}
+
+fn takes_clients(primary: &Details) -> bool {
+    matches!(primary.service_state(), ServiceState::Working | ServiceState::Paused)
+}
+
+/// For a primary that takes clients.
+fn has_started(primary: &Details, proof: Proof) -> bool {
+    // Versions up to 0.5 say no more.
+    let Some(service) = primary.service.as_ref().filter(|service| service.starts.is_some()) else {
+        return true;
+    };
+
+    let has_listened = proof == Proof::Listens && !service.addresses.is_empty();
+    has_listened || service.is_steady || service.state == ServiceState::Paused
+}
