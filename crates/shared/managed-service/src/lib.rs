@@ -18,6 +18,7 @@
 //! | `description`, `open_files`, [`sockets`], [`places`] | what a service uses, and which of it is data |
 //! | `driver`, `report` | the guard's child, and what it tells the runner |
 //! | `manager`, `systemd`, `compose`, `docker`, `engine`, `tool` | the managers, through their command lines |
+//! | [`dpkg`] | the installed packages, and whether they are being upgraded |
 //! | `sync` | puts what they have written on disk |
 
 #![forbid(unsafe_code)]
@@ -26,6 +27,7 @@ mod aftermath;
 mod compose;
 mod description;
 mod docker;
+pub mod dpkg;
 mod driver;
 mod engine;
 mod image_file;

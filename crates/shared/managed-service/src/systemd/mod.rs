@@ -6,6 +6,7 @@ mod restarts;
 mod state;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -14,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use supervise::User;
 
 use crate::description::{Description, OtherService};
+use crate::dpkg::Dpkg;
 use crate::manager::{Manager, Progress, runner_variables};
 use crate::recognise::{HiddenCall, hidden_call};
 use crate::slice::Slice;
@@ -265,8 +267,19 @@ impl Units {
     }
 
     pub(crate) fn in_slice(self, slice: Slice) -> RunningUnits {
-        RunningUnits { watch: Watch::new(&self.started), restarts: Restarts::default(), units: self, slice }
+        RunningUnits {
+            watch: Watch::new(&self.started),
+            restarts: Restarts::default(),
+            awaits_upgrade: false,
+            units: self,
+            slice,
+        }
     }
+}
+
+fn start_again(units: &[String]) -> anyhow::Result<()> {
+    let _ = systemctl(&["reset-failed"], units).output();
+    systemctl(&["start", "--no-block"], units).output().map(drop)
 }
 
 fn names_of(units: &[Unit]) -> Vec<String> {
@@ -351,9 +364,35 @@ pub(crate) struct RunningUnits {
     slice: Slice,
     watch: Watch,
     restarts: Restarts,
+    /// A package's script has stopped a unit, and has not started it again yet.
+    awaits_upgrade: bool,
 }
 
 impl RunningUnits {
+    /// A package stops its unit before it replaces the program, and starts it afterwards. A restart in between would
+    /// run the old program for good. Returns whether the units are not to be judged now.
+    fn sit_out_upgrade(&mut self, units: &[Unit]) -> anyhow::Result<bool> {
+        let stopped = self.watch.stopped_on_request(units);
+        let is_upgrading =
+            !stopped.is_empty() && Dpkg::of_this_machine().is_some_and(|dpkg| dpkg.is_at_work());
+        let was_upgrading = std::mem::replace(&mut self.awaits_upgrade, is_upgrading);
+
+        if is_upgrading && !was_upgrading {
+            let _ = writeln!(
+                std::io::stderr(),
+                "{} stays stopped while packages are upgraded",
+                stopped.join(", ")
+            );
+        }
+
+        // A package does not start a unit that is not enabled.
+        let is_left_stopped = was_upgrading && !is_upgrading && !stopped.is_empty();
+        if is_left_stopped {
+            start_again(&stopped)?;
+        }
+        Ok(is_upgrading || is_left_stopped)
+    }
+
     fn restarts_of(&self, units: &[Unit]) -> Restarts {
         let Units { first, started, .. } = &self.units;
         let is_further =
@@ -386,6 +425,10 @@ impl Manager for RunningUnits {
 
     fn progress(&mut self) -> anyhow::Result<Progress> {
         let mut units = show(&self.units.watched)?;
+        if self.sit_out_upgrade(&units)? {
+            return Ok(Progress::Changing);
+        }
+
         let pending = self.restarts.pending(&units, Instant::now());
         let is_pending =
             |unit: &Unit| pending.due.iter().chain(&pending.waiting).any(|name| name == unit.name());
@@ -397,8 +440,7 @@ impl Manager for RunningUnits {
         }
 
         if !pending.due.is_empty() {
-            let _ = systemctl(&["reset-failed"], &pending.due).output();
-            systemctl(&["start", "--no-block"], &pending.due).output()?;
+            start_again(&pending.due)?;
         }
         Ok(Progress::Changing)
     }

@@ -12,7 +12,8 @@ use crate::report::Started;
 /// All that is read of a unit.
 pub(super) const PROPERTIES: &str = "Id,LoadState,ActiveState,SubState,Job,Type,Result,ExecMainCode,ExecMainStatus,\
     MainPID,Slice,Restart,CanReload,UnitFileState,ConsistsOf,Triggers,TriggeredBy,Accept,ExecStart,User,DynamicUser,\
-    PAMName,Wants,Requires,RuntimeMaxUSec,FragmentPath,DropInPaths";
+    PAMName,Wants,Requires,RuntimeMaxUSec,FragmentPath,DropInPaths,SourcePath,EnvironmentFiles,NeedDaemonReload,\
+    ActiveExitTimestampMonotonic,ExecMainExitTimestampMonotonic";
 /// The value of `ExecMainCode` for a process that was not killed.
 pub(super) const EXITED: &str = "1";
 
@@ -89,6 +90,14 @@ impl Unit {
         self.is_stopped() || self.get("SubState") == "exited"
     }
 
+    /// Whether it has ended in order. A program that exits with a code of its own at SIGTERM fails its unit, but that
+    /// has begun to stop by then.
+    fn was_stopped_on_request(&self) -> bool {
+        let time = |property: &str| self.get(property).parse::<u64>().unwrap_or(0);
+        let stopped_first = time("ActiveExitTimestampMonotonic") < time("ExecMainExitTimestampMonotonic");
+        self.is_stopped() && !self.is_changing() && (self.get("Result") == "success" || stopped_first)
+    }
+
     fn exit_code(&self) -> i32 {
         let status: i32 = self.get("ExecMainStatus").parse().unwrap_or(0);
         match (self.get("ActiveState"), status) {
@@ -137,11 +146,20 @@ fn split_list(list: &str) -> Vec<String> {
 pub(super) struct Watch {
     /// The units that must not stop: those that were started, and their parts once these have run.
     expected: BTreeSet<String>,
+    /// Those that were active when all had started.
+    have_run: BTreeSet<String>,
 }
 
 impl Watch {
     pub(super) fn new(started: &[String]) -> Self {
-        Self { expected: started.iter().cloned().collect() }
+        Self { expected: started.iter().cloned().collect(), have_run: BTreeSet::new() }
+    }
+
+    /// The units that have run, and that somebody has stopped since.
+    pub(super) fn stopped_on_request(&self, units: &[Unit]) -> Vec<String> {
+        let stopped =
+            units.iter().filter(|unit| self.have_run.contains(unit.name()) && unit.was_stopped_on_request());
+        stopped.map(|unit| unit.name().to_owned()).collect()
     }
 
     /// `units` are the started ones and their parts. What a timer or a socket starts may come and go.
@@ -160,6 +178,9 @@ impl Watch {
         if units.iter().all(Unit::is_stopped) {
             return Progress::Ended { code: 0, reason: "all units have finished".to_owned() };
         }
+
+        let active = units.iter().filter(|unit| !unit.is_stopped());
+        self.have_run.extend(active.map(|unit| unit.name().to_owned()));
 
         let main_pids =
             units.iter().filter_map(|unit| unit.get("MainPID").parse().ok()).filter(|pid| *pid > 0);
@@ -201,6 +222,24 @@ mod tests {
         assert_eq!(judge(&mut watch, &["Id=app ActiveState=inactive Job=12"]), Progress::Changing);
         assert_eq!(judge(&mut watch, &["Id=app ActiveState=activating"]), Progress::Changing);
         assert_eq!(code(judge(&mut watch, &["Id=app ActiveState=inactive"])), Some(0));
+    }
+
+    #[test]
+    fn a_stop_on_request_is_told_from_a_crash() {
+        let mut watch = Watch::new(&["app".into()]);
+        let is_on_request = |watch: &Watch, properties: &str| {
+            let unit = format!("Id=app ActiveExitTimestampMonotonic=50 {properties}").replace(' ', "\n");
+            !watch.stopped_on_request(&Unit::parse_all(&unit)).is_empty()
+        };
+        assert!(!is_on_request(&watch, "ActiveState=inactive Result=success"), "it has not run yet");
+
+        judge(&mut watch, &[APP]);
+        assert!(is_on_request(&watch, "ActiveState=inactive Result=success"));
+        assert!(is_on_request(
+            &watch,
+            "ActiveState=failed Result=exit-code ExecMainExitTimestampMonotonic=60"
+        ));
+        assert!(!is_on_request(&watch, "ActiveState=failed Result=signal ExecMainExitTimestampMonotonic=49"));
     }
 
     #[test]
