@@ -273,8 +273,10 @@ impl Container {
             Backing::Elsewhere(_) => Some(mount.source.clone()),
             Backing::Memory => None,
         };
-        let is_scratch =
-            |mount: &Mount| mount.is_anonymous() && crate::places::is_volatile(&mount.destination);
+        let is_scratch = |mount: &Mount| {
+            let inside = &mount.destination;
+            crate::places::has_logs(inside) || mount.is_anonymous() && crate::places::is_volatile(inside)
+        };
 
         let writable = self.mounts.iter().filter(|mount| mount.is_writable && !is_scratch(mount));
         let paths = writable.filter_map(on_host).filter(|path| path.is_dir() || path.is_file());

@@ -34,7 +34,8 @@ const MOST_PENDING_SIGNALS: usize = 64;
 /// What a driver does. It is its second argument, as JSON.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Task {
-    Units(Slice, Units),
+    /// With the directory of the drop-ins.
+    Units(Slice, Units, String),
     Project(Slice, Deployment),
     /// Becomes `compose up` with these arguments, which then watches the containers itself.
     AttachedProject(Slice, Deployment, Vec<String>),
@@ -60,7 +61,7 @@ pub(crate) fn run(task: &OsStr) -> i32 {
 fn perform(task: &OsStr) -> anyhow::Result<i32> {
     let task = serde_json::from_slice(task.as_encoded_bytes()).context("only a runner can start a driver")?;
     match task {
-        Task::Units(slice, units) => drive(&slice, units.in_slice(slice.clone())),
+        Task::Units(slice, units, directory) => drive(&slice, units.in_slice(slice.clone(), directory)),
         Task::Project(slice, deployment) => drive(&slice, RunningProject::new(&slice, deployment)?),
         Task::AttachedProject(slice, deployment, arguments) => {
             let up = deployment.attached_up(&slice, &arguments)?;

@@ -19,6 +19,7 @@ const DECISIVE_SETTINGS: [&str; 5] = ["Cmd", "Entrypoint", "Env", "User", "Worki
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct Image {
     pub(crate) id: String,
+    created: String,
     repo_digests: Option<Vec<String>>,
     config: Value,
     #[serde(rename = "RootFS")]
@@ -66,6 +67,11 @@ impl Image {
 
         let content = json!([self.root["Layers"], settings]).to_string();
         Sha256::digest(content).iter().map(|byte| format!("{byte:02x}")).collect()
+    }
+
+    /// In seconds since 1970.
+    pub(crate) fn built_at(&self) -> Option<i64> {
+        self.created.parse().ok().map(jiff::Timestamp::as_second)
     }
 
     /// The name under which a registry has exactly this image, if it was pulled.

@@ -10,7 +10,7 @@
 //!
 //! | module | what it does |
 //! | --- | --- |
-//! | `plan`, `options`, `managed` | chooses how a service is fenced; keeps it ready to start |
+//! | `plan`, `options`, `managed`, `findings` | chooses how a service is fenced; keeps it ready to start, and inspects it |
 //! | `recognise` | finds `docker` and `systemctl` in a command |
 //! | `slice`, `requirements` | the slice and its permit; what they need of the machine |
 //! | `aftermath` | stops a service without a slice after its runner was killed |
@@ -30,6 +30,7 @@ mod docker;
 pub mod dpkg;
 mod driver;
 mod engine;
+mod findings;
 mod image_file;
 mod managed;
 mod manager;
@@ -49,8 +50,9 @@ mod tool;
 
 pub use compose::{ComposeProject, EngineNeeds, ImagePlan};
 pub use description::{Description, OtherService, pids_in_cgroup};
-pub use image_file::{load_image, save_image};
-pub use managed::{Findings, Inspector, Launch, Managed};
+pub use findings::Findings;
+pub use image_file::{load_image, replace_image, save_image};
+pub use managed::{Inspector, Launch, Managed};
 pub use open_files::OpenFiles;
 pub use options::Options;
 pub use plan::{Plan, Service, job_launch};

@@ -1,12 +1,12 @@
 //! A service that is ready to be started on this machine, any number of times.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use supervise::Fence;
 
 use crate::compose::{Deployment, Reading};
+use crate::findings::Findings;
 use crate::proof::Proof;
 use crate::slice::{Claim, Slice};
 use crate::systemd::Units;
@@ -76,6 +76,23 @@ impl Managed {
         }
     }
 
+    /// Whether this is one of its units, or of their parts.
+    pub fn has_unit(&self, name: &str) -> bool {
+        matches!(&self.parts, Parts::Units(_, units) if units.names().iter().any(|own| own == name))
+    }
+
+    /// Has Docker create the volumes whose files are in these directories, if it lacks them. Call it before they are
+    /// mounted: Docker gives the directory of a new volume to root. It blocks.
+    ///
+    /// # Errors
+    /// If Docker refuses.
+    pub fn create_volumes(&self, directories: &[PathBuf]) -> anyhow::Result<()> {
+        match &self.parts {
+            Parts::Project(deployment) => deployment.create_volumes(directories),
+            Parts::None | Parts::Units(..) => Ok(()),
+        }
+    }
+
     /// `None` for a command, whose runner knows as much about it as there is to know.
     pub fn inspector(&self) -> Option<Inspector> {
         match self.parts {
@@ -83,21 +100,6 @@ impl Managed {
             _ => Some(Inspector { parts: self.parts.clone(), last_read: None }),
         }
     }
-}
-
-/// What an inspection has found.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Findings {
-    /// Why the service could not start here, and what to do.
-    pub obstacle: Option<String>,
-    /// The ids of the users that its units run as.
-    pub users: BTreeMap<String, u32>,
-    /// For each image of its project, a checksum that is equal on machines with equal images.
-    pub images: BTreeMap<String, String>,
-    /// The single files that its project reads, which must be equal on all machines.
-    pub files: BTreeSet<PathBuf>,
-    /// Containers of the project that someone had started beside the runner. They have been stopped.
-    pub stopped_strays: Vec<String>,
 }
 
 /// Files, each with the time of its last change.
@@ -117,7 +119,7 @@ impl Inspector {
         let mut findings = Findings::default();
         let inspected = match self.parts.clone() {
             Parts::None => Ok(()),
-            Parts::Units(slice, units) => units.inspect(&slice, locate).map(|users| findings.users = users),
+            Parts::Units(slice, units) => units.inspect(&slice, locate, &mut findings),
             Parts::Project(deployment) => self.inspect_project(&deployment, locate, &mut findings),
         };
 
@@ -142,7 +144,11 @@ impl Inspector {
 
         let reading = reading?;
         findings.files = deployment.single_files(reading);
-        findings.images = deployment.fingerprints(reading);
+        for (name, image) in deployment.images(reading) {
+            findings.image_times.extend(image.built_at().map(|time| (name.clone(), time)));
+            findings.images.insert(name, image.fingerprint());
+        }
+
         deployment.check_images(reading, &findings.images)?;
         if deployment.has_standbys { deployment.check_surroundings(reading) } else { Ok(()) }
     }

@@ -80,6 +80,11 @@ pub fn is_volatile(path: &Path) -> bool {
     VOLATILE.iter().any(|top| path.starts_with(top))
 }
 
+/// Whether this is the place for logs, or lies in it.
+pub fn has_logs(path: &Path) -> bool {
+    path.starts_with("/var/log")
+}
+
 /// Whether this path describes the machine, and so must be neither mirrored nor made equal.
 pub fn belongs_to_machine(path: &Path) -> bool {
     OF_THE_MACHINE.iter().any(|top| path.starts_with(top))

@@ -336,7 +336,7 @@ impl Plan {
                 let fence = claim.fence(&units.stop_command(&slice))?;
                 units.take_over(directory, &slice)?;
 
-                let words = Task::Units(slice.clone(), units.clone()).command()?;
+                let words = Task::Units(slice.clone(), units.clone(), directory.to_owned()).command()?;
                 (Launch { words, fence, is_driver: true }, Some(claim), Parts::Units(slice, units))
             }
             Method::Project { slice, deployment, up_arguments } => {

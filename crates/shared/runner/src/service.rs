@@ -160,7 +160,18 @@ impl Inspections {
 
         let recent =
             self.strays.iter().filter(|(_, at)| at.elapsed() < STRAYS_SHOWN_FOR).map(|(warning, _)| warning);
-        let warnings = self.lasting_warnings.iter().chain(recent).cloned().collect();
+        let mut warnings: Vec<String> = self.lasting_warnings.iter().chain(recent).cloned().collect();
+
+        for unit in &findings.unfenced_units {
+            let warning = format!(
+                "{unit} has become a part of the service, and would go on running in a failover: stop it, and the runner \
+                 takes it along from the service's next start"
+            );
+            if !self.condition.borrow().warnings.contains(&warning) {
+                tracing::warn!("{warning}");
+            }
+            warnings.push(warning);
+        }
         self.condition.send_replace(Condition { findings, warnings });
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use daemon::forward::Forwarded;
+use managed_service::dpkg::Dpkg;
 use mirror::Mount;
 use rustix::process::Signal;
 use standby::{Machine, Plan, Resignation, SILENCE};
@@ -26,6 +27,7 @@ use crate::run::timers;
 
 /// Units and containers get at least this long to start, and more if `--check-start` is longer.
 const START_TIMEOUT: Duration = Duration::from_secs(600);
+const LOOK_AT_UPGRADE_EVERY: Duration = Duration::from_secs(1);
 /// A shell or a driver exits with one of these when its program was killed.
 const CODES_OF_SIGNALS: std::ops::RangeInclusive<i32> = 129..=192;
 
@@ -129,6 +131,11 @@ async fn mount(node: &Arc<Node>, term: &Arc<Term>) -> anyhow::Result<(Option<Mou
 
     threads::blocking(move || {
         let layout = &*node.installation.update_layout(&node.amendments());
+        // The start then fails too, and says why.
+        if let Err(error) = node.installation.managed.create_volumes(&layout.places()) {
+            tracing::warn!("cannot create the project's volumes: {error:#}");
+        }
+
         let user = node.config.user.as_ref().filter(|_| !layout.has_directories());
         let mount = mount_point::mount(term.source.clone(), &layout.mount, &name, user, on_sync)?;
         mount_point::show_directories(&mount, layout, &node.copy.path().join(DATA))?;
@@ -252,9 +259,26 @@ async fn until_unhealthy(node: &Node, term: &Term, service: &Service) -> anyhow:
 
     let environment = start::environment(node, term);
     let checked = |passes| service.readiness.checked(passes);
-    runner::health::until_unhealthy(node.health.subscribe(), environment, node.config.user.clone(), checked)
-        .await;
-    anyhow!("the service failed its health check: the runner's log says how")
+    loop {
+        let user = node.config.user.clone();
+        runner::health::until_unhealthy(node.health.subscribe(), environment.clone(), user, checked).await;
+        if !is_being_upgraded(node).await {
+            return anyhow!("the service failed its health check: the runner's log says how");
+        }
+
+        tracing::warn!(
+            "the service fails its check while packages are upgraded, and gets time to start again"
+        );
+        while is_being_upgraded(node).await {
+            sleep(LOOK_AT_UPGRADE_EVERY).await;
+        }
+    }
+}
+
+/// Whether a package may have stopped the service, or be restarting it. Only units can be stopped like that.
+async fn is_being_upgraded(node: &Node) -> bool {
+    let has_units = matches!(node.run.service, managed_service::Service::Units(_));
+    has_units && threads::blocking(|| Dpkg::of_this_machine().is_some_and(|dpkg| dpkg.is_at_work())).await
 }
 
 /// Tells the state machine when the service has begun to work.

@@ -11,13 +11,33 @@ use super::definition::Definition;
 use super::needs::{VolumeLink, mirrored_volumes};
 use super::project::Reading;
 use super::storage::is_of_each_machine;
-use crate::{engine, places};
+use crate::engine::{self, Image};
+use crate::places;
 
 impl Deployment {
-    /// The fingerprint of each image of the project. The caller must know that the engine responds.
-    pub(crate) fn fingerprints(&self, reading: &Reading) -> BTreeMap<String, String> {
-        let images = engine::images(&self.project.docker, &reading.definition.all_images(&reading.name));
-        images.into_iter().map(|(name, image)| (name, image.fingerprint())).collect()
+    /// Those of the project's images that this machine has. The caller must know that the engine responds.
+    pub(crate) fn images(&self, reading: &Reading) -> BTreeMap<String, Image> {
+        engine::images(&self.project.docker, &reading.definition.all_images(&reading.name))
+    }
+
+    pub(super) fn fingerprints(&self, reading: &Reading) -> BTreeMap<String, String> {
+        self.images(reading).into_iter().map(|(name, image)| (name, image.fingerprint())).collect()
+    }
+
+    /// It goes by the paths alone, since the project's files may not be mounted yet.
+    pub(crate) fn create_volumes(&self, directories: &[PathBuf]) -> anyhow::Result<()> {
+        let data_root = self.data_root.canonicalize().unwrap_or_else(|_| self.data_root.clone());
+        let name_of = |directory: &PathBuf| {
+            let name = directory.parent()?.file_name()?.to_str()?;
+            (*directory == engine::volume_directory(&data_root, name)).then(|| name.to_owned())
+        };
+        let volumes: Vec<String> = directories.iter().filter_map(name_of).collect();
+
+        let docker = &self.project.docker;
+        for name in engine::missing(docker, "volume", &volumes)? {
+            docker.with(["volume", "create", "--", name]).output()?;
+        }
+        Ok(())
     }
 
     /// The files that the project names now, which may be more than when its group was set up.
@@ -60,7 +80,7 @@ impl Deployment {
             bail!("the network {name} is missing: run `docker network create {}`", operand(name));
         }
 
-        // The driver creates those that get their files from the group.
+        // The runner creates those that get their files from the group.
         let mut volumes = reading.definition.volumes(&reading.name);
         let mirrored = mirrored_volumes(&reading.definition, &reading.name, &self.mirrored);
         volumes.retain(|name, is_external| *is_external && !mirrored.contains_key(name));

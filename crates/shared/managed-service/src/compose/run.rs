@@ -7,7 +7,6 @@ use std::time::Instant;
 use terminal_text::{printable, printable_lines};
 
 use super::definition::{Definition, TakenPort};
-use super::needs::mirrored_volumes;
 use super::project::LONGEST_START;
 use super::restarts::{Policy, Reaction, Restarts};
 use super::storage::is_of_each_machine;
@@ -58,12 +57,6 @@ impl RunningProject {
         }
 
         deployment.check_volume_links(&reading.definition, &reading.name)?;
-        let mirrored = mirrored_volumes(&reading.definition, &reading.name, &deployment.mirrored);
-        for (name, is_external) in reading.definition.volumes(&reading.name) {
-            if is_external && mirrored.contains_key(&name) {
-                docker.with(["volume", "create", "--", &name]).output()?;
-            }
-        }
 
         Ok(Self {
             docker,

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use super::PERMANENT;
 use super::state::Unit;
 use crate::description::{Description, OtherService, pids_in_cgroup};
+use crate::places::is_volatile;
 use crate::slice::CGROUPS;
 
 pub(super) const PROPERTIES: &str = "Id,ActiveState,ControlGroup,FragmentPath,DropInPaths,SourcePath,User,DynamicUser,\
@@ -82,6 +83,17 @@ fn open_ports(unit: &Unit) -> Vec<SocketAddr> {
 fn stem(unit: &str) -> &str {
     let name = unit.rsplit_once('.').map_or(unit, |(name, _)| name);
     name.split('@').next().unwrap_or(name)
+}
+
+/// Those that define a unit, and those with its variables. The service's own processes never open them.
+pub(super) fn files_read_by_systemd(unit: &Unit) -> Vec<PathBuf> {
+    let of_variables =
+        unit.get("EnvironmentFiles").lines().filter_map(|line| line.rsplit_once(" (ignore_errors="));
+
+    let mut files = defining_files(unit);
+    files.extend(of_variables.map(|(path, _)| PathBuf::from(path)));
+    files.retain(|file| !is_volatile(file) && file.symlink_metadata().is_ok());
+    files
 }
 
 /// Also the init script from which a unit was generated, and the link that `systemctl link` has made.

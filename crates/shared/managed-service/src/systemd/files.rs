@@ -40,18 +40,24 @@ pub(super) fn drop_in_path(directory: &Path, unit: &str) -> PathBuf {
     directory.join(format!("{unit}.d/{DROP_IN}"))
 }
 
-/// Removes what [`write`] has written.
-pub(super) fn remove(directory: &Path, slice: &Slice, all: &[String]) -> anyhow::Result<()> {
+/// Removes what [`write`] has written, also for units that have ceased to be parts of the service.
+pub(super) fn remove(directory: &Path, slice: &Slice) -> anyhow::Result<()> {
     // Whether the units are enabled has to be on disk before they lose their condition.
     sync_file_system(directory)?;
 
-    let paths = all.iter().map(|unit| drop_in_path(directory, unit)).chain([directory.join(slice.target())]);
-    for path in paths.filter(|path| path.exists()) {
-        fs::remove_file(&path).with_context(|| format!("cannot remove {}", path.display()))?;
+    let tie = format!("PartOf={}", slice.target());
+    let is_ours =
+        |path: &PathBuf| fs::read_to_string(path).is_ok_and(|text| text.lines().any(|line| line == tie));
+    let entries = directory.read_dir().with_context(|| format!("cannot read {}", directory.display()))?;
+    let drop_ins: Vec<PathBuf> =
+        entries.flatten().map(|entry| entry.path().join(DROP_IN)).filter(is_ours).collect();
+
+    for path in drop_ins.iter().chain([&directory.join(slice.target())]).filter(|path| path.exists()) {
+        fs::remove_file(path).with_context(|| format!("cannot remove {}", path.display()))?;
     }
-    for unit in all {
+    for of_unit in drop_ins.iter().filter_map(|path| path.parent()) {
         // It stays if it has other drop-ins.
-        let _ = fs::remove_dir(directory.join(format!("{unit}.d")));
+        let _ = fs::remove_dir(of_unit);
     }
     sync_file_system(directory)
 }

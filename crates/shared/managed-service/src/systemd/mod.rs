@@ -5,7 +5,7 @@ mod files;
 mod restarts;
 mod state;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -16,6 +16,7 @@ use supervise::User;
 
 use crate::description::{Description, OtherService};
 use crate::dpkg::Dpkg;
+use crate::findings::Findings;
 use crate::manager::{Manager, Progress, runner_variables};
 use crate::recognise::{HiddenCall, hidden_call};
 use crate::slice::Slice;
@@ -72,6 +73,8 @@ impl OtherService {
 /// The units that an operator has named, and all that belong to them.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Units {
+    /// As the operator has given them.
+    named: Vec<String>,
     /// The one that was named first.
     first: String,
     /// The named ones, and their enabled sockets and timers.
@@ -101,7 +104,23 @@ impl Units {
             .try_for_each(|umbrella| check_parts(umbrella, &all))?;
 
         let first = named[0].name().to_owned();
-        Ok(Self { first, started: names_of(&started), watched: names_of(&watched), all: names_of(&all) })
+        Ok(Self {
+            named: names.to_vec(),
+            first,
+            started: names_of(&started),
+            watched: names_of(&watched),
+            all: names_of(&all),
+        })
+    }
+
+    /// The units as they are once the service's files are in their places. A generator derives the parts of an umbrella
+    /// from files, as Debian's does for the clusters of PostgreSQL, and on a standby it has seen outdated ones.
+    fn find_again(&self) -> anyhow::Result<Self> {
+        let may_be_outdated = |unit: &Unit| unit.is_umbrella() || unit.get("NeedDaemonReload") == "yes";
+        if show(&self.watched)?.iter().any(may_be_outdated) {
+            Tool::new("systemctl").with(["daemon-reload"]).output()?;
+        }
+        Self::find(&self.named)
     }
 
     /// A container is outside the slice of the unit that has started it.
@@ -204,7 +223,7 @@ impl Units {
     }
 
     fn remove_drop_ins(&self, slice: &Slice) -> anyhow::Result<()> {
-        files::remove(Path::new(PERMANENT), slice, &self.all)?;
+        files::remove(Path::new(PERMANENT), slice)?;
         Tool::new("systemctl").with(["daemon-reload"]).output().map(drop)
     }
 
@@ -225,54 +244,54 @@ impl Units {
         Tool::new("sh").with(["-c", &format!("{selection}{line}"), "sh", &slice.target()]).with(&self.all)
     }
 
-    /// Returns the units as they are now. A part may be new, as after `pg_createcluster`, and has no drop-in then.
-    fn check_all_fenced(&self, slice: &Slice) -> anyhow::Result<Vec<Unit>> {
-        let units = with_related(&show(&self.all)?, &RELATIONS)?;
-        if let Some(new) = units.iter().find(|unit| !self.all.iter().any(|known| known == unit.name())) {
-            bail!(
-                "{} has become a part of the service: add it to `unit` on all machines, and restart their runners",
-                new.name()
-            );
-        }
-
-        units.iter().try_for_each(|unit| check_fenced(unit, slice))?;
-        Ok(units)
+    pub(crate) fn names(&self) -> &[String] {
+        &self.all
     }
 
-    /// Checks that the units could start here, and returns the ids of their users. `locate` tells where this machine
-    /// has a file now.
+    /// Checks that the units could start here, and adds to the findings what they need. `locate` tells where this
+    /// machine has a file now.
     pub(crate) fn inspect(
         &self,
         slice: &Slice,
         locate: &dyn Fn(&Path) -> PathBuf,
-    ) -> anyhow::Result<BTreeMap<String, u32>> {
-        let mut users = BTreeMap::new();
-        for unit in self.check_all_fenced(slice)? {
-            if !self.watched.iter().any(|name| name == unit.name()) {
-                continue;
-            }
+        findings: &mut Findings,
+    ) -> anyhow::Result<()> {
+        let units = with_related(&show(&self.all)?, &RELATIONS)?;
+        findings.files = units.iter().flat_map(describe::files_read_by_systemd).collect();
 
+        // A part may be new, as after `pg_createcluster`. It gets its drop-in at the next start.
+        let (known, new): (Vec<&Unit>, Vec<&Unit>) =
+            units.iter().partition(|unit| self.all.iter().any(|name| name == unit.name()));
+        let unfenced =
+            new.into_iter().filter(|unit| !unit.is_stopped() && check_fenced(unit, slice).is_err());
+        findings.unfenced_units = unfenced.map(|unit| unit.name().to_owned()).collect();
+
+        known.iter().try_for_each(|unit| check_fenced(unit, slice))?;
+        for unit in known.into_iter().filter(|unit| self.watched.iter().any(|name| name == unit.name())) {
             if let Some(program) = unit.program().filter(|program| program.starts_with('/')) {
                 ensure!(locate(Path::new(program)).exists(), "the program {program} is missing: install it");
             }
+
             let name = unit.get("User");
             if !name.is_empty() && unit.get("DynamicUser") != "yes" {
                 let Ok(user) = User::find(name) else {
                     bail!("the user {name} of {} is missing: create it", unit.name())
                 };
-                users.insert(name.to_owned(), user.uid);
+                findings.users.insert(name.to_owned(), user.uid);
             }
         }
-        Ok(users)
+        Ok(())
     }
 
-    pub(crate) fn in_slice(self, slice: Slice) -> RunningUnits {
+    /// `directory` has the drop-ins.
+    pub(crate) fn in_slice(self, slice: Slice, directory: String) -> RunningUnits {
         RunningUnits {
             watch: Watch::new(&self.started),
             restarts: Restarts::default(),
             awaits_upgrade: false,
             units: self,
             slice,
+            directory,
         }
     }
 }
@@ -362,6 +381,7 @@ fn check_fenced(unit: &Unit, slice: &Slice) -> anyhow::Result<()> {
 pub(crate) struct RunningUnits {
     units: Units,
     slice: Slice,
+    directory: String,
     watch: Watch,
     restarts: Restarts,
     /// A package's script has stopped a unit, and has not started it again yet.
@@ -410,7 +430,12 @@ impl RunningUnits {
 
 impl Manager for RunningUnits {
     fn start(&mut self) -> anyhow::Result<()> {
-        let units = self.units.check_all_fenced(&self.slice)?;
+        self.units = self.units.find_again()?;
+        self.units.take_over(&self.directory, &self.slice)?;
+
+        let units = show(&self.units.all)?;
+        units.iter().try_for_each(|unit| check_fenced(unit, &self.slice))?;
+        self.watch = Watch::new(&self.units.started);
         self.restarts = self.restarts_of(&units);
 
         let quoted = |value: &str| value.replace('\\', "\\\\").replace('"', "\\\"");

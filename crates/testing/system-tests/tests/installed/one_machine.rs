@@ -148,9 +148,9 @@ async fn all_kinds_of_units_keep_their_ports() {
     assert_eq!(machine.sh(&ask("127.0.0.1", 80)), "local 127.0.0.1 80");
     machine.sh("test -s /var/lib/copy/data/var/lib/private/web/clients");
 
-    machine.sh("systemctl add-wants web.service web@second.service");
-    machine.until("grep 'web@second.service has become a part of the service' /run/output").await;
-    machine.sh("rm -r /etc/systemd/system/web.service.wants && systemctl daemon-reload");
+    machine.sh("systemd-run --unit web-worker --property PartOf=web.service sleep 600");
+    machine.until("grep 'web-worker.service has become a part of the service' /run/output").await;
+    machine.sh("systemctl stop web-worker");
 
     // A directory that is added later has to be copied into the group first.
     machine.sh("kill $(cat /run/pid) && mkdir /srv/more && echo text >/srv/more/file");
