@@ -8,8 +8,9 @@ use std::path::{Component, Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
 
-use managed_service::{Service, places};
+use managed_service::{Service, caches, pattern, places};
 use standby::Amendments;
+use terminal_text::operand;
 
 use crate::layout::Layout;
 use crate::port::Port;
@@ -19,7 +20,7 @@ const KINDS_OF_UNITS: [&str; 5] = [".service", ".socket", ".timer", ".path", ".t
 /// Something that the owner can name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Subject {
-    /// With all that is below it.
+    /// With all that is below it. One that the owner has written may be a pattern.
     Path(PathBuf),
     /// For TCP and UDP.
     Port(u16),
@@ -35,6 +36,19 @@ impl Subject {
             other => other.to_string().into(),
         }
     }
+
+    /// What `ignore` takes for it. The service chooses its names, and one with a wildcard must not stand for others.
+    fn argument_to_ignore(&self) -> OsString {
+        match self {
+            Self::Path(path) => path.to_str().map_or(path.into(), |text| pattern::escaped(text).into()),
+            other => other.argument(),
+        }
+    }
+
+    /// The end of an advice.
+    pub(crate) fn way_to_accept(&self) -> String {
+        format!("accept that with `standby-runner ignore {}`", operand(self.argument_to_ignore()))
+    }
 }
 
 impl FromStr for Subject {
@@ -47,13 +61,17 @@ impl FromStr for Subject {
         if KINDS_OF_UNITS.iter().any(|kind| text.ends_with(kind)) {
             return Ok(Self::Unit(text.to_owned()));
         }
+        if pattern::has_wildcard(text) {
+            pattern::check(text).map_err(|mistake| format!("'{text}' is not a valid pattern: {mistake}"))?;
+            return Ok(Self::Path(Path::new("/**").join(text)));
+        }
 
         let port = match text.strip_suffix("/udp") {
             Some(number) => number.parse().map(Self::UdpPort),
             None => text.parse().map(Self::Port),
         };
         port.map_err(|_| {
-            format!("'{text}' is neither an absolute path nor a port or a unit: write one, as in /srv/cache, 8080, 53/udp or backup.timer")
+            format!("'{text}' is neither an absolute path nor a pattern, a port or a unit: write one, as in /srv/cache, '*.log', 8080, 53/udp or backup.timer")
         })
     }
 }
@@ -97,7 +115,7 @@ pub(crate) struct Coverage<'a> {
 impl Coverage<'_> {
     pub(crate) fn ignores(&self, subject: &Subject) -> bool {
         self.declared.ignored.iter().any(|ignored| match (subject, ignored) {
-            (Subject::Path(path), Subject::Path(top)) => path.starts_with(top),
+            (Subject::Path(path), Subject::Path(accepted)) => pattern::covers(accepted, path),
             (Subject::UdpPort(number), Subject::Port(both)) => number == both,
             _ => subject == ignored,
         })
@@ -109,7 +127,8 @@ impl Coverage<'_> {
 
     /// Whether a failover would leave this path of the host behind, and nobody has said that it may.
     pub(crate) fn leaves_out(&self, path: &Path) -> bool {
-        let needs_no_decision = places::is_volatile(path) || places::belongs_to_machine(path);
+        let needs_no_decision =
+            places::is_volatile(path) || places::belongs_to_machine(path) || caches::has_name_of_cache(path);
         !needs_no_decision && !self.settles_path(path)
     }
 
@@ -179,11 +198,26 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn no_name_exempts_a_path() {
+    fn a_pattern_without_a_directory_holds_everywhere() {
+        let leaves_out = |path: &str| coverage(&["*.pid", "/srv/*/tmp"]).leaves_out(Path::new(path));
+
+        assert!(!leaves_out("/opt/app/app.pid") && !leaves_out("/srv/shop/tmp/upload"));
+        assert!(leaves_out("/opt/app/pid") && leaves_out("/srv/shop/uploads/tmp"));
+        assert!("a**b".parse::<Subject>().unwrap_err().contains("not a valid pattern"));
+    }
+
+    #[test]
+    fn only_the_name_of_a_conventional_cache_exempts_a_path() {
         let leaves_out = |path: &str| coverage(&["/srv/thumbnails/"]).leaves_out(Path::new(path));
 
-        for settled in ["/var/lib/wiki/db", "/etc/wiki.conf", "/srv/thumbnails/1", "/var/log/w", "/etc/hosts"]
-        {
+        for settled in [
+            "/var/lib/wiki/db",
+            "/etc/wiki.conf",
+            "/srv/thumbnails/1",
+            "/var/log/w",
+            "/etc/hosts",
+            "/opt/a/__pycache__/b",
+        ] {
             assert!(!leaves_out(settled), "{settled}");
         }
         for open in ["/var/cache/bind/zone", "/srv/db/000001.log", "/var/lib/wiki2/db", "/srv/thumbnails2"] {

@@ -234,7 +234,7 @@ fn ignored_paths(values: &Values) -> Result<Vec<PathBuf>, Failure> {
     let path_in = |text: String| match text.parse() {
         Ok(Subject::Path(path)) => Ok(path),
         _ => Err(Failure::usage(format!(
-            "--ignore {text} is not an absolute path: write one, as in /srv/cache"
+            "--ignore {text} is neither an absolute path nor a pattern: write one, as in /srv/cache or '*.log'"
         ))),
     };
     values.texts(key!("ignore")).into_iter().map(path_in).collect()

@@ -105,7 +105,7 @@ pub(super) const IGNORE: Subcommand = Subcommand {
     settings: &[UNDO],
     arguments: &[Argument::required(
         "name",
-        "A path (with everything below it), a port such as 8080 or 53/udp, or a unit",
+        "A path (with everything below it), a pattern such as '*.log', a port such as 8080 or 53/udp, or a unit",
     )],
     ..subcommand("ignore", "Tell `status` to accept that a path, port or unit is left behind in a failover")
 };

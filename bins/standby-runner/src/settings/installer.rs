@@ -41,7 +41,7 @@ pub(super) const SETUP: Subcommand = Subcommand {
         option(
             "ignore",
             Kind::Texts,
-            "Do not mirror this path. For a path inside a container, accept that its data is lost at each \
+            "Do not mirror this path, which may be a pattern. For a path inside a container, accept that its data is lost at each \
              start",
         )
         .value_name("PATH"),

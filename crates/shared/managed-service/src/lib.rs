@@ -16,6 +16,7 @@
 //! | `aftermath` | stops a service without a slice after its runner was killed |
 //! | `proof` | proves that a service is dead after its runner and guard were killed |
 //! | `description`, `open_files`, [`sockets`], [`places`] | what a service uses, and which of it is data |
+//! | [`caches`], [`pattern`] | what needs no decision of its owner; what the owner has accepted |
 //! | `driver`, `report` | the guard's child, and what it tells the runner |
 //! | `manager`, `systemd`, `compose`, `docker`, `engine`, `tool` | the managers, through their command lines |
 //! | [`dpkg`] | the installed packages, and whether they are being upgraded |
@@ -24,6 +25,7 @@
 #![forbid(unsafe_code)]
 
 mod aftermath;
+pub mod caches;
 mod compose;
 mod description;
 mod docker;
@@ -36,6 +38,7 @@ mod managed;
 mod manager;
 mod open_files;
 mod options;
+pub mod pattern;
 pub mod places;
 mod plan;
 mod proof;

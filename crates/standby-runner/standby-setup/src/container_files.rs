@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
-use managed_service::{OpenFiles, places};
+use managed_service::{OpenFiles, caches, places};
 use rustix::time::{ClockId, clock_gettime};
 
 /// Many images write their settings anew at each start. Docker takes a start for complete after this time.
@@ -64,7 +64,8 @@ impl ContainerFiles {
 
         let mut found = Self { is_starting: SystemTime::now() < started + START, ..Self::default() };
         for file in OpenFiles::of(pids, MOST_DESCRIPTORS).written.into_values().flatten() {
-            if !is_left_out(&file) && below(&root, &file).is_file() {
+            let is_in_cache = || file.ancestors().any(|above| caches::is_tagged(&below(&root, above)));
+            if !is_left_out(&file) && below(&root, &file).is_file() && !is_in_cache() {
                 found.add(file);
             }
         }
@@ -88,7 +89,7 @@ impl ContainerFiles {
                     continue;
                 }
                 match entry.metadata() {
-                    Ok(file) if file.is_dir() => pending.push(path),
+                    Ok(file) if file.is_dir() && !caches::is_tagged(&entry.path()) => pending.push(path),
                     Ok(file) if has_new_data(&file, life) => self.add(path),
                     _ => {}
                 }
@@ -106,7 +107,9 @@ impl ContainerFiles {
 }
 
 fn has_no_data(path: &Path) -> bool {
-    places::is_volatile(path) || LIBRARIES.iter().any(|top| path.starts_with(top))
+    places::is_volatile(path)
+        || caches::has_name_of_cache(path)
+        || LIBRARIES.iter().any(|top| path.starts_with(top))
 }
 
 fn has_new_data(file: &fs::Metadata, life: Life) -> bool {

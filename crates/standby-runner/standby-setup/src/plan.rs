@@ -45,6 +45,7 @@ pub(crate) fn paragraphs(survey: &Survey, settings: &Settings, is_alone: bool) -
             &shown(&survey.cron_jobs),
         ),
         list("This will not be protected:", &survey.not_covered),
+        advice_on_udp(survey, settings).filter(|_| !is_alone),
         with_reasons(
             "`status` will fail until you have settled these with `standby-runner protect` or `standby-runner ignore`:",
             &survey.undecided,
@@ -56,6 +57,15 @@ pub(crate) fn paragraphs(survey: &Survey, settings: &Settings, is_alone: bool) -
         list("These searches were cut short, so check that no directory is missing:", &survey.cut_short),
     ];
     paragraphs.into_iter().flatten().collect()
+}
+
+fn advice_on_udp(survey: &Survey, settings: &Settings) -> Option<String> {
+    let has_floating_address = settings.floating_addresses().is_ok_and(|addresses| !addresses.is_empty());
+    let port = survey.main_udp_port.filter(|_| !has_floating_address && settings.on_takeover().is_none())?;
+    Some(format!(
+        "The service's main port, {port}, takes UDP, which a standby cannot pass on. Add --floating-address, so that \
+         its clients always reach the primary.\n"
+    ))
 }
 
 fn rows(survey: &Survey, entries: &[String]) -> Vec<String> {

@@ -5,7 +5,7 @@ use std::mem::discriminant;
 use std::path::{Path, PathBuf};
 
 use managed_service::{PublishedPort, Started};
-use terminal_text::{operand, word};
+use terminal_text::word;
 
 use crate::coverage::{Coverage, Subject};
 use crate::protocol::{Concern, Finding};
@@ -131,10 +131,7 @@ impl Gap {
                 "close that port".to_owned(),
             ),
         };
-        format!(
-            "{what}: {remedy}, or accept that with `standby-runner ignore {}`",
-            operand(self.subject().argument())
-        )
+        format!("{what}: {remedy}, or {}", self.subject().way_to_accept())
     }
 }
 
@@ -167,9 +164,8 @@ pub(crate) fn of_undecided(subject: &Subject, is_file: impl Fn(&Path) -> bool) -
     };
     let name = word(subject.argument());
     let text = format!(
-        "{name} may be a part of the service, and does not follow it: run `standby-runner protect {flag} {name}`, or \
-         accept that with `standby-runner ignore {}`",
-        operand(subject.argument())
+        "{name} may be a part of the service, and does not follow it: run `standby-runner protect {flag} {name}`, or {}",
+        subject.way_to_accept()
     );
     Finding { concern: Concern::Undecided, text }
 }

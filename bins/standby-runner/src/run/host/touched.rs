@@ -8,7 +8,7 @@ use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use managed_service::places;
+use managed_service::{caches, places};
 use serde::{Deserialize, Serialize};
 
 use super::gaps::Gap;
@@ -54,8 +54,10 @@ impl Touched {
         daemon::durable::write(&state_dir.join(TOUCHED), &serde_json::to_vec(self)?, 0o600)
     }
 
+    /// It blocks.
     pub(crate) fn note(&mut self, used: Use) {
         match used {
+            Use::Read(file) | Use::Write(file) if caches::is_in_cache(&file) => {}
             Use::Read(file) => self.note_read(&file),
             Use::Write(file) => self.note_write(&file),
             Use::InContainers { found, views } => {
@@ -118,10 +120,17 @@ impl Touched {
                 directory.read_dir().is_ok_and(|mut entries| entries.next().is_some())
             })
         };
-        let written = self
-            .written
-            .iter()
-            .filter(|file| !coverage.leaves_out(file) || is_gone(file) && !has_successors(file));
+
+        // A program may tag its cache only after it has written there, and so may the owner.
+        let directories: BTreeSet<&Path> =
+            self.written.iter().flat_map(|file| file.ancestors().skip(1)).collect();
+        let tagged: Vec<&Path> =
+            directories.into_iter().filter(|directory| caches::is_tagged(directory)).collect();
+        let is_settled =
+            |file: &Path| !coverage.leaves_out(file) || tagged.iter().any(|cache| file.starts_with(cache));
+
+        let written =
+            self.written.iter().filter(|file| is_settled(file) || is_gone(file) && !has_successors(file));
         let read = self.read.iter().filter(|file| coverage.layout.contains(file) || is_gone(file));
 
         let mut in_containers = self.in_containers.clone();

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use anyhow::bail;
-use managed_service::Description;
+use managed_service::{Description, pattern};
 use terminal_text::word;
 
 use super::{Ask, Subject, Survey, text_of};
@@ -20,7 +20,7 @@ pub(super) fn check(
 ) -> anyhow::Result<Vec<PathBuf>> {
     let in_containers = RefCell::new(BTreeSet::new());
     let is_ignored = |path: &Path| {
-        let top = subject.ignored.iter().find(|top| path.starts_with(top));
+        let top = subject.ignored.iter().find(|accepted| pattern::covers(accepted, path));
         in_containers.borrow_mut().extend(top.cloned());
         top.is_some()
     };
@@ -72,7 +72,10 @@ fn settle(found: Vec<(&str, ContainerFiles)>, ask: Ask<'_>, survey: &mut Survey)
 }
 
 fn flag_for(place: &Path) -> String {
-    format!("--ignore {}", word(place))
+    format!(
+        "--ignore {}",
+        word(place.to_str().map_or(place.into(), |text| PathBuf::from(pattern::escaped(text))))
+    )
 }
 
 #[cfg(test)]

@@ -82,6 +82,8 @@ pub(crate) struct Survey {
     pub(crate) directories: Vec<PathBuf>,
     /// As values of the setting `ports`.
     pub(crate) ports: Vec<String>,
+    /// The port of its main clients, if they use UDP.
+    pub(crate) main_udp_port: Option<u16>,
     /// Files in shared directories, which `join` copies.
     pub(crate) equal_files: Vec<PathBuf>,
     /// The units that move with the service, beside the named ones.
@@ -169,6 +171,9 @@ impl Survey {
         self.reasons.extend(belongings.further_units);
         self.other_stores = belongings.other_stores;
 
+        for unit in belongings.declined_units {
+            self.accept(unit.clone(), format!("{unit}, as you have chosen"));
+        }
         for (unit, reason) in belongings.undecided_units {
             self.leave_undecided(unit, reason);
         }

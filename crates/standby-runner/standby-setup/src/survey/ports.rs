@@ -113,6 +113,12 @@ impl Sockets {
         ips.into_iter().map(|ip| (SocketAddr::new(ip, port).to_string(), reach_of(ip, own_ip))).collect()
     }
 
+    /// A service's lowest public port is usually the one that it is known by. The others are for its administrators.
+    fn main_udp_port(&self) -> Option<u16> {
+        let mut public = self.listeners.iter().filter(|address| !address.ip().is_loopback());
+        self.udp.first().copied().filter(|port| public.all(|address| address.port() >= *port))
+    }
+
     /// Adds the ports to the survey. `is_fixed` tells whether a port will be the same at the next start.
     pub(super) fn add_to(
         &self,
@@ -140,6 +146,7 @@ impl Sockets {
             }
         }
 
+        survey.main_udp_port = self.main_udp_port();
         for port in &self.udp {
             survey.accept(
                 format!("{port}/udp"),
@@ -205,6 +212,16 @@ mod tests {
         assert_eq!(kept("[::]:80 127.0.0.1:80", "[::]:80"), "127.0.0.1:80 [::]:80");
         assert_eq!(kept("0.0.0.0:25 [::1]:25 172.17.0.1:26", ""), "0.0.0.0:25 [::1]:25 172.17.0.1:26");
         assert_eq!(kept("10.0.0.1:53 [fe80::1]:53", "[fe80::1]%eth0:53"), "10.0.0.1:53");
+    }
+
+    #[test]
+    fn the_main_port_is_the_lowest_public_one() {
+        let main =
+            |listeners, udp: u16| Sockets { udp: [udp].into(), ..sockets(listeners, "") }.main_udp_port();
+
+        assert_eq!(main("0.0.0.0:53 0.0.0.0:8081", 53), Some(53));
+        assert_eq!(main("127.0.0.1:953", 1194), Some(1194));
+        assert_eq!(main("0.0.0.0:80 0.0.0.0:443", 443), None);
     }
 
     #[test]

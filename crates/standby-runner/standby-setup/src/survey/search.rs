@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
+use managed_service::pattern;
 use managed_service::places::{belongs_to_machine, is_installed, is_shared, is_volatile};
 
 use super::Ask;
@@ -47,7 +48,7 @@ impl Findings {
     /// Leaves these paths with each machine.
     pub(super) fn without(mut self, ignored: &[PathBuf]) -> anyhow::Result<Self> {
         for found in [&mut self.mirrored, &mut self.copied, &mut self.undecided] {
-            found.retain(|path, _| !ignored.iter().any(|top| path.starts_with(top)));
+            found.retain(|path, _| !ignored.iter().any(|accepted| pattern::covers(accepted, path)));
         }
 
         // One that this machine lacks may be a container's.
@@ -67,7 +68,7 @@ impl Findings {
 
     fn is_decided(&self, path: &Path) -> bool {
         self.is_mirrored(path)
-            || path.ancestors().any(|above| self.declined.contains(above))
+            || self.declined.iter().any(|accepted| pattern::covers(accepted, path))
             || self.undecided.contains_key(path)
     }
 }

@@ -14,12 +14,17 @@ use super::usage::Usage;
 use super::users::User;
 use super::{Ask, cron};
 
+/// The package that has the program for the group's store starts this too, so nearly every machine has it.
+const UNIT_OF_STORE: &str = "etcd.service";
+
 /// What belongs to the service, each with the reason.
 #[derive(Debug, Default)]
 pub(super) struct Belongings {
     pub(super) findings: Findings,
     /// The units that move with it, beside the named ones.
     pub(super) further_units: BTreeMap<String, String>,
+    /// The owner has said that each machine runs its own.
+    pub(super) declined_units: Vec<String>,
     pub(super) undecided_units: BTreeMap<String, String>,
     /// The daemons with data of which the service shows no sign of being a client.
     pub(super) other_stores: Vec<String>,
@@ -67,7 +72,8 @@ impl Inquiry<'_> {
             search.settle_doubts();
         }
 
-        unrelated.retain(|other| other.is_store() && !kin.is_of_base_system(other));
+        unrelated
+            .retain(|other| other.is_store() && !kin.is_of_base_system(other) && other.unit != UNIT_OF_STORE);
         belongings.other_stores = unrelated.iter().map(|other| other.unit.clone()).collect();
 
         belongings.cron_jobs = cron::jobs(machine, &families, &users, &search.findings.directories());
@@ -151,7 +157,7 @@ impl Inquiry<'_> {
         match moves {
             Some(true) if neighbour.is_job() => Self::follow_job(search, &usage),
             Some(true) => self.follow_daemon(search, &usage),
-            Some(false) => return,
+            Some(false) => return belongings.declined_units.extend(names.iter().cloned()),
             None => return belongings.undecided_units.extend(with_reason(reason)),
         }
         belongings.further_units.extend(with_reason(reason));
