@@ -8,7 +8,7 @@ const VOLATILE: [&str; 9] =
     ["/run", "/var/run", "/var/lock", "/tmp", "/var/tmp", "/proc", "/sys", "/dev", "/var/log"];
 
 /// Each machine has its own version of these, and of what lies below them.
-const OF_THE_MACHINE: [&str; 26] = [
+const OF_THE_MACHINE: [&str; 27] = [
     "/etc/.pwd.lock",
     "/etc/NetworkManager",
     "/etc/debian_version",
@@ -35,6 +35,7 @@ const OF_THE_MACHINE: [&str; 26] = [
     "/var/lib/dbus/machine-id",
     "/var/lib/dpkg",
     "/var/lib/standby-runner",
+    "/var/log/journal",
 ];
 
 /// Many programs have their directories in these, or in a directory above them.

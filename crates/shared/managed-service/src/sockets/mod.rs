@@ -1,11 +1,14 @@
 //! The kernel's tables of sockets.
 
+mod local;
 mod netlink;
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::IpAddr;
 use std::path::Path;
+
+pub use local::{Endpoint, LocalConnection, endpoints, local_connections};
 
 /// The states in which a socket takes what anyone sends.
 const TCP_LISTENING: &str = "0A";

@@ -96,6 +96,12 @@ pub(super) fn files_read_by_systemd(unit: &Unit) -> Vec<PathBuf> {
     files
 }
 
+/// Those of a dynamic user are behind a link.
+pub(super) fn log_directories(unit: &Unit) -> Vec<PathBuf> {
+    let both_places = |name: String| ["/var/log", "/var/log/private"].map(|top| Path::new(top).join(&name));
+    unit.related("LogsDirectory").flat_map(both_places).collect()
+}
+
 /// Also the init script from which a unit was generated, and the link that `systemctl link` has made.
 fn defining_files(unit: &Unit) -> Vec<PathBuf> {
     let fragment = Path::new(unit.get("FragmentPath"));
