@@ -75,6 +75,13 @@ pub(crate) struct LocalCopy {
 }
 
 impl LocalCopy {
+    /// When this machine got its state directory, in milliseconds since 1970. It blocks.
+    pub(crate) fn created(&self) -> io::Result<i64> {
+        // That file is written only once.
+        let format = self.dir.file("standby-runner.format").metadata()?;
+        Ok(format.mtime().saturating_mul(1000) + format.mtime_nsec() / 1_000_000)
+    }
+
     /// Locks the state directory. Until [`Self::close`], a power cut makes the copy doubtful.
     pub(crate) fn open(path: &Path) -> anyhow::Result<Self> {
         let (dir, data) = (StateDir::open(path)?, path.join(DATA));

@@ -8,11 +8,14 @@ use std::path::{Component, Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
 
+use managed_service::sockets::Endpoint;
 use managed_service::{Service, caches, pattern, places};
 use standby::Amendments;
+use standby_setup::AccountKind;
 use terminal_text::operand;
 
 use crate::layout::Layout;
+use crate::needs::Daemon;
 use crate::port::Port;
 
 const KINDS_OF_UNITS: [&str; 5] = [".service", ".socket", ".timer", ".path", ".target"];
@@ -26,9 +29,19 @@ pub(crate) enum Subject {
     Port(u16),
     UdpPort(u16),
     Unit(String),
+    Package(String),
+    Account(AccountKind, String),
 }
 
 impl Subject {
+    pub(crate) fn of_daemon(daemon: &Daemon) -> Self {
+        match (&daemon.unit, &daemon.endpoint) {
+            (Some(unit), _) => Self::Unit(unit.clone()),
+            (None, Endpoint::Path(path)) => Self::Path(path.clone()),
+            (None, Endpoint::Port(number)) => Self::Port(*number),
+        }
+    }
+
     /// What a command takes for it, before quoting. Unlike its text, this has the exact bytes of a path.
     pub(crate) fn argument(&self) -> OsString {
         match self {
@@ -58,6 +71,12 @@ impl FromStr for Subject {
         if text.starts_with('/') {
             return Ok(Self::Path(without_dots(Path::new(text))));
         }
+        match text.split_once(':').filter(|(_, name)| !name.is_empty()) {
+            Some(("package", name)) => return Ok(Self::Package(name.to_owned())),
+            Some(("user", name)) => return Ok(Self::Account(AccountKind::User, name.to_owned())),
+            Some(("group", name)) => return Ok(Self::Account(AccountKind::Group, name.to_owned())),
+            _ => {}
+        }
         if KINDS_OF_UNITS.iter().any(|kind| text.ends_with(kind)) {
             return Ok(Self::Unit(text.to_owned()));
         }
@@ -83,6 +102,8 @@ impl fmt::Display for Subject {
             Self::Port(number) => number.fmt(f),
             Self::UdpPort(number) => write!(f, "{number}/udp"),
             Self::Unit(name) => f.write_str(name),
+            Self::Package(name) => write!(f, "package:{name}"),
+            Self::Account(kind, name) => write!(f, "{kind}:{name}"),
         }
     }
 }
@@ -141,23 +162,45 @@ impl Coverage<'_> {
         let is_protected = |subject: &Subject| match subject {
             Subject::Path(path) => self.settles_path(path),
             Subject::Port(number) => self.ports.iter().any(|port| port.public.port() == *number),
-            Subject::UdpPort(_) => false,
+            Subject::UdpPort(_) | Subject::Package(_) | Subject::Account(..) => false,
             Subject::Unit(name) => matches!(self.service, Service::Units(units) if units.contains(name)),
         };
         self.declared.undecided.iter().filter(move |subject| !is_protected(subject) && !self.ignores(subject))
     }
 
+    /// The paths around which no further directory can be mirrored.
+    pub(crate) fn reserved(&self) -> Vec<PathBuf> {
+        let mut reserved = self.layout.places();
+        reserved.push(self.state_dir.to_owned());
+        reserved
+    }
+
     /// The directory to mirror for this file: the highest that can be added to those of the group. `None` if the file
     /// has to stay single.
     pub(crate) fn directory_for(&self, file: &Path) -> Option<PathBuf> {
-        let taken = self.layout.places();
-        let can_be_added = |directory: &&Path| {
-            !places::is_shared(directory)
-                && !self.state_dir.starts_with(directory)
-                && taken.iter().all(|place| !place.starts_with(directory))
-        };
-        file.ancestors().skip(1).take_while(can_be_added).last().map(Path::to_owned)
+        highest_addable(file.parent()?, &self.reserved(), |_| true)
     }
+}
+
+/// The directory to mirror for what the service only reads in this one. Unlike a write, that is no reason to take a
+/// directory of a package along, or a person's home, or the keys to the machine.
+pub(crate) fn directory_to_share(directory: &Path, reserved: &[PathBuf]) -> Option<PathBuf> {
+    let is_fit = |above: &Path| {
+        let is_home = above.parent() == Some(Path::new("/home"));
+        !is_home && !places::is_installed(above) && !above.ends_with(".ssh")
+    };
+    highest_addable(directory, reserved, is_fit)
+}
+
+fn highest_addable(
+    directory: &Path,
+    reserved: &[PathBuf],
+    is_fit: impl Fn(&Path) -> bool,
+) -> Option<PathBuf> {
+    let can_be_added = |above: &&Path| {
+        is_fit(above) && !places::is_shared(above) && reserved.iter().all(|path| !path.starts_with(above))
+    };
+    directory.ancestors().take_while(can_be_added).last().map(Path::to_owned)
 }
 
 pub(crate) fn without_dots(path: &Path) -> PathBuf {
@@ -233,6 +276,18 @@ pub(crate) mod tests {
         assert_eq!(directory("/srv/site/uploads/2026/a"), Some("/srv/site/uploads".into()));
         assert_eq!(directory("/data/files/a"), Some("/data/files".into()));
         assert_eq!([directory("/srv/site/config"), directory("/etc/aliases.db")], [None, None]);
+    }
+
+    #[test]
+    fn what_is_only_read_takes_no_home_and_no_package_along() {
+        let directory =
+            |directory: &str| directory_to_share(Path::new(directory), &["/srv/site/data".into()]);
+
+        assert_eq!(directory("/etc/letsencrypt/live/site"), Some("/etc/letsencrypt".into()));
+        assert_eq!(directory("/home/ann/Sync/2027"), Some("/home/ann/Sync".into()));
+        for single in ["/home/ann", "/home/ann/.ssh", "/usr/share/nginx/html", "/srv/site", "/etc/default"] {
+            assert_eq!(directory(single), None, "{single}");
+        }
     }
 
     #[test]

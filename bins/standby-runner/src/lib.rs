@@ -7,6 +7,7 @@
 //! | --- | --- |
 //! | [`settings`], `config` | the table of settings; the typed, validated configuration |
 //! | `layout`, `port`, `coverage` | the service's directories and ports; what else its owner has settled |
+//! | `needs` | what the service needs of each machine besides the mirror |
 //! | [`app`] | chooses the subcommand |
 //! | `run` | the daemon |
 //! | [`installer`], `own_program` | passes `setup`, `join` and their like to the crate `standby-setup`; what that needs of this one |
@@ -34,6 +35,7 @@ mod layout;
 mod marks_file;
 mod mount_name;
 pub mod mount_watchdog;
+mod needs;
 mod own_program;
 mod peer;
 mod port;

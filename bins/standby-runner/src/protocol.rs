@@ -6,6 +6,7 @@
 
 #![expect(missing_docs, reason = "a comment on each message says what its fields mean")]
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -14,10 +15,11 @@ use bytes::Bytes;
 use mirror::{Checksum, Doubt, History, Milestone, Point, Region, RelativePath, Scope};
 use serde::{Deserialize, Serialize};
 pub use standby::status::{Backup, Comparison, Progress};
-use standby::{Accepted, Amendments, Hello, Id, Position, Report, Room};
+use standby::{Accepted, Amendments, Hello, Id, Position, Report, Room, Supply};
 use standby_backup::{Content, Mark};
-pub use standby_setup::Examination;
+pub use standby_setup::{Examination, FileCopy, Remedy};
 
+pub use crate::needs::{Daemon, FileState, Fingerprint, Inventory, Needs, Question};
 pub use crate::service_details::{Concern, FailedStart, Finding, ServiceDetails, ServiceState, Starts};
 pub use crate::setup::Setup;
 
@@ -69,6 +71,8 @@ pub enum Call {
     Signal(i32),
     /// Answered with a [`Fingerprint`] for each of these files.
     Fingerprints(Vec<PathBuf>),
+    /// Answered with an [`Inventory`]. Versions up to 0.5 know only `Fingerprints`.
+    Inventory(Question),
     /// Answered with the time at which each of the service's timers has last run.
     TimerRuns,
     /// Asks whether this machine could protect these, given that they take so much room. Answered with an
@@ -80,11 +84,17 @@ pub enum Call {
     Release(PathBuf),
     /// Answered by the primary with the group's directories, once none is being added or released.
     Mirrored,
-    /// Has a standby copy a file of the record's amendments from the primary. Answered with the place at which it has
-    /// kept its own. It puts that back, unless one more frame says `true`. That frame is answered too.
-    FetchFile(PathBuf),
-    /// Such a file follows as JSON, without frames.
+    /// Has a machine take another's version of a file of the record's amendments. Answered with the place at which it
+    /// has kept its own. It puts that back, unless one more frame says `true`. That frame is answered too.
+    FetchFile { path: PathBuf, copy: FileCopy },
+    /// Such a file follows as JSON, without frames. That is `null` if there is none.
     ReadFile(PathBuf),
+    /// Answered with the steps by which this machine would get these accounts.
+    PlanAccounts(Vec<standby_setup::Account>),
+    /// Has a machine take these supplies of the record's amendments. Answered with remarks for the operator.
+    TakeSupplies(BTreeSet<Supply>),
+    /// Such a supply follows without frames: an image as `docker save` writes it, and anything else as JSON.
+    ReadSupply(Supply),
     /// Has a machine undo what its runner did to a unit that the service no longer has.
     GiveUnitBack { unit: String, starts: bool },
 }
@@ -142,15 +152,6 @@ pub enum Piece<'a> {
     Data(#[serde(with = "serde_bytes")] &'a [u8]),
     /// Whether the data was all of it. Answered with `Done`.
     End(Answer<()>),
-}
-
-/// What a machine has at a path.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Fingerprint {
-    Absent,
-    /// A checksum of a file's content, or of where a link leads.
-    Present(u64),
-    Unreadable(String),
 }
 
 /// A value, or why the call was refused.
@@ -293,6 +294,10 @@ impl Details {
 
     pub(crate) fn findings(&self) -> &[Finding] {
         self.service.as_ref().map_or(&[], |service| &service.findings)
+    }
+
+    pub(crate) fn needs(&self) -> Option<&Needs> {
+        self.service.as_ref()?.needs.as_ref()
     }
 
     pub(crate) fn starts(&self) -> Option<&Starts> {

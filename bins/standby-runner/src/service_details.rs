@@ -5,6 +5,9 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 use standby::Accepted;
+use standby_setup::Remedy;
+
+use crate::needs::Needs;
 
 /// The service on one machine.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -30,6 +33,8 @@ pub struct ServiceDetails {
     pub findings: Vec<Finding>,
     /// The files outside the mirror that must be equal on all machines, as far as this one knows.
     pub compared_files: BTreeSet<PathBuf>,
+    /// What else it needs of a machine. Versions up to 0.5 do not send it.
+    pub needs: Option<Needs>,
     /// The values of the settings that say what the service is. Version 0.4 does not send them.
     pub definition: BTreeMap<String, String>,
     /// What it applies of `protect` and `ignore`. Versions up to 0.5 apply whatever the store has, and do not send it.
@@ -44,6 +49,8 @@ pub struct ServiceDetails {
     pub users: BTreeMap<String, u32>,
     /// For a compose project: a checksum of each image.
     pub images: BTreeMap<String, String>,
+    /// When each of those images was built, in seconds since 1970.
+    pub image_times: BTreeMap<String, i64>,
     /// For units: the ids that own the service's files, each with its name on this machine if it has one.
     pub owners: BTreeMap<String, Option<String>>,
 }
@@ -52,6 +59,10 @@ pub struct ServiceDetails {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Starts {
+    /// When it began to work there in the machine's last term as the primary, in seconds since 1970.
+    pub ran_since: Option<u64>,
+    /// The epoch of that term.
+    pub epoch: u64,
     /// When the service was last seen to work there, in seconds since 1970.
     pub last_ran: Option<u64>,
     /// Present if the last start has failed.
@@ -74,6 +85,16 @@ pub struct Finding {
     pub concern: Concern,
     /// What it is, and the command that settles it.
     pub text: String,
+    /// The steps with which `protect` settles it. There are none if that takes a person.
+    #[serde(default)]
+    pub remedies: Vec<Remedy>,
+}
+
+impl Finding {
+    /// One that takes a person.
+    pub(crate) fn new(concern: Concern, text: String) -> Self {
+        Self { concern, text, remedies: Vec::new() }
+    }
 }
 
 /// What a finding is about.
@@ -86,6 +107,10 @@ pub enum Concern {
     Undecided,
     /// The service leaves its clients' input unread.
     Hang,
+    /// The service calls a daemon whose data stays on its machine.
+    Daemon,
+    /// The service runs a program that has been replaced.
+    OldProgram,
     /// The runner does not apply what the record has of `protect` and `ignore`.
     Amendment,
     /// Data can be left behind. A concern of a later version counts as this one.

@@ -100,6 +100,11 @@ impl Survey {
         self.machines.iter().filter_map(|(_, answer)| answer.as_ref().ok())
     }
 
+    /// The machines that have answered, beginning with the one that has the last word.
+    pub(super) fn primary_first(&self) -> impl Iterator<Item = &Details> + Clone {
+        self.primary().into_iter().chain(self.answering().filter(|machine| !self.is_primary(machine)))
+    }
+
     pub(crate) fn primary(&self) -> Option<&Details> {
         self.answering().find(|machine| machine.report.leads && machine.report.epoch >= self.record.epoch)
     }

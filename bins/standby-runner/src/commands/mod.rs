@@ -3,12 +3,13 @@
 pub(crate) mod backup;
 mod backup_index;
 mod checks;
-mod compared_files;
 pub(crate) mod drill;
 pub(crate) mod exec;
 mod group;
 mod handover;
+mod images;
 pub(crate) mod init;
+mod inventories;
 pub(crate) mod pause;
 pub(crate) mod primary;
 mod progress;

@@ -8,9 +8,10 @@ use anyhow::{Context, ensure};
 use daemon::Failure;
 use daemon::settings::{Key, Values, key};
 use standby::Amendments;
-use standby_setup::{Host, RunningGroup, unprotect};
+use standby_setup::{Host, RunningGroup, Wish, unprotect};
 use tokio::time::{Instant, sleep};
 
+use super::checks::Work;
 use super::group::{Group, say};
 use super::running_group::Runners;
 use super::{checks, status};
@@ -22,14 +23,39 @@ const LONGEST_SETTLING: Duration = Duration::from_secs(5);
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 pub(crate) async fn protect(config: &Config, host: Host, values: &Values) -> anyhow::Result<()> {
-    let wanted = wish(values)?;
+    let wanted = named(values)?;
     let is_undo = values.switch(key!("undo"));
+    let source = values.opt_address(key!("from-machine")).map(|address| address.to_string());
 
-    let steps = move |host: &Host, group: &mut dyn RunningGroup| match is_undo {
-        true => unprotect(host, group, &wanted).and_then(|()| group.until_applied(false)),
-        false => standby_setup::protect(host, group, &wanted),
+    if source.is_some() {
+        let has_only_files = Amendments { files: BTreeSet::new(), ..wanted.clone() }.is_empty();
+        let is_valid = has_only_files && !wanted.is_empty() && !is_undo;
+        ensure!(
+            is_valid,
+            Failure::usage("--from says whose version of a file to copy: give it with --file alone")
+        );
+    }
+    if wanted.is_empty() {
+        ensure!(!is_undo, Failure::usage("name what to undo, with --dir, --file, --port or --unit"));
+        return settle_all(config, host).await;
+    }
+
+    let steps = move |host: &Host, group: &mut dyn RunningGroup| match source {
+        _ if is_undo => unprotect(host, group, &wanted).and_then(|()| group.until_applied(false)),
+        Some(source) => {
+            let wish = Wish::of_files(wanted.files, &source, &group.machines()?)?;
+            standby_setup::protect(host, group, &wish)
+        }
+        None => standby_setup::protect(host, group, &wanted.into()),
     };
     change_group(config, host, steps).await
+}
+
+async fn settle_all(config: &Config, host: Host) -> anyhow::Result<()> {
+    let work = status::open_work(config, &Group::find(config).await?).await;
+    let Work { remedies, manual } = work.context("the group has no primary: see `standby-runner status`")?;
+
+    change_group(config, host, move |host, group| standby_setup::settle(host, group, &remedies, manual)).await
 }
 
 pub(crate) async fn ignore(config: &Config, host: Host, values: &Values, name: &str) -> anyhow::Result<()> {
@@ -72,7 +98,7 @@ fn absolute(path: &str) -> anyhow::Result<PathBuf> {
     Ok(without_dots(&std::path::absolute(path).with_context(|| format!("cannot use the path '{path}'"))?))
 }
 
-fn wish(values: &Values) -> anyhow::Result<Amendments> {
+fn named(values: &Values) -> anyhow::Result<Amendments> {
     let paths = |key: Key| {
         values.texts(key).iter().map(|path| absolute(path)).collect::<anyhow::Result<BTreeSet<_>>>()
     };
@@ -81,15 +107,13 @@ fn wish(values: &Values) -> anyhow::Result<Amendments> {
         _ => format!("{unit}.service"),
     };
 
-    let wanted = Amendments {
+    Ok(Amendments {
         directories: paths(key!("protected-directories"))?,
         files: paths(key!("protected-files"))?,
         ports: values.texts(key!("protected-ports")).into_iter().collect(),
         units: values.texts(key!("protected-units")).into_iter().map(with_kind).collect(),
         ..Amendments::default()
-    };
-    ensure!(!wanted.is_empty(), Failure::usage("name what to protect, with --dir, --file, --port or --unit"));
-    Ok(wanted)
+    })
 }
 
 /// Ends with the last line of `status`, which names the next finding if there is one.
@@ -103,7 +127,7 @@ async fn say_what_is_left(config: &Config, group: &mut Group) -> anyhow::Result<
         match checks::advice(&checks, is_alone) {
             Ok(sentence) => return say(sentence),
             Err(sentence) if Instant::now() >= end => {
-                say("That is recorded, and `status` says:")?;
+                say("Now `status` says:")?;
                 return say(sentence);
             }
             Err(_) => sleep(LOOK_EVERY).await,

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use serde::de::DeserializeOwned;
-use standby::{Accepted, Amendments};
-use standby_setup::{Examination, Machines, RunningGroup, spinner};
+use standby::{Accepted, Amendments, Item, Supply};
+use standby_setup::{Account, AccountKind, Examination, FileCopy, Machines, RunningGroup, spinner};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -29,7 +29,7 @@ pub(super) struct Runners {
     group: Group,
     /// The machines on which the service had failed before this command began.
     failed_before: BTreeSet<String>,
-    /// The open call to each standby that has a file on loan.
+    /// The open call to each machine that has a file on loan.
     loans: Vec<(Peer, Stream)>,
 }
 
@@ -38,7 +38,7 @@ impl Runners {
         let survey = group.survey().await;
 
         // It would drop the amendments from the record, or their signature.
-        if let Some(old) = survey.answering().find(|machine| machine.accepted().is_none()) {
+        if let Some(old) = survey.answering().find(|machine| machine.needs().is_none()) {
             bail!(
                 "the runner on {} is too old for this command, and nothing was done: upgrade it first",
                 old.address
@@ -101,10 +101,21 @@ impl RunningGroup for Runners {
         self.call(primary, &Call::Release(directory.to_owned()))
     }
 
-    fn lend_file(&mut self, standby: &str, file: &Path) -> anyhow::Result<Option<PathBuf>> {
+    fn plan_supplies(&mut self, machine: &str, supplies: &BTreeSet<Supply>) -> anyhow::Result<Vec<String>> {
+        let survey = self.survey()?;
+        let accounts = supplies.iter().filter_map(|supply| account_of(&survey, supply)).cloned().collect();
+        self.call(machine, &Call::PlanAccounts(accounts))
+    }
+
+    fn supply(&mut self, machine: &str, supplies: &BTreeSet<Supply>) -> anyhow::Result<Vec<String>> {
+        self.call(machine, &Call::TakeSupplies(supplies.clone()))
+    }
+
+    fn lend_file(&mut self, machine: &str, file: &Path, copy: &FileCopy) -> anyhow::Result<Option<PathBuf>> {
         self.runtime.block_on(async {
-            let peer = Peer::connect(&self.group.keys, standby, Purpose::Calls).await?;
-            let (kept, stream) = peer.call(&Call::FetchFile(file.to_owned())).await?;
+            let peer = Peer::connect(&self.group.keys, machine, Purpose::Calls).await?;
+            let (kept, stream) =
+                peer.call(&Call::FetchFile { path: file.to_owned(), copy: copy.clone() }).await?;
             self.loans.push((peer, stream));
             Ok(kept)
         })
@@ -149,6 +160,18 @@ impl RunningGroup for Runners {
             _ => Ok(()),
         }
     }
+}
+
+/// `None` if the supply is no account.
+fn account_of<'a>(survey: &'a Survey, supply: &Supply) -> Option<&'a Account> {
+    let wanted = match &supply.item {
+        Item::User(name) => (AccountKind::User, name),
+        Item::Group(name) => (AccountKind::Group, name),
+        Item::Directory(_) | Item::Image(_) => return None,
+    };
+
+    let source = survey.answering().find(|machine| machine.address == supply.source)?;
+    source.needs()?.accounts.iter().find(|account| (account.kind, &account.name) == wanted)
 }
 
 fn works(primary: &Details) -> bool {

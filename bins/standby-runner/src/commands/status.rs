@@ -11,8 +11,8 @@ use standby::{Integrity, Record};
 use standby_setup::InstalledGroup;
 
 use super::checks;
-use super::compared_files::ComparedFiles;
 use super::group::{Group, Survey, say};
+use super::inventories::Inventories;
 use super::store_members::StoreMembers;
 use super::takeover;
 use crate::backup::listing::age_in_words;
@@ -26,18 +26,24 @@ const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
 /// What `status` would find.
 pub(crate) async fn run_checks(config: &Config, keys: &Keys, record: Record) -> Vec<Check> {
-    let (survey, members, files) = gather(config, keys, record).await;
-    checks::run(&survey, &members, &files)
+    let (survey, members, inventories) = gather(config, keys, record).await;
+    checks::run(&survey, &members, &inventories)
 }
 
-async fn gather(config: &Config, keys: &Keys, record: Record) -> (Survey, StoreMembers, ComparedFiles) {
+/// What `protect` would have to do for `status` to pass. `None` without a primary.
+pub(super) async fn open_work(config: &Config, group: &Group) -> Option<checks::Work> {
+    let (survey, members, inventories) = gather(config, &group.keys, group.record.clone()).await;
+    checks::work(&survey, &members, &inventories)
+}
+
+async fn gather(config: &Config, keys: &Keys, record: Record) -> (Survey, StoreMembers, Inventories) {
     let of_machines = async {
         let survey = Survey::take(keys, record).await;
-        let files = ComparedFiles::ask(keys, &survey).await;
-        (survey, files)
+        let inventories = Inventories::ask(keys, &survey).await;
+        (survey, inventories)
     };
-    let ((survey, files), members) = tokio::join!(of_machines, StoreMembers::ask(config));
-    (survey, members, files)
+    let ((survey, inventories), members) = tokio::join!(of_machines, StoreMembers::ask(config));
+    (survey, members, inventories)
 }
 
 pub(crate) async fn run(
@@ -104,7 +110,7 @@ async fn look(
     let store = config.lock.address();
     let to_json = |status: &Status| serde_json::to_string(status).expect("a status has no map");
 
-    let (survey, members, files) = match Group::find(config).await {
+    let (survey, members, inventories) = match Group::find(config).await {
         Ok(group) => gather(config, &group.keys, group.record.clone()).await,
         Err(error) => {
             let exists = error.is::<NoGroup>().then_some(false);
@@ -115,7 +121,7 @@ async fn look(
     };
 
     let Record { epoch, min_copies, paused, .. } = survey.record;
-    let checks = checks::run(&survey, &members, &files);
+    let checks = checks::run(&survey, &members, &inventories);
     let advice = checks::advice(&checks, survey.is_alone());
     let status = Status {
         id: id.to_owned(),
@@ -145,6 +151,7 @@ async fn look(
         lines.push(String::new());
         lines.extend(table_of_backups(&status.backups));
         lines.extend(further_failures(&status));
+        lines.extend(notes(&status));
         if !status.is_alone {
             lines.push(members.summary());
             lines.extend(way_back_into_store(&status).filter(|_| has_own_store));
@@ -165,6 +172,18 @@ fn further_failures(status: &Status) -> Vec<String> {
     if !lines.is_empty() {
         lines.insert(0, "Besides the problem in the last line, these checks fail:".to_owned());
         lines.push(String::new());
+    }
+    lines
+}
+
+/// What is not known, and what to upgrade. Other warnings refer to the tables.
+fn notes(status: &Status) -> Vec<String> {
+    let is_note = |check: &&Check| check.result == Outcome::Unknown || check.code == checks::VERSIONS_EQUAL;
+    let mut lines = Vec::new();
+
+    for check in status.checks.iter().filter(is_note) {
+        let further = check.findings.iter().filter(|finding| !status.advice.contains(*finding));
+        lines.extend(further.map(|finding| format!("{}: {finding}", check.code)));
     }
     lines
 }

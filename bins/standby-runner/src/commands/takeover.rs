@@ -1,10 +1,9 @@
 //! Judges from what a standby reports whether it could start the service.
 
-use std::collections::BTreeMap;
-
-use terminal_text::{operand, word};
+use terminal_text::operand;
 
 use super::group::{Survey, share_host};
+use super::images;
 use crate::protocol::Details;
 
 /// Why a standby could not start the service, and what to do. One of version 0.3 reports nothing to go by.
@@ -18,7 +17,7 @@ pub(super) fn obstacle(survey: &Survey, standby: &Details) -> Option<String> {
         .or_else(|| other_user(survey.primary()?, standby))
         .or_else(|| other_user_of_unit(survey.primary()?, standby))
         .or_else(|| other_owner(survey.primary()?, standby))
-        .or_else(|| other_image(survey.primary()?, standby))
+        .or_else(|| images::outdated(survey.primary()?, standby))
 }
 
 /// The machine to name in a switchover, or why the service should stay. `None` leaves the choice to the primary.
@@ -89,40 +88,4 @@ fn other_owner(primary: &Details, standby: &Details) -> Option<String> {
         let name = name.as_ref().filter(|_| differs)?;
         Some(format!("the service's files belong to {name} with the id {id}, which is not {name} there: run `usermod -u {id} {}` there", operand(name)))
     })
-}
-
-/// An older version of a program may damage the files that a newer one has written.
-fn other_image(primary: &Details, standby: &Details) -> Option<String> {
-    let names = differing_images(&primary.service.as_ref()?.images, &standby.service.as_ref()?.images)?;
-    let host = operand(standby.address.rsplit_once(':')?.0.trim_matches(['[', ']']));
-    Some(format!(
-        "it has other images than the primary: run `docker save {names} | ssh {host} docker load` on the primary, or \
-         pull the same on both"
-    ))
-}
-
-/// A standby reports a missing image by itself, and one of version 0.4 reports none at all.
-fn differing_images(
-    of_primary: &BTreeMap<String, String>,
-    of_standby: &BTreeMap<String, String>,
-) -> Option<String> {
-    let differing =
-        of_primary.iter().filter(|(name, wanted)| of_standby.get(*name).is_some_and(|own| own != *wanted));
-    let names: Vec<String> = differing.map(|(name, _)| word(name)).collect();
-    (!names.is_empty()).then(|| names.join(" "))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_images_that_both_machines_report_are_compared() {
-        let images =
-            |db: &str| BTreeMap::from([("db".to_owned(), db.to_owned()), ("web".to_owned(), "1".to_owned())]);
-
-        assert_eq!(differing_images(&images("2"), &images("1")).as_deref(), Some("db"));
-        assert_eq!(differing_images(&images("2"), &images("2")), None);
-        assert_eq!(differing_images(&images("2"), &BTreeMap::new()), None);
-    }
 }

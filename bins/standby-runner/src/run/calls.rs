@@ -10,24 +10,24 @@ use tokio::task::JoinSet;
 
 use super::checks::probe;
 use super::clients::gate;
-use super::host::fingerprints::Fingerprints;
+use super::host::inventory::{Circumstances, Stocktaker};
 use super::primary::{adoption, backup_feed, backups, description, feed, jobs};
 use super::state::node::Node;
 use super::state::term::Term;
-use super::{examination, observe, single_files, timers};
+use super::{examination, observe, single_files, supplies, timers};
 use crate::peer::{Incoming, Stream};
-use crate::protocol::{Answer, Call, Details, READY_TO_TAKE_OVER, Setup};
+use crate::protocol::{Answer, Call, Details, Inventory, Question, READY_TO_TAKE_OVER, Setup};
 
 /// Limits the connections that have not yet proved to know the secret.
 const HANDSHAKES: usize = 512;
 const NO_SERVICE: &str = "the service is not running: see `standby-runner status`";
 
 /// Locked while a thread reads the files.
-type SharedFingerprints = Arc<Mutex<Fingerprints>>;
+type SharedStocktaker = Arc<Mutex<Stocktaker>>;
 
 pub(super) async fn listen(node: Arc<Node>, listener: TcpListener) {
     let handshakes = Arc::new(Semaphore::new(HANDSHAKES));
-    let fingerprints = SharedFingerprints::default();
+    let stocktaker = SharedStocktaker::default();
     let mut connections = JoinSet::new();
 
     loop {
@@ -35,16 +35,14 @@ pub(super) async fn listen(node: Arc<Node>, listener: TcpListener) {
         while connections.try_join_next().is_some() {}
 
         let node = node.clone();
-        let fingerprints = fingerprints.clone();
+        let stocktaker = stocktaker.clone();
         connections.spawn(async move {
             let accepted = Incoming::accept(&node.keys, socket).await;
             drop(permit);
             match accepted {
                 Ok(connection) => {
                     connection
-                        .serve(|stream| {
-                            drop(tokio::spawn(answer(node.clone(), fingerprints.clone(), stream)))
-                        })
+                        .serve(|stream| drop(tokio::spawn(answer(node.clone(), stocktaker.clone(), stream))))
                         .await
                 }
                 Err(error) => tracing::debug!(%from, %error, "refused a connection without the secret"),
@@ -53,17 +51,17 @@ pub(super) async fn listen(node: Arc<Node>, listener: TcpListener) {
     }
 }
 
-async fn answer(node: Arc<Node>, fingerprints: SharedFingerprints, mut stream: Stream) -> io::Result<()> {
+async fn answer(node: Arc<Node>, stocktaker: SharedStocktaker, mut stream: Stream) -> io::Result<()> {
     match stream.receiver.json().await? {
         Call::Relay(client) => gate::relayed(&node, &client, stream).await,
         // Boxed, or the task of each relayed client would be as large as that of a refill.
-        call => Box::pin(answer_call(node, fingerprints, call, stream)).await,
+        call => Box::pin(answer_call(node, stocktaker, call, stream)).await,
     }
 }
 
 async fn answer_call(
     node: Arc<Node>,
-    fingerprints: SharedFingerprints,
+    stocktaker: SharedStocktaker,
     call: Call,
     mut stream: Stream,
 ) -> io::Result<()> {
@@ -97,8 +95,13 @@ async fn answer_call(
         (Call::Relay(_), _) => unreachable!("`answer` serves these itself"),
         (Call::Fingerprints(paths), _) => {
             // The thread keeps the lock, so a disk that hangs holds only one.
-            let mut fingerprints = fingerprints.lock_owned().await;
-            sender.answer(Ok(threads::blocking(move || fingerprints.of(&paths)).await)).await
+            let mut stocktaker = stocktaker.lock_owned().await;
+            sender.answer(Ok(threads::blocking(move || stocktaker.fingerprints.of(&paths)).await)).await
+        }
+        (Call::Inventory(question), _) => {
+            let mut stocktaker = stocktaker.lock_owned().await;
+            let inventory = threads::blocking(move || take_stock(&node, &mut stocktaker, &question)).await;
+            sender.answer(inventory.map_err(|error| error.to_string())).await
         }
         (Call::TimerRuns, _) => {
             sender.answer(Ok(threads::blocking(move || timers::last_runs(&node)).await)).await
@@ -106,7 +109,14 @@ async fn answer_call(
         (Call::Examine { wanted, bytes }, _) => {
             sender.answer(in_words(examination::examine(node, wanted, bytes).await)).await
         }
-        (Call::FetchFile(path), _) => single_files::borrow(&node, path, stream).await,
+        (Call::FetchFile { path, copy }, _) => single_files::borrow(&node, path, copy, stream).await,
+        (Call::ReadFile(path), _) => single_files::send(&node, path, sender).await,
+        (Call::PlanAccounts(wanted), _) => {
+            let changes = supplies::plan_accounts(node, wanted).await;
+            sender.answer(in_words(changes.map(|changes| changes.steps()))).await
+        }
+        (Call::TakeSupplies(wanted), _) => sender.answer(in_words(supplies::take(&node, wanted).await)).await,
+        (Call::ReadSupply(supply), _) => supplies::send(node, supply, stream.sender).await,
         (Call::GiveUnitBack { unit, starts }, _) => {
             let given_back = threads::blocking(move || {
                 examination::plan_of(&node, &node.run.service)?.give_back(&unit, starts)
@@ -124,7 +134,6 @@ async fn answer_call(
             sender.answer(in_words(adoption::release(&node, &term, &path).await)).await
         }
         (Call::Mirrored, Some(term)) => sender.answer(in_words(adoption::mirrored(&node, &term).await)).await,
-        (Call::ReadFile(path), _) => single_files::send(&node, path, sender).await,
         (Call::Backup, Some(term)) => backup_feed::serve_old_version(&node, &term, stream).await,
         (Call::FeedBackup { feed, .. }, Some(term)) => backup_feed::serve(&node, &term, feed, stream).await,
         (Call::Describe, _) => description::introduce(node, description::Version::Present, sender).await,
@@ -142,6 +151,14 @@ async fn answer_call(
             sender.answer(sent.ok_or(NO_SERVICE.to_owned())).await
         }
     }
+}
+
+/// It blocks.
+fn take_stock(node: &Node, stocktaker: &mut Stocktaker, question: &Question) -> io::Result<Inventory> {
+    let touched = node.board.read().touched.unwrap_or_default();
+    let own =
+        Circumstances { coverage: &node.coverage(), removed: &touched.removed, joined: node.copy.created()? };
+    stocktaker.answer(question, &own)
 }
 
 fn in_words<T>(result: anyhow::Result<T>) -> Answer<T> {

@@ -218,17 +218,9 @@ fn check_data_follows(node: &Node, unit: &str) -> anyhow::Result<()> {
     if !unit.ends_with(".service") {
         return Ok(());
     }
-    let description = plan_of(node, &Service::Units(vec![unit.to_owned()]))?.describe()?;
-    let open = OpenFiles::of(&description.pids, MOST_DESCRIPTORS).written.into_values().flatten();
-
     let coverage = node.coverage();
-    let declared = description.directories.iter().filter(|directory| coverage.leaves_out(directory));
-    let in_declared = declared
-        .filter_map(|directory| Some(directory.canonicalize().ok()?.read_dir().ok()?.next()?.ok()?.path()));
-    let left_behind = open.chain(in_declared).filter(|file| coverage.leaves_out(file) && file.exists());
-
     let directories: BTreeSet<PathBuf> =
-        left_behind.filter_map(|file| coverage.directory_for(&file)).collect();
+        data_left_behind(node, unit)?.iter().filter_map(|file| coverage.directory_for(file)).collect();
     let flags: Vec<String> =
         directories.iter().map(|directory| format!("--dir {}", word(directory))).collect();
     ensure!(
@@ -239,6 +231,18 @@ fn check_data_follows(node: &Node, unit: &str) -> anyhow::Result<()> {
         flags.join(" ")
     );
     Ok(())
+}
+
+/// Some files of another unit that are neither mirrored nor accepted. It blocks.
+pub(super) fn data_left_behind(node: &Node, unit: &str) -> anyhow::Result<Vec<PathBuf>> {
+    let description = plan_of(node, &Service::Units(vec![unit.to_owned()]))?.describe()?;
+    let open = OpenFiles::of(&description.pids, MOST_DESCRIPTORS).written.into_values().flatten();
+
+    let coverage = node.coverage();
+    let declared = description.directories.iter().filter(|directory| coverage.leaves_out(directory));
+    let in_declared = declared
+        .filter_map(|directory| Some(directory.canonicalize().ok()?.read_dir().ok()?.next()?.ok()?.path()));
+    Ok(open.chain(in_declared).filter(|file| coverage.leaves_out(file) && file.exists()).collect())
 }
 
 fn check_units(node: &Node, resolved: &Amendments) -> anyhow::Result<()> {

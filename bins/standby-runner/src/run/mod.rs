@@ -15,6 +15,7 @@ mod primary;
 mod single_files;
 mod standby;
 mod state;
+mod supplies;
 mod timers;
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Copies a file from the primary to a standby, for `protect --file`.
+//! Copies a file from one machine to another, for `protect`.
 //!
 //! Both ends take only a path that the group's record names. So the secret alone, which a backup server has too, is not
 //! enough to read or replace a machine's files.
@@ -8,35 +8,31 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use managed_service::Tool;
-use standby_setup::{LARGEST_SINGLE_FILE, REPLACED_FILES, SingleFile};
+use managed_service::{Tool, places};
+use standby_setup::{AccountChanges, LARGEST_SINGLE_FILE, REPLACED_FILES, SingleFile};
 
 use super::state::node::Node;
 use crate::peer::{Peer, Purpose, Sender, Stream, within};
-use crate::protocol::{Answer, Call};
+use crate::protocol::{Answer, Call, FileCopy};
 
 const LONGEST_TRANSFER: Duration = Duration::from_secs(300);
-/// The other standbys get their files meanwhile.
+/// The other machines get their files meanwhile.
 const LONGEST_LOAN: Duration = Duration::from_secs(3600);
 /// Base64 and JSON make it longer.
-const MOST_BYTES: u64 = 2 * LARGEST_SINGLE_FILE;
-const UNIT_FILES: &str = "/etc/systemd/system";
+const MOST_BYTES: usize = 2 * LARGEST_SINGLE_FILE as usize;
 
 fn check_is_recorded(node: &Node, path: &Path) -> anyhow::Result<()> {
     ensure!(node.amendments().files.contains(path), "the group's record does not have that file");
     Ok(())
 }
 
-/// On the primary.
+/// On the machine that has it.
 pub(super) async fn send(node: &Node, path: PathBuf, sender: &mut Sender) -> io::Result<()> {
     let read = async {
         check_is_recorded(node, &path)?;
         let service = node.run.service.clone();
-        threads::blocking(move || {
-            let file = SingleFile::read_for(&service, &path)?.context("the file is gone")?;
-            anyhow::Ok(serde_json::to_vec(&file)?)
-        })
-        .await
+        threads::blocking(move || anyhow::Ok(serde_json::to_vec(&SingleFile::read_for(&service, &path)?)?))
+            .await
     };
 
     match read.await {
@@ -49,13 +45,14 @@ pub(super) async fn send(node: &Node, path: PathBuf, sender: &mut Sender) -> io:
     }
 }
 
-/// On a standby. It keeps the primary's file only if the command says so, which it does when all standbys have it.
+/// The machine keeps the other's version only if the command says so, which it does when all machines have it.
 pub(super) async fn borrow(
     node: &Node,
     path: PathBuf,
+    copy: FileCopy,
     Stream { mut sender, mut receiver }: Stream,
 ) -> io::Result<()> {
-    let loan = match fetch(node, path).await {
+    let loan = match fetch(node, path, copy).await {
         Ok(loan) => loan,
         Err(error) => return sender.refuse(format!("{error:#}")).await,
     };
@@ -74,63 +71,84 @@ pub(super) async fn borrow(
     sender.answer(returned.map_err(|error| format!("{error:#}"))).await
 }
 
-/// The primary's file, in the place of this machine's.
+/// Another machine's version of a file, in the place of this one's.
 struct Loan {
-    file: SingleFile,
+    path: PathBuf,
     /// `None` if this machine had none.
     kept: Option<PathBuf>,
 }
 
 impl Loan {
+    /// `None` if this machine has that version already. It blocks.
+    fn take(path: PathBuf, version: Option<SingleFile>) -> anyhow::Result<Option<Self>> {
+        let replaced = Path::new(REPLACED_FILES);
+        let loan = match version {
+            None => SingleFile::take_away(&path, replaced)?.map(|kept| Self { path, kept: Some(kept) }),
+            Some(file) if file.is_here()? => None,
+            Some(file) => {
+                AccountChanges::create_owners(file.owners())?;
+                Some(Self { path, kept: file.install(replaced)? })
+            }
+        };
+
+        if let Some(loan) = &loan {
+            reload_if_unit(&loan.path).inspect_err(|_| drop(loan.give_back()))?;
+        }
+        Ok(loan)
+    }
+
     fn give_back(&self) -> anyhow::Result<()> {
-        let path = &self.file.path;
-        let returned = self.file.uninstall(self.kept.as_deref()).and_then(|()| reload_if_unit(path));
+        let path = &self.path;
+        let returned = SingleFile::put_back(path, self.kept.as_deref()).and_then(|()| reload_if_unit(path));
         returned.with_context(|| {
             format!("cannot put this machine's own {} back from {REPLACED_FILES}", path.display())
         })
     }
 }
 
-/// `None` if this machine has the same file already.
-async fn fetch(node: &Node, path: PathBuf) -> anyhow::Result<Option<Loan>> {
+async fn fetch(
+    node: &Node,
+    path: PathBuf,
+    FileCopy { source, is_removal }: FileCopy,
+) -> anyhow::Result<Option<Loan>> {
     check_is_recorded(node, &path)?;
-    let record = node.record().context("the record is unknown")?;
-    let primary = record.primary_address().context("the group has no primary")?;
-    let json = within(LONGEST_TRANSFER, receive(node, primary, &path))
-        .await
-        .context("the primary has not sent it")?;
+    ensure!(!node.layout().contains(&path), "it is mirrored already");
+    ensure!(!places::belongs_to_machine(&path), "it describes the machine, so each needs its own");
+
+    let receive = async {
+        let (_peer, mut stream) = call_member(node, &source, &Call::ReadFile(path.clone())).await?;
+        stream.receiver.rest(MOST_BYTES).await
+    };
+    let json =
+        within(LONGEST_TRANSFER, receive).await.with_context(|| format!("{source} has not sent it"))?;
 
     threads::blocking(move || {
-        let file: SingleFile = serde_json::from_slice(&json)?;
-        ensure!(file.path == path, "the primary has sent another file");
-        if file.is_here()? {
-            return Ok(None);
+        let version: Option<SingleFile> = serde_json::from_slice(&json)?;
+        match &version {
+            Some(file) => {
+                ensure!(file.path == path && !is_removal, "{source} has another file than expected")
+            }
+            None => ensure!(is_removal, "{source} does not have it"),
         }
-
-        let loan = Loan { kept: file.install(Path::new(REPLACED_FILES))?, file };
-        reload_if_unit(&path).inspect_err(|_| drop(loan.give_back()))?;
-        Ok(Some(loan))
+        Loan::take(path, version)
     })
     .await
 }
 
+/// Makes a call whose stream goes on. The caller's word is not enough to take something from an address.
+pub(super) async fn call_member(node: &Node, address: &str, call: &Call) -> io::Result<(Peer, Stream)> {
+    if !node.record().is_some_and(|record| record.copies.values().any(|member| member == address)) {
+        return Err(io::Error::other("it is not a machine of the group"));
+    }
+
+    let peer = Peer::connect(&node.keys, address, Purpose::Calls).await?;
+    let ((), stream) = peer.call(call).await?;
+    Ok((peer, stream))
+}
+
 fn reload_if_unit(path: &Path) -> anyhow::Result<()> {
-    if path.starts_with(UNIT_FILES) {
+    if path.iter().any(|part| part == "systemd") {
         Tool::new("systemctl").with(["daemon-reload"]).output()?;
     }
     Ok(())
-}
-
-async fn receive(node: &Node, primary: &str, path: &Path) -> io::Result<Vec<u8>> {
-    let peer = Peer::connect(&node.keys, primary, Purpose::Calls).await?;
-    let ((), mut stream) = peer.call(&Call::ReadFile(path.to_owned())).await?;
-
-    let mut json = Vec::new();
-    while let Some(bytes) = stream.receiver.bytes().await? {
-        json.extend_from_slice(&bytes);
-        if json.len() as u64 > MOST_BYTES {
-            return Err(io::Error::other("it is too large"));
-        }
-    }
-    Ok(json)
 }

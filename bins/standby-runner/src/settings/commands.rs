@@ -92,12 +92,22 @@ pub(super) const PROTECT: Subcommand = Subcommand {
             "Start and stop this unit with the service, so that it runs only on the primary",
         )
         .value_name("UNIT"),
+        Setting::new(
+            "from-machine",
+            Kind::Address,
+            "With --file: address of the machine whose version is copied",
+        )
+        .flag("from")
+        .env("STANDBY_RUNNER_PROTECT_FROM")
+        .group(OPTIONS)
+        .flag_only()
+        .default_note("the primary"),
         UNDO,
         YES,
     ],
     ..subcommand(
         "protect",
-        "Add a directory, file, port or unit to the service, so that a failover includes it",
+        "Carry what `status` has found to the other machines, or add a directory, file, port or unit to the service",
     )
 };
 
@@ -105,7 +115,7 @@ pub(super) const IGNORE: Subcommand = Subcommand {
     settings: &[UNDO],
     arguments: &[Argument::required(
         "name",
-        "A path (with everything below it), a pattern such as '*.log', a port such as 8080 or 53/udp, or a unit",
+        "A path (with everything below it), a pattern such as '*.log', a port such as 8080 or 53/udp, a unit, or package:NAME, user:NAME or group:NAME",
     )],
     ..subcommand("ignore", "Tell `status` to accept that a path, port or unit is left behind in a failover")
 };

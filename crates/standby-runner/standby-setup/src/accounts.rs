@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::CString;
 use std::fmt::{self, Display};
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
@@ -17,18 +17,25 @@ const SPARE_SYSTEM_IDS: Range<u32> = 500..900;
 /// Where a person's account goes.
 const SPARE_LOGIN_IDS: Range<u32> = 2000..3000;
 const LOGIN_IDS: Range<u32> = 1000..60_000;
+/// systemd gives these ids to dynamic users, and changes the owner of their files at each start.
+const DYNAMIC_IDS: RangeInclusive<u32> = 61184..=65519;
 
+/// The two kinds of account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Kind {
+pub enum Kind {
+    /// As in `/etc/group`.
     Group,
+    /// As in `/etc/passwd`.
     User,
 }
 
-/// A name with the id that it has on the inviting machine.
+/// A name with the id that it has on the machine that has the service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Account {
-    pub(crate) kind: Kind,
-    pub(crate) name: String,
+pub struct Account {
+    /// Whether it is a user or a group.
+    pub kind: Kind,
+    /// Its name on every machine.
+    pub name: String,
     pub(crate) id: u32,
     /// Only users have one, and version 0.4 sends none.
     #[serde(default)]
@@ -74,7 +81,8 @@ pub(crate) struct Table {
 }
 
 impl Kind {
-    pub(crate) fn name_of(self, id: u32) -> Option<String> {
+    /// The name of the account with this id on this machine. It blocks.
+    pub fn name_of(self, id: u32) -> Option<String> {
         match self {
             Self::User => User::from_uid(Uid::from_raw(id)).ok()?.map(|user| user.name),
             Self::Group => Group::from_gid(Gid::from_raw(id)).ok()?.map(|group| group.name),
@@ -101,6 +109,45 @@ impl Account {
         let name = kind.name_of(id)?;
         let profile = (kind == Kind::User).then(|| Profile::of(&name)).flatten();
         Some(Self { kind, name, id, profile })
+    }
+
+    /// The one that has this name on this machine. It blocks.
+    pub fn named(kind: Kind, name: &str) -> Option<Self> {
+        Self::of(kind, kind.id_of(name)?)
+    }
+
+    /// Those with these ids that must be equal on all machines, with the primary group of each user. It blocks.
+    pub fn with_ids(ids: &BTreeSet<(Kind, u32)>) -> Vec<Self> {
+        let profiles = ids.iter().filter_map(|(kind, id)| Self::of(*kind, *id)?.profile);
+        let primary_groups =
+            profiles.filter_map(|profile| Some((Kind::Group, Kind::Group.id_of(&profile.group)?)));
+
+        let mut all: BTreeSet<(Kind, u32)> = primary_groups.chain(ids.iter().copied()).collect();
+        all.retain(|(_, id)| !DYNAMIC_IDS.contains(id));
+        all.into_iter().filter_map(|(kind, id)| Self::of(kind, id)).collect()
+    }
+
+    /// How this machine's account of that name differs, as the end of a sentence about the account. It blocks.
+    pub fn difference_here(&self) -> Option<String> {
+        self.difference_from(Self::named(self.kind, &self.name).as_ref())
+    }
+
+    fn difference_from(&self, own: Option<&Self>) -> Option<String> {
+        let Some(own) = own else { return Some("is missing".to_owned()) };
+        if own.id != self.id {
+            return Some(format!("has the id {} in place of {}", own.id, self.id));
+        }
+
+        let own_groups = own.needed_groups();
+        let lacking = self.needed_groups().into_iter().find(|group| !own_groups.contains(group));
+        lacking.map(|group| format!("is not in the group {group}"))
+    }
+
+    /// The further groups without which the service may fail. Those of a person are rights such as that to `sudo`, and
+    /// are left to each machine.
+    pub(crate) fn needed_groups(&self) -> BTreeSet<String> {
+        let profile = self.profile.as_ref().filter(|_| !self.is_login());
+        profile.map(|profile| profile.further_groups.clone()).unwrap_or_default()
     }
 
     pub(crate) fn is_login(&self) -> bool {
@@ -188,8 +235,12 @@ impl Table {
             changes.extend(self.give_id(account, wanted)?);
         }
 
-        let missing = owners.iter().filter(|(kind, name)| self.id_of(*kind, name).is_none());
-        changes.extend(missing.map(|(kind, name)| Change::CreateWithAnyId(*kind, name.clone())));
+        let needed_groups = in_order.iter().flat_map(|account| account.needed_groups());
+        let mut missing: BTreeSet<(Kind, String)> = needed_groups.map(|group| (Kind::Group, group)).collect();
+        missing.extend(owners.iter().cloned());
+        missing.retain(|(kind, name)| self.id_of(*kind, name).is_none());
+
+        changes.extend(missing.into_iter().map(|(kind, name)| Change::CreateWithAnyId(kind, name)));
         changes.extend(in_order.iter().flat_map(|account| self.missing_memberships(account, wanted)));
         Ok(changes)
     }
@@ -240,7 +291,7 @@ impl Table {
         };
         let is_missing = |group: &&String| {
             let is_member = self.memberships.contains(&(user.name.clone(), (*group).clone()));
-            !is_member && self.id_of(Kind::Group, group).is_some() && (!user.is_login() || owns_files(group))
+            !is_member && (!user.is_login() || owns_files(group))
         };
 
         let groups = user.profile.iter().flat_map(|profile| &profile.further_groups).filter(is_missing);
@@ -307,6 +358,23 @@ mod tests {
     }
 
     #[test]
+    fn an_account_differs_by_its_id_and_by_the_groups_of_a_service() {
+        let user = |id, groups: &[&str]| {
+            let further_groups = groups.iter().map(|group| (*group).to_owned()).collect();
+            let profile =
+                Profile { home: "/".into(), shell: "/".into(), group: "wiki".into(), further_groups };
+            Account { profile: Some(profile), ..account(Kind::User, "wiki", id) }
+        };
+        let wanted = user(101, &["keys"]);
+
+        assert_eq!(wanted.difference_from(Some(&user(101, &["adm", "keys"]))), None);
+        assert_eq!(wanted.difference_from(None).unwrap(), "is missing");
+        assert_eq!(wanted.difference_from(Some(&user(102, &[]))).unwrap(), "has the id 102 in place of 101");
+        assert_eq!(wanted.difference_from(Some(&user(101, &[]))).unwrap(), "is not in the group keys");
+        assert_eq!(user(1000, &["sudo"]).difference_from(Some(&user(1000, &[]))), None);
+    }
+
+    #[test]
     fn groups_come_first_and_a_person_joins_only_those_of_the_service() {
         let in_groups = |name: &str, id, groups: [&str; 2]| {
             let further_groups = groups.map(str::to_owned).into();
@@ -330,7 +398,9 @@ mod tests {
             lines(own.plan(&wanted, &owners, None)),
             [
                 "the group editors is created with the id 1001",
+                "the group absent is created",
                 "the group keys is created",
+                "the user wiki is added to the group absent",
                 "the user wiki is added to the group ssl-cert",
                 "the user ann is added to the group editors",
             ]

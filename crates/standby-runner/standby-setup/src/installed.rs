@@ -7,9 +7,11 @@ use std::path::Path;
 use anyhow::{bail, ensure};
 use standby_backup::{Content, Description};
 
+use crate::accounts::Account;
 use crate::description;
 use crate::home::{Home, ROLE};
 use crate::host::Host;
+use crate::linux::AccountChanges;
 use crate::phase::{Phase, Role, unfinished};
 use crate::settings::Settings;
 use crate::state_dir::StateDir;
@@ -73,6 +75,14 @@ impl InstalledGroup {
     /// Also if the service has no such thing.
     pub fn write_content(&self, content: &Content, to: &mut dyn Write) -> anyhow::Result<()> {
         description::write_content(&self.settings, content, to)
+    }
+
+    /// What would give this machine these accounts with their ids. The service must not run here.
+    ///
+    /// # Errors
+    /// If that cannot be done safely.
+    pub fn plan_accounts(&self, wanted: &[Account]) -> anyhow::Result<AccountChanges> {
+        AccountChanges::plan(wanted, &self.settings, &self.home.other_groups()?)
     }
 
     fn member(&self) -> Option<Member<'_>> {

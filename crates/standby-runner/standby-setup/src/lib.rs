@@ -15,7 +15,7 @@
 //! | `invite`, `inviter`, `token`, `protocol` | lets the holder of a token in |
 //! | `leave`, `departure`, `restore` | takes a machine out; decides whether it may go; moves the data back |
 //! | `recover`, `dismiss` | goes on with one machine; stops the ones that were left behind |
-//! | `protect` | adds a directory, a file, a port or a unit to a running group, or takes it out |
+//! | `protect` | adds a directory, a file, a port or a unit to a running group, or takes it out; settles all findings |
 //! | `state_dir`, `aside` | the only places that delete data, or move it out of the way |
 //! | `survey`, `requirements`, `accounts`, `place`, `comparison` | what the service uses; whether a machine has that |
 //! | `container_files` | what a container has written outside its volumes |
@@ -83,6 +83,7 @@ mod terminal;
 mod token;
 mod units;
 
+pub use accounts::{Account, Kind as AccountKind};
 pub use backup_machine::{join_as_backup, leave_as_backup};
 pub use container_files::ContainerFiles;
 pub use description::with_files_apart;
@@ -95,13 +96,18 @@ pub use invite::{invite, print_token, revoke_token};
 pub use join::{JoinOptions, join};
 pub use kept::Locate;
 pub use leave::leave;
-pub use linux::{MOUNT_PREFIX, backups_on_this_machine, groups_on_this_machine, this_machine};
-pub use protect::{Examination, Machines, OwnFiles, RunningGroup, copy_out_of_mirror, protect, unprotect};
+pub use linux::{
+    AccountChanges, MOUNT_PREFIX, backups_on_this_machine, groups_on_this_machine, this_machine,
+};
+pub use protect::{
+    Examination, FileCopy, Machines, OwnFiles, Remedy, RunningGroup, Wish, copy_out_of_mirror, protect,
+    settle, unprotect,
+};
 pub use reachability::Reachability;
 pub use recover::recover;
-pub use requirements::size_of;
+pub use requirements::{ids_of_process, size_of};
 pub use settings::Choices;
 pub use setup::{SetupOptions, setup};
-pub use single_file::{LARGEST_SINGLE_FILE, REPLACED_FILES, SingleFile};
+pub use single_file::{EmptyDirectory, LARGEST_SINGLE_FILE, REPLACED_FILES, SingleFile};
 pub use terminal::{ask, byte_bar, byte_counter, spinner};
 pub use token::is_token;

@@ -20,8 +20,6 @@ use crate::settings::Settings;
 pub(crate) const MOST_FILES: usize = 2_000_000;
 const MOST_SETTINGS_FILES: usize = 2000;
 const LARGEST_SETTINGS_FILE: u64 = 1 << 20;
-/// systemd gives these ids to dynamic users, and changes the owner of their files at each start.
-const DYNAMIC_IDS: std::ops::RangeInclusive<u32> = 61184..=65519;
 const MOST_NAMED_FILES: usize = 8;
 /// Besides these, all whose names end in `.d`.
 const SHARED_IN_ETC: [&str; 12] = [
@@ -211,13 +209,18 @@ fn has_mirrored_project(settings: &Settings) -> bool {
 fn accounts(usage: &Usage, description: &Description) -> Vec<Account> {
     let mut ids = usage.owners.clone();
     ids.extend(description.users.iter().filter_map(|name| Some((Kind::User, Kind::User.id_of(name)?))));
+    ids.extend(description.pids.iter().flat_map(|pid| ids_of_process(*pid)));
+    Account::with_ids(&ids)
+}
 
-    let profiles = ids.iter().filter_map(|(kind, id)| Account::of(*kind, *id)?.profile);
-    let primary_groups: Vec<u32> = profiles.filter_map(|profile| Kind::Group.id_of(&profile.group)).collect();
-    ids.extend(primary_groups.into_iter().map(|id| (Kind::Group, id)));
-
-    ids.retain(|(_, id)| !DYNAMIC_IDS.contains(id));
-    ids.into_iter().filter_map(|(kind, id)| Account::of(kind, id)).collect()
+/// The users and groups that a process acts as. It has none once it has ended. It blocks.
+pub fn ids_of_process(pid: i32) -> BTreeSet<(Kind, u32)> {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+    let ids_in = |kind: Kind, field: &str| {
+        let ids = status.lines().find_map(|line| line.strip_prefix(field)).unwrap_or_default();
+        ids.split_whitespace().filter_map(move |id| Some((kind, id.parse().ok()?)))
+    };
+    ids_in(Kind::User, "Uid:").chain(ids_in(Kind::Group, "Gid:")).collect()
 }
 
 /// Empty where there is no dpkg.

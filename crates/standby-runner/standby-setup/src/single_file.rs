@@ -38,6 +38,15 @@ pub struct SingleFile {
     parents: Vec<Access>,
 }
 
+/// A directory without its files, as it travels to another machine.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct EmptyDirectory {
+    /// Its place on every machine.
+    pub path: PathBuf,
+    /// Its own, and then those of the directories above it.
+    accesses: Vec<Access>,
+}
+
 /// All of a [`SingleFile`] but its content, which may be secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Summary {
@@ -163,9 +172,35 @@ impl Summary {
 
     /// The accounts that this machine needs for the file, and for the directories that it lacks.
     pub(crate) fn owners(&self) -> Vec<(Kind, String)> {
-        let parents = self.path.ancestors().skip(1).zip(&self.parents);
-        let missing = parents.take_while(|(parent, _)| !parent.exists()).map(|(_, access)| access);
+        let missing =
+            missing_directories(crate::aside::parent(&self.path), &self.parents).map(|(_, access)| access);
         missing.chain([&self.access]).flat_map(Access::names).collect()
+    }
+}
+
+impl EmptyDirectory {
+    /// It blocks.
+    ///
+    /// # Errors
+    /// If there is no directory at this path.
+    pub fn read(path: &Path) -> anyhow::Result<Self> {
+        let accesses =
+            accesses_from(path, Owner::by_name).with_context(|| format!("cannot read {}", path.display()))?;
+        Ok(Self { path: path.to_owned(), accesses })
+    }
+
+    /// The accounts that this machine needs for it.
+    pub fn owners(&self) -> Vec<(Kind, String)> {
+        missing_directories(&self.path, &self.accesses).flat_map(|(_, access)| access.names()).collect()
+    }
+
+    /// Creates it, and the directories above it that this machine lacks. It blocks.
+    ///
+    /// # Errors
+    /// If one of those cannot be created.
+    pub fn create(&self) -> anyhow::Result<()> {
+        create_directories(&self.path, &self.accesses)?;
+        managed_service::sync_file_system(&self.path)
     }
 }
 
@@ -240,20 +275,40 @@ impl SingleFile {
         }
 
         let kept = Self::read(&self.path)?.map(|own| own.keep_below(replaced)).transpose()?;
-        let written = self.create_parents().and_then(|()| self.write_to(&self.path));
+        let written = create_directories(crate::aside::parent(&self.path), &self.parents)
+            .and_then(|()| self.write_to(&self.path));
         written.with_context(|| format!("cannot write {}", self.path.display()))?;
         Ok(kept)
     }
 
-    /// Undoes [`Self::install`], which has returned `kept`. It blocks.
+    /// The accounts that this machine needs for it.
+    pub fn owners(&self) -> Vec<(Kind, String)> {
+        self.summary().owners()
+    }
+
+    /// Moves this machine's file below `replaced`, and returns where it is now. `None` if there is none. It blocks.
+    ///
+    /// # Errors
+    /// If it cannot be kept. It is then still in its place.
+    pub fn take_away(path: &Path, replaced: &Path) -> anyhow::Result<Option<PathBuf>> {
+        let Some(own) = Self::read(path)? else { return Ok(None) };
+        let kept = own.keep_below(replaced)?;
+
+        let entry = Entry::at(path)?;
+        entry.remove()?;
+        entry.directory().reader()?.sync_all()?;
+        Ok(Some(kept))
+    }
+
+    /// Undoes [`Self::install`] or [`Self::take_away`], which has returned `kept`. It blocks.
     ///
     /// # Errors
     /// If a file cannot be read or written.
-    pub fn uninstall(&self, kept: Option<&Path>) -> anyhow::Result<()> {
-        let Some(kept) = kept else { return Ok(Entry::at(&self.path)?.remove()?) };
+    pub fn put_back(path: &Path, kept: Option<&Path>) -> anyhow::Result<()> {
+        let Some(kept) = kept else { return Ok(Entry::at(path)?.remove()?) };
 
         let own = Self::read_with_ids(kept)?.with_context(|| format!("{} is gone", kept.display()))?;
-        own.write_to(&self.path)?;
+        own.write_to(path)?;
         Ok(Entry::at(kept)?.remove()?)
     }
 
@@ -275,16 +330,6 @@ impl SingleFile {
         Ok(place)
     }
 
-    fn create_parents(&self) -> anyhow::Result<()> {
-        let parents = self.path.ancestors().skip(1).zip(&self.parents);
-        let missing: Vec<_> = parents.take_while(|(parent, _)| !parent.exists()).collect();
-
-        for (parent, access) in missing.into_iter().rev() {
-            access.give_to(&Entry::at(parent)?.create_private_directory()?)?;
-        }
-        Ok(())
-    }
-
     fn write_to(&self, place: &Path) -> anyhow::Result<()> {
         let place = Entry::at(place)?;
         let directory = place.directory();
@@ -302,6 +347,27 @@ impl SingleFile {
         unfinished.replace(&place)?;
         Ok(directory.reader()?.sync_all()?)
     }
+}
+
+/// Those of a directory and of the directories above it.
+fn accesses_from(directory: &Path, owner: fn(Kind, u32) -> Owner) -> io::Result<Vec<Access>> {
+    directory.ancestors().map(|above| Ok(Access::of(&Handle::directory(above)?.metadata()?, owner))).collect()
+}
+
+/// This directory and those above it, as far as this machine lacks them.
+fn missing_directories<'a>(
+    directory: &'a Path,
+    accesses: &'a [Access],
+) -> impl Iterator<Item = (&'a Path, &'a Access)> {
+    directory.ancestors().zip(accesses).take_while(|(above, _)| !above.exists())
+}
+
+fn create_directories(directory: &Path, accesses: &[Access]) -> anyhow::Result<()> {
+    let missing: Vec<_> = missing_directories(directory, accesses).collect();
+    for (path, access) in missing.into_iter().rev() {
+        access.give_to(&Entry::at(path)?.create_private_directory()?)?;
+    }
+    Ok(())
 }
 
 /// A container knows owners by their numbers, whatever the host calls them.
@@ -326,9 +392,8 @@ fn read_parts<T>(
         file => file.map_err(anyhow::Error::from),
     };
 
-    let access_of = |parent: &Path| Ok(Access::of(&Handle::directory(parent)?.metadata()?, owner));
     let read = |file: Handle| {
-        let parents = path.ancestors().skip(1).map(access_of).collect::<io::Result<_>>()?;
+        let parents = accesses_from(crate::aside::parent(path), owner)?;
         Ok((read(&file)?, Access::of(&file.metadata()?, owner), parents))
     };
     file.and_then(read).map(Some).with_context(|| format!("cannot read {}", path.display()))

@@ -1,6 +1,7 @@
 //! What `protect` and `ignore` have added to the settings of all machines.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -27,6 +28,43 @@ pub struct Amendments {
     pub units: BTreeSet<String>,
     /// Adds to `ignore-unprotected`.
     pub ignored: BTreeSet<String>,
+    /// What the machines may hand to each other while a `protect` runs. It adds to no setting.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub supplies: BTreeSet<Supply>,
+}
+
+/// Something other than a file that one machine has, and that others may take from it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Supply {
+    /// What it is.
+    pub item: Item,
+    /// The address of the machine that has it.
+    pub source: String,
+}
+
+/// What a [`Supply`] is. Machines take them in this order, since a directory needs its owner.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Item {
+    /// A group of the system, by its name.
+    Group(String),
+    /// A user of the system, by its name.
+    User(String),
+    /// A directory for logs, without its files.
+    Directory(PathBuf),
+    /// An image of Docker, by its name.
+    Image(String),
+}
+
+impl fmt::Display for Item {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Group(name) => write!(out, "the group {name}"),
+            Self::User(name) => write!(out, "the user {name}"),
+            Self::Directory(path) => write!(out, "the empty directory {}", path.display()),
+            Self::Image(name) => write!(out, "the image {name}"),
+        }
+    }
 }
 
 impl Amendments {

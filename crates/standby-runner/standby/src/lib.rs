@@ -20,7 +20,7 @@ mod slow;
 pub mod status;
 mod term;
 
-pub use amendments::{Amendments, OWN_HOST, public_number};
+pub use amendments::{Amendments, Item, OWN_HOST, Supply, public_number};
 pub use copy::{Halt, Integrity, Local, Marks};
 pub use history::{Span, last_common_position};
 pub use machine::{Gate, Keeps, Machine, Plan, RAN_WELL, Report, Resignation};

@@ -65,13 +65,21 @@ pub enum Outcome {
     Warning,
     /// The service does not work, or a failover would lose something.
     Failed,
-    /// It needs a primary, and there is none.
+    /// It needs a primary and there is none, or a machine cannot tell.
     Unknown,
 }
 
-/// The codes of the checks that fail until the owner has used `protect` or `ignore`.
-pub const CHECKS_OF_COVERAGE: [&str; 4] =
-    ["writes_mirrored", "files_equal", "ports_covered", "nothing_undecided"];
+/// The codes of the checks that fail until the owner has used `protect` or `ignore`, or has installed something.
+pub const CHECKS_OF_COVERAGE: [&str; 8] = [
+    "packages_present",
+    "accounts_equal",
+    "writes_mirrored",
+    "files_equal",
+    "log_directories_present",
+    "ports_covered",
+    "daemons_follow",
+    "nothing_undecided",
+];
 
 /// The codes of the checks that fail while a backup is too old, or has a fault.
 pub const CHECKS_OF_BACKUPS: [&str; 2] = ["backups_current", "backups_sound"];

@@ -1,10 +1,14 @@
 //! What a check finds.
 
+use crate::protocol::Remedy;
+
 /// One thing that is wrong, and what to do about it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Flaw {
     impact: Impact,
     text: String,
+    /// The steps with which `protect` settles it. There are none if that takes a person.
+    pub(super) remedies: Vec<Remedy>,
 }
 
 /// What a flaw means for the service. It decides how its sentence begins.
@@ -19,19 +23,38 @@ enum Impact {
 }
 
 impl Flaw {
+    fn new(impact: Impact, text: String) -> Self {
+        Self { impact, text, remedies: Vec::new() }
+    }
+
     /// `text` is a whole sentence, or the step that a warning asks for.
     pub(super) fn stated(text: impl Into<String>) -> Self {
-        Self { impact: Impact::Stated, text: text.into() }
+        Self::new(Impact::Stated, text.into())
     }
 
     /// `clause` has its own subject, and follows "The service runs, but".
     pub(super) fn not_protected(clause: impl Into<String>) -> Self {
-        Self { impact: Impact::NotProtected, text: clause.into() }
+        Self::new(Impact::NotProtected, clause.into())
     }
 
     /// `reason` follows "because", and ends without a full stop.
     pub(super) fn cannot_start(machine: &str, reason: &str) -> Self {
-        Self { impact: Impact::CannotMove, text: format!("could not start on {machine}, because {reason}.") }
+        Self::new(Impact::CannotMove, format!("could not start on {machine}, because {reason}."))
+    }
+
+    pub(super) fn settled_by(mut self, remedies: impl IntoIterator<Item = Remedy>) -> Self {
+        self.remedies.extend(remedies);
+        self
+    }
+
+    /// The first of them, and one that stands for the rest.
+    pub(super) fn at_most(most: usize, mut flaws: Vec<Self>) -> Vec<Self> {
+        if flaws.len() > most {
+            let rest = flaws.split_off(most);
+            let summary = Self::stated(format!("There are {} more of that kind.", rest.len()));
+            flaws.push(summary.settled_by(rest.into_iter().flat_map(|flaw| flaw.remedies)));
+        }
+        flaws
     }
 
     /// A flaw may say that the service runs only if it `is_first`, so that all checks before it have passed.

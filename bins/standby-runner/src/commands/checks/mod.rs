@@ -5,23 +5,30 @@
 mod agreement;
 mod backups;
 pub(super) mod copies;
+mod files;
 mod flaw;
 pub(super) mod leadership;
+mod needs;
 mod service;
 mod store;
 #[cfg(test)]
 mod tests;
+mod versions;
+
+use std::collections::BTreeSet;
 
 use standby::status::{CHECKS_OF_BACKUPS, CHECKS_OF_COVERAGE, Check, Outcome};
 
-use super::compared_files::ComparedFiles;
 use super::group::Survey;
+use super::images;
+use super::inventories::Inventories;
 use super::store_members::StoreMembers;
-use crate::protocol::Details;
+use crate::protocol::{Details, Inventory, Remedy};
 use flaw::Flaw;
 
 /// The check that all others depend on.
 const HAS_PRIMARY: &str = "has_primary";
+pub(super) const VERSIONS_EQUAL: &str = "versions_equal";
 const REDUNDANT: &str = "Any one machine can be lost now";
 const BACKED_UP: &str = "There is no automatic failover, but the service works, and its backup is current";
 
@@ -30,14 +37,29 @@ pub(super) struct Facts<'a> {
     survey: &'a Survey,
     primary: &'a Details,
     store: &'a StoreMembers,
-    files: &'a ComparedFiles,
+    inventories: &'a Inventories,
+}
+
+impl Facts<'_> {
+    /// The machines that have said what they have, beginning with the primary.
+    fn answers(&self) -> impl Iterator<Item = (&Details, &Inventory)> {
+        self.survey.primary_first().filter_map(|machine| Some((machine, self.inventories.of(machine)?)))
+    }
+}
+
+/// What is open between the machines, as `protect` needs it.
+#[derive(Debug, Default)]
+pub(super) struct Work {
+    pub(super) remedies: BTreeSet<Remedy>,
+    /// The findings that take a person.
+    pub(super) manual: Vec<String>,
 }
 
 /// A code, what a flaw means, and the function that finds the flaws.
 type Row = (&'static str, Outcome, fn(&Facts<'_>) -> Vec<Flaw>);
 
 /// The most urgent comes first, since its first sentence is the advice.
-const CHECKS: [Row; 26] = [
+const CHECKS: [Row; 34] = [
     ("copies_equal", Outcome::Failed, copies::are_equal),
     ("primary_disk_responds", Outcome::Failed, copies::primary_disk_responds),
     ("enough_copies", Outcome::Failed, copies::are_enough),
@@ -46,27 +68,35 @@ const CHECKS: [Row; 26] = [
     ("service_works", Outcome::Failed, service::works),
     ("service_reads", Outcome::Failed, service::reads_its_clients),
     ("address_follows", Outcome::Failed, service::has_its_address),
+    (CHECKS_OF_COVERAGE[0], Outcome::Failed, needs::packages_are_present),
+    (CHECKS_OF_COVERAGE[1], Outcome::Failed, needs::accounts_are_equal),
+    ("images_current", Outcome::Failed, service::runs_its_newest_images),
     ("standbys_can_start", Outcome::Failed, service::could_start_elsewhere),
     ("spare_copy", Outcome::Failed, copies::have_a_spare),
     ("store_redundant", Outcome::Failed, store::is_redundant),
     ("store_reached", Outcome::Failed, store::is_reached),
     ("machines_connected", Outcome::Failed, agreement::are_connected),
     ("machines_agree", Outcome::Failed, agreement::on_the_service),
-    (CHECKS_OF_COVERAGE[0], Outcome::Failed, service::writes_are_mirrored),
-    (CHECKS_OF_COVERAGE[1], Outcome::Failed, agreement::on_files),
-    (CHECKS_OF_COVERAGE[2], Outcome::Failed, service::ports_are_covered),
-    (CHECKS_OF_COVERAGE[3], Outcome::Failed, service::nothing_is_undecided),
+    (CHECKS_OF_COVERAGE[2], Outcome::Failed, service::writes_are_mirrored),
+    (CHECKS_OF_COVERAGE[3], Outcome::Failed, files::are_equal),
+    (CHECKS_OF_COVERAGE[4], Outcome::Failed, needs::log_directories_are_present),
+    (CHECKS_OF_COVERAGE[5], Outcome::Failed, service::ports_are_covered),
+    (CHECKS_OF_COVERAGE[6], Outcome::Failed, needs::daemons_follow),
+    (CHECKS_OF_COVERAGE[7], Outcome::Failed, service::nothing_is_undecided),
+    ("programs_current", Outcome::Failed, service::runs_its_installed_programs),
     ("starts_succeed", Outcome::Failed, service::has_started_everywhere),
     (CHECKS_OF_BACKUPS[0], Outcome::Failed, backups::are_current),
     (CHECKS_OF_BACKUPS[1], Outcome::Failed, backups::are_sound),
+    (VERSIONS_EQUAL, Outcome::Warning, needs::versions_are_equal),
     ("backups_well", Outcome::Warning, backups::are_well),
     ("store_healthy", Outcome::Warning, store::has_healthy_members),
     ("machines_ready", Outcome::Warning, copies::are_all_ready),
     ("no_problems", Outcome::Warning, no_problems),
     ("no_warnings", Outcome::Warning, no_warnings),
+    ("needs_known", Outcome::Unknown, needs::are_all_known),
 ];
 
-pub(super) fn run(survey: &Survey, store: &StoreMembers, files: &ComparedFiles) -> Vec<Check> {
+pub(super) fn run(survey: &Survey, store: &StoreMembers, inventories: &Inventories) -> Vec<Check> {
     let check = |code: &str, result, findings| Check { code: code.to_owned(), result, findings };
 
     let Some(primary) = survey.primary() else {
@@ -75,7 +105,7 @@ pub(super) fn run(survey: &Survey, store: &StoreMembers, files: &ComparedFiles) 
         return std::iter::once(failed).chain(others).collect();
     };
 
-    let facts = Facts { survey, primary, store, files };
+    let facts = Facts { survey, primary, store, inventories };
     let mut checks = vec![check(HAS_PRIMARY, Outcome::Passed, Vec::new())];
     for (code, with_findings, function) in CHECKS {
         let is_first = checks.iter().all(|earlier| earlier.result != Outcome::Failed);
@@ -83,6 +113,22 @@ pub(super) fn run(survey: &Survey, store: &StoreMembers, files: &ComparedFiles) 
         checks.push(check(code, if findings.is_empty() { Outcome::Passed } else { with_findings }, findings));
     }
     checks
+}
+
+/// `None` without a primary.
+pub(super) fn work(survey: &Survey, store: &StoreMembers, inventories: &Inventories) -> Option<Work> {
+    let facts = Facts { survey, primary: survey.primary()?, store, inventories };
+    let mut work = Work { remedies: images::remedies(survey, facts.primary), manual: Vec::new() };
+
+    let of_coverage =
+        CHECKS.iter().filter(|(code, ..)| CHECKS_OF_COVERAGE.contains(code) || *code == VERSIONS_EQUAL);
+    for flaw in of_coverage.flat_map(|(.., function)| function(&facts)) {
+        if flaw.remedies.is_empty() {
+            work.manual.push(flaw.sentence(true));
+        }
+        work.remedies.extend(flaw.remedies);
+    }
+    Some(work)
 }
 
 /// `Ok` if the service works, and would work as it does now after the loss of any one machine. For a group that

@@ -1,8 +1,10 @@
 //! The checks of the service: whether it works, and whether all that it touches would follow it.
 
+use std::cmp::Ordering;
+
 use super::{Facts, Flaw};
 use crate::backup::listing::age_in_words;
-use crate::commands::takeover;
+use crate::commands::{images, takeover};
 use crate::protocol::{Concern, Details, FailedStart, ServiceState, unix_time};
 
 pub(super) fn is_not_paused(&Facts { survey, primary, .. }: &Facts<'_>) -> Vec<Flaw> {
@@ -49,6 +51,19 @@ pub(super) fn could_start_elsewhere(&Facts { survey, .. }: &Facts<'_>) -> Vec<Fl
     survey.answering().filter(|machine| survey.is_in_sync(machine)).filter_map(trouble).collect()
 }
 
+/// The service may have moved from a machine on which it had been updated.
+pub(super) fn runs_its_newest_images(&Facts { survey, primary, .. }: &Facts<'_>) -> Vec<Flaw> {
+    let flaw = |standby: &Details| {
+        let names = images::names_where(standby, Ordering::Greater, primary)?;
+        Some(Flaw::not_protected(format!(
+            "{} has newer images than the primary ({names}): give them to all machines with `standby-runner protect`, or \
+             pull the same on all.",
+            standby.address
+        )))
+    };
+    survey.answering().filter_map(flaw).collect()
+}
+
 /// Only a start on that machine shows that the cause is gone.
 pub(super) fn has_started_everywhere(&Facts { survey, .. }: &Facts<'_>) -> Vec<Flaw> {
     let flaw = |standby: &Details| {
@@ -75,19 +90,24 @@ pub(super) fn nothing_is_undecided(facts: &Facts<'_>) -> Vec<Flaw> {
     reported(facts, Concern::Undecided)
 }
 
+pub(super) fn runs_its_installed_programs(facts: &Facts<'_>) -> Vec<Flaw> {
+    reported(facts, Concern::OldProgram)
+}
+
 /// What the runners have found, each thing once, and that of the primary first.
-pub(super) fn reported(&Facts { survey, primary, .. }: &Facts<'_>, concern: Concern) -> Vec<Flaw> {
+pub(super) fn reported(&Facts { survey, .. }: &Facts<'_>, concern: Concern) -> Vec<Flaw> {
     let mut texts = Vec::new();
-    let mut sentences = Vec::new();
-    for machine in std::iter::once(primary).chain(survey.answering()) {
+    let mut flaws = Vec::new();
+    for machine in survey.primary_first() {
         for finding in machine.findings().iter().filter(|finding| finding.concern == concern) {
             if !texts.contains(&&finding.text) {
                 texts.push(&finding.text);
-                sentences.push(Flaw::stated(format!("On {}, {}.", machine.address, finding.text)));
+                let flaw = Flaw::stated(format!("On {}, {}.", machine.address, finding.text));
+                flaws.push(flaw.settled_by(finding.remedies.iter().cloned()));
             }
         }
     }
-    sentences
+    flaws
 }
 
 /// Why the service does not work on the primary now.

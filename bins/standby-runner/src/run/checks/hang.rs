@@ -45,7 +45,7 @@ fn finding() -> Finding {
         "the service has neither read its clients nor responded for over {seconds} s: read its log, and restart it on \
          another machine with `standby-runner switchover`"
     );
-    Finding { concern: Concern::Hang, text }
+    Finding::new(Concern::Hang, text)
 }
 
 /// For each socket with unread input: how much that is, and for how many looks it has not shrunk.

@@ -1,8 +1,10 @@
 //! The tasks that look for trouble before a failover meets it: in the disk, the copies and the service.
 
+pub(super) mod daemons;
 pub(super) mod damage;
 pub(super) mod hang;
 pub(super) mod kept;
+pub(super) mod old_programs;
 pub(super) mod owners;
 pub(super) mod preflight;
 pub(super) mod probe;

@@ -6,9 +6,11 @@ use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nix::unistd::{Uid, User};
+use standby_setup::AccountKind;
 
+use super::usage::tell;
 use crate::copy::DATA;
+use crate::run::host::touched::Use;
 use crate::run::state::board::Observations;
 use crate::run::state::node::Node;
 
@@ -34,6 +36,18 @@ pub(crate) async fn keep_looking(node: Arc<Node>) {
 }
 
 fn owners(node: &Node) -> Vec<(u32, Option<String>)> {
+    let ids = ids_in_copy(node);
+    let users = ids.iter().filter(|(kind, id)| *kind == AccountKind::User && !DYNAMIC_IDS.contains(id));
+    let owners = users.take(MOST_OWNERS).map(|(kind, id)| (*id, kind.name_of(*id))).collect();
+
+    // Only where the service runs do these ids mean the right accounts.
+    if node.service().is_some() {
+        tell(node, Use::Ids(ids));
+    }
+    owners
+}
+
+fn ids_in_copy(node: &Node) -> BTreeSet<(AccountKind, u32)> {
     let layout = node.layout();
     let data = node.copy.path().join(DATA);
 
@@ -43,13 +57,9 @@ fn owners(node: &Node) -> Vec<(u32, Option<String>)> {
     {
         let entries =
             top.read_dir().into_iter().flatten().flatten().take(MOST_ENTRIES).map(|entry| entry.metadata());
-        ids.extend(entries.chain([top.metadata()]).flatten().map(|file| file.uid()));
+        for file in entries.chain([top.metadata()]).flatten() {
+            ids.extend([(AccountKind::User, file.uid()), (AccountKind::Group, file.gid())]);
+        }
     }
-
-    let name_of = |id| User::from_uid(Uid::from_raw(id)).ok().flatten().map(|user| user.name);
-    ids.into_iter()
-        .filter(|id| !DYNAMIC_IDS.contains(id))
-        .take(MOST_OWNERS)
-        .map(|id| (id, name_of(id)))
-        .collect()
+    ids
 }

@@ -9,25 +9,27 @@ use std::time::Duration;
 
 use managed_service::sockets::{self, Socket};
 use managed_service::{OpenFiles, places};
-use rustix::time::{ClockId, clock_gettime};
-use standby_setup::ContainerFiles;
+use standby_setup::{ContainerFiles, ids_of_process};
 use tokio::time::{Instant, sleep};
 
 use super::usage::tell;
 use super::used_files::note_written;
+use crate::copy::DATA;
 use crate::coverage::without_dots;
 use crate::mount_name::is_ours;
 use crate::run::host::gaps::Gap;
 use crate::run::host::processes::{Location, MOST_DESCRIPTORS, Processes, View};
+use crate::run::host::processor_time;
 use crate::run::host::touched::Use;
 use crate::run::state::board::Observations;
 use crate::run::state::node::Node;
 use crate::run::state::term::Service;
 
 const FIRST_LOOK: Duration = Duration::from_secs(1);
+const SHORTEST_REST: Duration = Duration::from_secs(2);
 const LOOK_EVERY: Duration = Duration::from_secs(15);
 const LOOK_AT_MAPPINGS_EVERY: Duration = Duration::from_secs(60);
-/// The pause after a search of the containers is this many times its processor time.
+/// The pause after a look, or a search of the containers, is this many times its processor time.
 const REST_FACTOR: u32 = 200;
 const LONGEST_REST: Duration = Duration::from_secs(10 * 60);
 const MOST_LINKS: usize = 10_000;
@@ -48,19 +50,26 @@ pub(crate) async fn watch(node: &Arc<Node>, service: &Service) -> Infallible {
 
 async fn keep_looking(node: &Arc<Node>, service: &Service) -> Infallible {
     let section = node.board.section();
-    let began = Instant::now();
+    let mut cost = Duration::ZERO;
     loop {
-        sleep(began.elapsed().clamp(FIRST_LOOK, LOOK_EVERY)).await;
+        sleep((cost * REST_FACTOR).clamp(SHORTEST_REST, LOOK_EVERY)).await;
 
         let looker = node.clone();
         let processes = service.processes.clone();
-        let gaps = threads::blocking(move || look(&looker, &processes)).await;
+        let gaps;
+        (gaps, cost) = threads::blocking(move || processor_time(|| look(&looker, &processes))).await;
         section.publish(Observations::of_gaps(gaps));
     }
 }
 
 fn look(node: &Node, processes: &Processes) -> BTreeSet<Gap> {
-    let open = OpenFiles::of(&processes.list(), MOST_DESCRIPTORS);
+    let pids = processes.list();
+    let open = OpenFiles::of(&pids, MOST_DESCRIPTORS);
+
+    // A worker may change to its user, and then open no file.
+    if matches!(node.run.service, managed_service::Service::Units(_)) {
+        tell(node, Use::Ids(pids.iter().flat_map(|pid| ids_of_process(*pid)).collect()));
+    }
 
     for (pid, files) in &open.written {
         let Some(view) = View::of(*pid) else { continue };
@@ -82,15 +91,8 @@ async fn keep_searching_containers(node: &Arc<Node>, service: &Service) -> Infal
 
         let searcher = node.clone();
         let processes = service.processes.clone();
-        cost = threads::blocking(move || processor_time(|| search_containers(&searcher, &processes))).await;
+        cost = threads::blocking(move || processor_time(|| search_containers(&searcher, &processes)).1).await;
     }
-}
-
-fn processor_time(work: impl FnOnce()) -> Duration {
-    let used = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
-    let before = used();
-    work();
-    used() - before
 }
 
 fn search_containers(node: &Node, processes: &Processes) {
@@ -146,18 +148,35 @@ fn of_ports(node: &Node, open: &OpenFiles) -> BTreeSet<Gap> {
 
 /// The search reads every directory, so it runs once, and does not compete with a recovery.
 async fn search_links(node: &Arc<Node>, service: &Service) -> Infallible {
-    let section = node.board.section();
-
     // In a container a link means something else than here. Its volumes are checked instead.
     if !matches!(node.run.service, managed_service::Service::Compose(_)) {
         service.readiness.until_working().await;
         sleep(FIRST_LOOK).await;
 
+        let section = node.board.section();
         let searcher = node.clone();
-        let gaps = threads::blocking(move || of_links(&searcher)).await;
-        section.publish(Observations::of_gaps(gaps));
+        let mut gaps = threads::blocking(move || of_links(&searcher)).await;
+
+        while !gaps.is_empty() {
+            section.publish(Observations::of_gaps(gaps.clone()));
+            sleep(SHORTEST_REST).await;
+
+            let searcher = node.clone();
+            gaps = threads::blocking(move || without_removed_links(&searcher, gaps)).await;
+        }
     }
     std::future::pending().await
+}
+
+/// It looks into the copy, since the runner must not wait for its own mount.
+fn without_removed_links(node: &Node, mut gaps: Vec<Gap>) -> Vec<Gap> {
+    let layout = node.layout();
+    let data = node.copy.path().join(DATA);
+    let is_removed =
+        |link: &Path| layout.in_copy(link).is_some_and(|in_copy| !data.join(in_copy).is_symlink());
+
+    gaps.retain(|gap| !matches!(gap, Gap::Link { link, .. } if is_removed(link)));
+    gaps
 }
 
 /// A link to a file only makes that one of the files that are compared.

@@ -2,20 +2,32 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
+use managed_service::dpkg::Dpkg;
+use managed_service::{Service, places, sockets};
+use standby_setup::Account;
 use tokio::sync::mpsc::Receiver;
 use tokio::time::{sleep, timeout};
 
-use crate::protocol::Finding;
+use crate::coverage::{Coverage, directory_to_share};
+use crate::protocol::{Daemon, Finding};
 use crate::run::host::gaps;
+use crate::run::host::links::LinkSearch;
+use crate::run::host::packages::{InstalledFiles, Versions};
 use crate::run::host::touched::{Touched, Use};
 use crate::run::state::board::{Observations, Section};
 use crate::run::state::node::Node;
 
 const REVIEW_EVERY: Duration = Duration::from_secs(1);
+/// Accounts and daemons seldom change, and take longer to look up.
+const LOOK_UP_NAMES_EVERY: Duration = Duration::from_secs(5);
+/// A link may be changed to lead to something that the service uses already.
+const SEARCH_LINKS_EVERY: Duration = Duration::from_secs(30);
 /// A service uses many files in a row, which are then recorded together.
 const PAUSE: Duration = Duration::from_millis(100);
+/// A service that keeps finding new files gets a search only after this many times the duration of the last.
+const REST_FACTOR: u32 = 10;
 
 pub(crate) struct Recorder {
     node: Arc<Node>,
@@ -23,8 +35,24 @@ pub(crate) struct Recorder {
     touched: Touched,
     /// What is on disk.
     saved: Touched,
-    last_review: Instant,
+    installed: InstalledFiles,
+    versions: Versions,
+    /// Those of `touched`, as they were at the last look.
+    accounts: Vec<Account>,
+    daemons: Vec<Daemon>,
+    /// The service has reached something to which a link may have led it.
+    has_new_targets: bool,
+    due: Due,
     logged: Vec<Finding>,
+}
+
+/// When each kind of work is to be done next.
+struct Due {
+    review: Instant,
+    names: Instant,
+    links: Instant,
+    /// No search for links or packages comes before this.
+    rested: Instant,
 }
 
 impl Recorder {
@@ -35,14 +63,21 @@ impl Recorder {
             Touched::default()
         });
 
-        let recorder = Self {
+        let now = Instant::now();
+        let mut recorder = Self {
             section: node.board.section(),
             saved: touched.clone(),
             touched,
-            last_review: Instant::now(),
+            installed: InstalledFiles::default(),
+            versions: Versions::default(),
+            accounts: Vec::new(),
+            daemons: Vec::new(),
+            has_new_targets: false,
+            due: Due { review: now, names: now, links: now, rested: now },
             logged: Vec::new(),
             node,
         };
+        recorder.look_up_names();
         recorder.publish();
         recorder
     }
@@ -61,21 +96,104 @@ impl Recorder {
         }
     }
 
-    fn record(&mut self, batch: Vec<Use>) {
-        batch.into_iter().for_each(|used| self.touched.note(used));
-        if self.last_review.elapsed() >= REVIEW_EVERY {
-            self.review();
+    fn record(&mut self, mut batch: Vec<Use>) {
+        let node = self.node.clone();
+        let coverage = node.coverage();
+        let now = Instant::now();
+
+        if self.runs_here() {
+            batch.extend(node.installation.condition.borrow().findings.files.iter().cloned().map(Use::Read));
+        }
+        let known_names = self.touched.accounts.len() + self.touched.daemons.len();
+        batch.into_iter().for_each(|used| self.note(used, &coverage));
+        let has_new_names = self.touched.accounts.len() + self.touched.daemons.len() > known_names;
+
+        if now >= self.due.rested {
+            self.search(&coverage);
+        }
+        if has_new_names || now >= self.due.names {
+            self.look_up_names();
+        }
+        if now >= self.due.review {
+            self.review(&coverage);
         }
 
         self.publish();
-        self.log_new_findings();
+        self.log_new_findings(&coverage);
+    }
+
+    fn runs_here(&self) -> bool {
+        self.node.service().is_some()
+    }
+
+    fn note(&mut self, used: Use, coverage: &Coverage<'_>) {
+        let may_follow = |directory: &Path| directory_to_share(directory, &coverage.reserved()).is_some();
+        let known_targets = self.touched.count_reached();
+
+        match used {
+            Use::Read(path) | Use::List(path)
+                if places::belongs_to_machine(&path) || coverage.layout.contains(&path) => {}
+            Use::Read(file) if places::is_installed(&file) => self.installed.note(file),
+            // Each machine has other names in a directory such as `/etc`.
+            Use::List(directory) if !may_follow(&directory) => {}
+            used => self.touched.note(used),
+        }
+        self.has_new_targets |= self.touched.count_reached() > known_targets;
+    }
+
+    /// Finds the packages of new files, and the links that lead to them. Both belong to the same finding, so this
+    /// comes before the files are published.
+    fn search(&mut self, coverage: &Coverage<'_>) {
+        let began = Instant::now();
+        if self.installed.has_pending() {
+            match self.installed.look_up() {
+                Ok(uses) => uses.into_iter().for_each(|used| self.touched.note(used)),
+                // dpkg may have been at work, and the files are looked up again.
+                Err(error) => tracing::debug!(%error, "cannot read the lists of dpkg"),
+            }
+            self.has_new_targets = true;
+        }
+
+        // In a container, a link means something else than here.
+        let may_have_links = self.runs_here() && !matches!(coverage.service, Service::Compose(_));
+        if may_have_links && (self.has_new_targets || began >= self.due.links) {
+            let used = self.touched.reached().chain(self.installed.known()).cloned();
+            for link in LinkSearch::new(used, coverage.layout.places()).links() {
+                self.note(Use::Read(link), coverage);
+            }
+            self.has_new_targets = false;
+            self.due.links = began + SEARCH_LINKS_EVERY;
+        }
+        self.due.rested = Instant::now() + began.elapsed() * REST_FACTOR;
+    }
+
+    /// What is gone from this machine is no longer needed, as far as this machine knows.
+    fn look_up_names(&mut self) {
+        self.due.names = Instant::now() + LOOK_UP_NAMES_EVERY;
+
+        if let Ok(Some(versions)) = self.versions.now() {
+            self.touched.packages.retain(|package| versions.contains_key(package));
+        }
+
+        self.accounts =
+            self.touched.accounts.iter().filter_map(|(kind, name)| Account::named(*kind, name)).collect();
+
+        let managed = &self.node.installation.managed;
+        self.touched
+            .daemons
+            .retain(|daemon| !daemon.unit.as_ref().is_some_and(|unit| managed.has_unit(unit)));
+        self.daemons = self.touched.daemons.iter().cloned().collect();
+        if !self.daemons.is_empty() {
+            let listening = sockets::endpoints();
+            self.daemons.retain(|daemon| listening.contains_key(&daemon.endpoint));
+        }
     }
 
     /// Forgets what is settled, and saves the rest.
-    fn review(&mut self) {
-        self.last_review = Instant::now();
-        let obsolete = self.touched.obsolete(&self.node.coverage());
-        self.touched.forget(&obsolete);
+    fn review(&mut self, coverage: &Coverage<'_>) {
+        self.due.review = Instant::now() + REVIEW_EVERY;
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
+        self.touched.review(coverage, now.try_into().unwrap_or(i64::MAX));
 
         // A write that fails is repeated, and the probes report the disk.
         if self.touched != self.saved && self.touched.save(self.node.copy.path()).is_ok() {
@@ -85,15 +203,25 @@ impl Recorder {
 
     fn publish(&self) {
         let coverage = self.node.coverage();
-        let findings =
-            coverage.undecided().map(|subject| gaps::of_undecided(subject, Path::is_file)).collect();
+        let is_blind = !matches!(coverage.service, Service::Compose(_)) && Dpkg::of_this_machine().is_none();
 
-        let touched = Some(Arc::new(self.touched.clone()));
-        self.section.publish(Observations { findings, touched, ..Observations::default() });
+        self.section.publish(Observations {
+            findings: coverage
+                .undecided()
+                .map(|subject| gaps::of_undecided(subject, Path::is_file))
+                .collect(),
+            blind_spots: Vec::from_iter(
+                is_blind.then(|| "which packages the service needs, because dpkg is missing".to_owned()),
+            ),
+            touched: Some(Arc::new(self.touched.clone())),
+            accounts: self.accounts.clone(),
+            daemons: self.daemons.clone(),
+            ..Observations::default()
+        });
     }
 
-    fn log_new_findings(&mut self) {
-        let findings = self.node.findings(&self.node.board.read(), &self.node.coverage());
+    fn log_new_findings(&mut self, coverage: &Coverage<'_>) {
+        let findings = self.node.findings(&self.node.board.read(), coverage);
         for finding in findings.iter().filter(|finding| !self.logged.contains(finding)) {
             tracing::warn!("{}", finding.text);
         }

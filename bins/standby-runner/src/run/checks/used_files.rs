@@ -2,7 +2,7 @@
 //!
 //! An event names only a process, which may end within a millisecond. So that is looked up at once.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -10,12 +10,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use managed_service::{Service, places};
+use standby_setup::{AccountKind, ids_of_process};
 use tokio_util::sync::CancellationToken;
 
 use super::usage::tell;
 use crate::run::host::file_events::{FileEvent, FileEvents};
 use crate::run::host::processes::{Location, Processes, View};
 use crate::run::host::touched::Use;
+use crate::run::state::board::Observations;
 use crate::run::state::node::Node;
 
 const LONGEST_WAIT: Duration = Duration::from_millis(200);
@@ -32,7 +34,23 @@ const MEMORY: Duration = Duration::from_secs(5);
 const MOST_REMEMBERED: usize = 1000;
 
 /// Watches until `over` is cancelled. `events` must be older than the service, which reads its settings first.
-pub(crate) fn follow(node: Arc<Node>, events: FileEvents, processes: Processes, over: CancellationToken) {
+pub(crate) fn follow(
+    node: Arc<Node>,
+    events: Option<FileEvents>,
+    processes: Processes,
+    over: CancellationToken,
+) {
+    let Some(events) = events else {
+        let section = node.board.section();
+        let blind_spot = "which files the service reads, because the runner lacks CAP_SYS_ADMIN or the kernel lacks fanotify";
+        section.publish(Observations::of_blind_spots([blind_spot.to_owned()]));
+        tokio::spawn(async move {
+            over.cancelled().await;
+            drop(section);
+        });
+        return;
+    };
+
     let started = threads::spawn("used-files", move || {
         let mut follower = Follower {
             node,
@@ -40,6 +58,7 @@ pub(crate) fn follow(node: Arc<Node>, events: FileEvents, processes: Processes, 
             processes,
             members: HashMap::new(),
             settling: VecDeque::new(),
+            told: Told::default(),
             has_overflowed: false,
         };
         while !over.is_cancelled() {
@@ -59,10 +78,18 @@ struct Follower {
     node: Arc<Node>,
     events: FileEvents,
     processes: Processes,
-    /// The service's processes that have used a file of interest, and when they last did.
+    /// The service's processes that have used a file, and when they last did.
     members: HashMap<i32, (Rc<View>, Instant)>,
     settling: VecDeque<Write>,
+    told: Told,
     has_overflowed: bool,
+}
+
+/// What the recorder knows already, of the uses that cannot be muted.
+#[derive(Default)]
+struct Told {
+    directories: BTreeSet<PathBuf>,
+    ids: BTreeSet<(AccountKind, u32)>,
 }
 
 struct Write {
@@ -80,11 +107,12 @@ impl Follower {
         // Not kept for longer, since a new process changes its cgroup and its mounts before it becomes the service.
         let mut views = HashMap::new();
         for event in batch.into_iter().filter(|event| event.pid() != own_pid) {
-            if self.is_of_interest(&event) {
-                let view = views.entry(event.pid()).or_insert_with(|| self.view_of_member(event.pid()));
-                if let Some(view) = view.clone() {
-                    self.take(event, view);
-                }
+            if event.is_overflow() {
+                self.warn_of_overflow();
+            } else if let Some(view) =
+                views.entry(event.pid()).or_insert_with(|| self.view_of_member(event.pid()))
+            {
+                self.take(event, view.clone());
             }
         }
 
@@ -95,20 +123,12 @@ impl Follower {
         }
     }
 
-    fn is_of_interest(&mut self, event: &FileEvent) -> bool {
-        if event.is_overflow() && !std::mem::replace(&mut self.has_overflowed, true) {
+    fn warn_of_overflow(&mut self) {
+        if !std::mem::replace(&mut self.has_overflowed, true) {
             tracing::warn!(
                 "this machine opens files faster than the runner can follow: `status` may miss one that the service uses"
             );
         }
-        let Some(path) = event.path() else { return false };
-
-        let is_same_everywhere = places::is_installed(&path) && !event.is_write();
-        if is_same_everywhere || places::belongs_to_machine(&path) {
-            self.events.mute(event);
-            return false;
-        }
-        !places::is_volatile(&path)
     }
 
     /// `None` if the process is not the service's.
@@ -125,16 +145,63 @@ impl Follower {
         if self.members.len() < MOST_REMEMBERED {
             self.members.insert(pid, (view.clone(), Instant::now()));
         }
+        self.note_accounts(pid);
         Some(view)
     }
 
+    /// The accounts in a container are those of its image, and a command has a setting for its own.
+    fn note_accounts(&mut self, pid: i32) {
+        if matches!(self.node.run.service, Service::Units(_)) {
+            let ids = ids_of_process(pid);
+            if !ids.is_subset(&self.told.ids) && self.told.ids.len() < MOST_REMEMBERED {
+                self.told.ids.extend(&ids);
+                tell(&self.node, Use::Ids(ids));
+            }
+        }
+    }
+
     fn take(&mut self, event: FileEvent, view: Rc<View>) {
-        if event.is_write() {
+        let Some(path) = event.path() else { return };
+
+        if event.is_of_directory() {
+            self.note_directory(&path, &view);
+        } else if places::belongs_to_machine(&path) {
+            self.events.mute(&event);
+        } else if places::is_volatile(&path) {
+            self.note_log(&path, &view);
+        } else if event.is_write() {
             self.settling.push_back(Write { event, view, at: Instant::now() });
+        } else if view.locate(&path) == Location::Container {
+            self.events.mute(&event);
         } else if let Some(file) = file_on_host(&event, &view) {
             tell(&self.node, Use::Read(file));
             self.events.mute(&event);
         }
+    }
+
+    /// A directory is not muted, because some kernels would then mute the files in it too.
+    fn note_directory(&mut self, path: &Path, view: &View) {
+        if let Location::Host(directory) = view.locate(path)
+            && !places::is_volatile(path)
+            && self.is_new_directory(&directory)
+        {
+            tell(&self.node, Use::List(directory));
+        }
+    }
+
+    /// Logs need not follow the service, but few programs start without the directory for them. Docker creates that.
+    fn note_log(&mut self, path: &Path, view: &View) {
+        let directory = path.parent().filter(|directory| places::has_logs(directory) && !view.is_container());
+        if let Some(directory) = directory.filter(|directory| self.is_new_directory(directory)) {
+            tell(&self.node, Use::Log(directory.to_owned()));
+        }
+    }
+
+    fn is_new_directory(&mut self, directory: &Path) -> bool {
+        if self.told.directories.len() >= MOST_REMEMBERED {
+            self.told.directories.clear();
+        }
+        self.told.directories.insert(directory.to_owned())
     }
 
     fn note_writes(&mut self, settling_time: Duration) {

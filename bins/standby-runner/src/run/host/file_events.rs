@@ -1,11 +1,12 @@
-//! Hears of each file that a process of this machine opens, and of each that it closes after writing. A look at the
-//! service's descriptors would miss the files that it uses only for a moment, such as its settings or a mailbox.
+//! Hears of each file and directory that a process of this machine opens, and of each file that it closes after writing.
+//! A look at the service's descriptors would miss the files that it uses only for a moment, such as its settings or a mailbox.
 
 use std::fs::File;
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use mirror::MountInfo;
 use nix::fcntl::AT_FDCWD;
 use nix::sys::fanotify::{EventFFlags, Fanotify, FanotifyEvent, InitFlags, MarkFlags, MaskFlags};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -14,6 +15,10 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 const LOCAL: [&str; 9] = ["ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "bcachefs", "overlay"];
 /// Each muted file stays in the kernel's memory.
 const MOST_MUTED: usize = 4096;
+
+pub(crate) fn is_local(mount: &MountInfo) -> bool {
+    LOCAL.contains(&mount.kind.as_str())
+}
 
 pub(crate) struct FileEvents {
     group: Fanotify,
@@ -31,10 +36,8 @@ impl FileEvents {
         let group = Fanotify::init(flags, file_flags).ok()?;
 
         let whole_file_system = MarkFlags::FAN_MARK_ADD | MarkFlags::FAN_MARK_FILESYSTEM;
-        let uses = MaskFlags::FAN_OPEN | MaskFlags::FAN_CLOSE_WRITE;
-        for mount in
-            mirror::mounts_of("self").ok()?.iter().filter(|mount| LOCAL.contains(&mount.kind.as_str()))
-        {
+        let uses = MaskFlags::FAN_OPEN | MaskFlags::FAN_CLOSE_WRITE | MaskFlags::FAN_ONDIR;
+        for mount in mirror::mounts_of("self").ok()?.iter().filter(|mount| is_local(mount)) {
             // One that cannot be marked does not spoil the others.
             let _ = group.mark(whole_file_system, uses, AT_FDCWD, Some(&mount.path));
         }
@@ -49,7 +52,8 @@ impl FileEvents {
         self.group.read_events().unwrap_or_default().into_iter().map(FileEvent).collect()
     }
 
-    /// Asks the kernel to no longer report it when this file is opened, by any process. A write is still reported.
+    /// Asks the kernel to no longer report it when this file is opened, by any process, until it is changed. A write is
+    /// still reported.
     pub(crate) fn mute(&mut self, event: &FileEvent) {
         let Some(file) = event.0.fd() else { return };
         if self.muted == MOST_MUTED {
@@ -57,9 +61,7 @@ impl FileEvents {
             self.muted = 0;
         }
 
-        let flags = MarkFlags::FAN_MARK_ADD
-            | MarkFlags::FAN_MARK_IGNORED_MASK
-            | MarkFlags::FAN_MARK_IGNORED_SURV_MODIFY;
+        let flags = MarkFlags::FAN_MARK_ADD | MarkFlags::FAN_MARK_IGNORED_MASK;
         // If it fails, the file is only reported again.
         let _ = self.group.mark(flags, MaskFlags::FAN_OPEN, file, None::<&Path>);
         self.muted += 1;
@@ -73,6 +75,10 @@ impl FileEvent {
 
     pub(crate) fn is_write(&self) -> bool {
         self.0.mask().contains(MaskFlags::FAN_CLOSE_WRITE)
+    }
+
+    pub(crate) fn is_of_directory(&self) -> bool {
+        self.metadata().is_some_and(|file| file.is_dir())
     }
 
     /// It stands for events that the kernel has dropped, because they were not read in time.

@@ -26,16 +26,21 @@ pub(crate) struct Fingerprints(HashMap<PathBuf, (Version, u64)>);
 impl Fingerprints {
     /// In the order of the paths. It blocks.
     pub(crate) fn of(&mut self, paths: &[PathBuf]) -> Vec<Fingerprint> {
-        let earlier = std::mem::take(self);
-        let fingerprint = |path: &PathBuf| match self.checksum(path, &earlier) {
-            Ok(checksum) => Fingerprint::Present(checksum),
+        let fingerprint = |found: io::Result<(u64, Metadata)>| match found {
+            Ok((checksum, _)) => Fingerprint::Present(checksum),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Fingerprint::Absent,
             Err(error) => Fingerprint::Unreadable(error.to_string()),
         };
-        paths.iter().map(fingerprint).collect()
+        self.with_metadata(paths).into_iter().map(fingerprint).collect()
     }
 
-    fn checksum(&mut self, path: &Path, earlier: &Self) -> io::Result<u64> {
+    /// The checksum of each file, in the order of the paths. It blocks.
+    pub(crate) fn with_metadata(&mut self, paths: &[PathBuf]) -> Vec<io::Result<(u64, Metadata)>> {
+        let earlier = std::mem::take(self);
+        paths.iter().map(|path| self.checksum(path, &earlier)).collect()
+    }
+
+    fn checksum(&mut self, path: &Path, earlier: &Self) -> io::Result<(u64, Metadata)> {
         let handle = Entry::at(path)?.open()?;
         let file = handle.metadata()?;
         let changed =
@@ -49,7 +54,7 @@ impl Fingerprints {
         if UNIX_EPOCH.elapsed().is_ok_and(|now| now > changed + COARSEST_TICK) {
             self.0.insert(path.to_owned(), (version, checksum));
         }
-        Ok(checksum)
+        Ok((checksum, file))
     }
 }
 

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::mem::discriminant;
 use std::path::{Path, PathBuf};
 
-use managed_service::{PublishedPort, Started};
+use managed_service::{PublishedPort, Service, Started};
 use terminal_text::word;
 
 use crate::coverage::{Coverage, Subject};
-use crate::protocol::{Concern, Finding};
+use crate::protocol::{Concern, Daemon, Finding, Remedy};
 
 const MOST_NAMED_OF_A_KIND: usize = 5;
 
@@ -36,6 +36,8 @@ pub(crate) enum Gap {
     OpenPort(u16),
     OtherPort(u16),
     Udp(u16),
+    /// The service calls this daemon, which keeps data.
+    Daemon(Daemon),
 }
 
 impl Gap {
@@ -56,6 +58,7 @@ impl Gap {
             | Self::Link { target: path, .. } => Subject::Path(path.clone()),
             Self::OpenPort(number) | Self::OtherPort(number) => Subject::Port(*number),
             Self::Udp(number) => Subject::UdpPort(*number),
+            Self::Daemon(daemon) => Subject::of_daemon(daemon),
         }
     }
 
@@ -64,12 +67,37 @@ impl Gap {
             Self::Volume(path) => coverage.leaves_out(path),
             Self::Link { target, link } => coverage.leaves_out(target) && !coverage.ignores_path(link),
             Self::InContainer { file, .. } => !coverage.ignores_path(file),
+            // `setup` has found it too, and it has a finding from there.
+            Self::Daemon(_) if coverage.declared.undecided.contains(&self.subject()) => false,
             _ => !coverage.ignores(&self.subject()),
         }
     }
 
     fn concern(&self) -> Concern {
-        if matches!(self.subject(), Subject::Path(_)) { Concern::Write } else { Concern::Port }
+        match self {
+            Self::Written { .. } | Self::Volume(_) | Self::InContainer { .. } | Self::Link { .. } => {
+                Concern::Write
+            }
+            Self::OpenPort(_) | Self::OtherPort(_) | Self::Udp(_) => Concern::Port,
+            Self::Daemon(_) => Concern::Daemon,
+        }
+    }
+
+    fn remedy(&self, coverage: &Coverage<'_>) -> Option<Remedy> {
+        // JSON takes only text, and so does the group's record.
+        let mirror = |directory: &PathBuf| {
+            let is_possible = coverage.layout.has_directories() && directory.to_str().is_some();
+            is_possible.then(|| Remedy::Mirror { directory: directory.clone() })
+        };
+
+        match self {
+            Self::Written { place, file } if place != file => mirror(place),
+            Self::Volume(directory) | Self::Link { target: directory, .. } => mirror(directory),
+            Self::OtherPort(number) if !matches!(coverage.service, Service::Command(_)) => {
+                Some(Remedy::Port { number: *number })
+            }
+            _ => None,
+        }
     }
 
     fn text(&self, coverage: &Coverage<'_>) -> String {
@@ -116,7 +144,7 @@ impl Gap {
             Self::OtherPort(port) => (
                 format!("the service also listens on port {port}, and what clients write there can be lost"),
                 match coverage.service {
-                    managed_service::Service::Command(_) => {
+                    Service::Command(_) => {
                         format!(
                             "move it to 127.0.0.1:OTHER and run `standby-runner protect --port :{port}=127.0.0.1:OTHER`"
                         )
@@ -129,6 +157,15 @@ impl Gap {
                     "the service listens on UDP port {port}, which does not pass the runner and is only on the primary"
                 ),
                 "close that port".to_owned(),
+            ),
+            Self::Daemon(Daemon { endpoint, .. }) => (
+                format!("the service calls {} at {endpoint}, whose data no standby gets", self.subject()),
+                match coverage.service {
+                    Service::Units(_) => {
+                        format!("run `standby-runner protect --unit {}`", word(self.subject().argument()))
+                    }
+                    _ => "give that daemon a group of its own".to_owned(),
+                },
             ),
         };
         format!("{what}: {remedy}, or {}", self.subject().way_to_accept())
@@ -146,10 +183,16 @@ pub(crate) fn findings(gaps: &BTreeSet<Gap>, coverage: &Coverage<'_>) -> Vec<Fin
 
     let mut findings = Vec::new();
     for kind in open.chunk_by(|one, next| discriminant(*one) == discriminant(*next)) {
-        let named = kind.iter().take(MOST_NAMED_OF_A_KIND).map(|gap| gap.text(coverage));
-        let rest = kind.len().checked_sub(MOST_NAMED_OF_A_KIND).filter(|rest| *rest > 0);
-        let texts = named.chain(rest.map(|rest| format!("there are {rest} more of that kind")));
-        findings.extend(texts.map(|text| Finding { concern: kind[0].concern(), text }));
+        let finding = |gaps: &[&Gap], text| {
+            let remedies = gaps.iter().filter_map(|gap| gap.remedy(coverage)).collect();
+            Finding { concern: kind[0].concern(), text, remedies }
+        };
+
+        let (named, rest) = kind.split_at(kind.len().min(MOST_NAMED_OF_A_KIND));
+        findings.extend(named.iter().map(|gap| finding(&[gap], gap.text(coverage))));
+        findings.extend(
+            (!rest.is_empty()).then(|| finding(rest, format!("there are {} more of that kind", rest.len()))),
+        );
     }
     findings
 }
@@ -160,14 +203,14 @@ pub(crate) fn of_undecided(subject: &Subject, is_file: impl Fn(&Path) -> bool) -
         Subject::Path(path) if is_file(path) => "--file",
         Subject::Path(_) => "--dir",
         Subject::Port(_) | Subject::UdpPort(_) => "--port",
-        Subject::Unit(_) => "--unit",
+        Subject::Unit(_) | Subject::Package(_) | Subject::Account(..) => "--unit",
     };
     let name = word(subject.argument());
     let text = format!(
         "{name} may be a part of the service, and does not follow it: run `standby-runner protect {flag} {name}`, or {}",
         subject.way_to_accept()
     );
-    Finding { concern: Concern::Undecided, text }
+    Finding::new(Concern::Undecided, text)
 }
 
 #[cfg(test)]
@@ -221,6 +264,9 @@ mod tests {
     fn many_gaps_of_one_kind_hide_no_other() {
         let texts = texts((1..=30).map(Gap::OtherPort).chain([Gap::Udp(53)]), &["1"]);
         assert!(texts[0].contains("port 2,") && texts[5].contains("24 more") && texts[6].contains("UDP"));
+
+        let findings = findings(&(1..=30).map(Gap::OtherPort).collect(), &coverage(&[]));
+        assert_eq!(findings.iter().flat_map(|finding| &finding.remedies).count(), 30);
     }
 
     #[test]

@@ -8,8 +8,23 @@ pub(super) mod file_events;
 pub(super) mod fingerprints;
 pub(super) mod gaps;
 pub(super) mod installation;
+pub(super) mod inventory;
+pub(super) mod links;
 pub(super) mod mount_point;
+pub(super) mod packages;
 pub(super) mod processes;
 pub(super) mod readiness;
 pub(super) mod touched;
 pub(super) mod users;
+
+use std::time::Duration;
+
+use rustix::time::{ClockId, clock_gettime};
+
+/// Also returns the processor time that this work has taken on this thread.
+pub(super) fn processor_time<T>(work: impl FnOnce() -> T) -> (T, Duration) {
+    let used = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
+    let before = used();
+    let result = work();
+    (result, used() - before)
+}

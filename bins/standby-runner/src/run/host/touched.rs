@@ -1,7 +1,7 @@
-//! The files outside the mirror that the service has used on this machine.
+//! What the service has used on this machine outside the mirror.
 //!
-//! They are kept in the state directory. Otherwise a failover would make `status` pass at the very moment at which it
-//! has left those files behind.
+//! That is kept in the state directory. Otherwise a failover would make `status` pass at the very moment at which it
+//! has left those things behind.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -10,20 +10,37 @@ use std::{fs, io};
 
 use managed_service::{caches, places};
 use serde::{Deserialize, Serialize};
+use standby_setup::{Account, AccountKind};
 
 use super::gaps::Gap;
 use super::processes::{Location, View};
 use crate::copy::TOUCHED;
 use crate::coverage::Coverage;
+use crate::needs::Daemon;
 
 /// A few files stand for the rest of their directory, so that a busy one hides no other.
 const MOST_OF_A_DIRECTORY: usize = 200;
 const MOST_FILES: usize = 2000;
+const MOST_REMOVED: usize = 200;
+/// Of packages, accounts or daemons.
+const MOST_NAMES: usize = 1000;
 
 /// Something that the service was seen to do.
 pub(crate) enum Use {
     Read(PathBuf),
     Write(PathBuf),
+    /// It has opened this directory.
+    List(PathBuf),
+    /// It has opened a log in this directory.
+    Log(PathBuf),
+    /// It has read this file, which is as this package has it.
+    Package {
+        name: String,
+        file: PathBuf,
+    },
+    /// It acts as these users and groups, or has files of theirs.
+    Ids(BTreeSet<(AccountKind, u32)>),
+    Call(Daemon),
     /// The result of a search of its containers, and their mounts.
     InContainers {
         found: BTreeMap<PathBuf, PathBuf>,
@@ -38,6 +55,14 @@ pub(crate) struct Touched {
     read: BTreeSet<PathBuf>,
     /// The places in which containers have had data outside their volumes, each with one file.
     in_containers: BTreeMap<PathBuf, PathBuf>,
+    /// Files that were read and are gone, with the time at which that was seen, in milliseconds since 1970. Another
+    /// machine may still have them, and the service would read them there.
+    pub(crate) removed: BTreeMap<PathBuf, i64>,
+    pub(crate) listed: BTreeSet<PathBuf>,
+    pub(crate) log_directories: BTreeSet<PathBuf>,
+    pub(crate) packages: BTreeSet<String>,
+    pub(crate) accounts: BTreeSet<(AccountKind, String)>,
+    pub(crate) daemons: BTreeSet<Daemon>,
 }
 
 impl Touched {
@@ -57,9 +82,26 @@ impl Touched {
     /// It blocks.
     pub(crate) fn note(&mut self, used: Use) {
         match used {
-            Use::Read(file) | Use::Write(file) if caches::is_in_cache(&file) => {}
-            Use::Read(file) => self.note_read(&file),
+            Use::Read(path) | Use::Write(path) | Use::List(path) if caches::is_in_cache(&path) => {}
+            Use::Read(file) => insert_if_text(&mut self.read, &file),
             Use::Write(file) => self.note_write(&file),
+            Use::List(directory) => insert_if_text(&mut self.listed, &directory),
+            Use::Log(directory) => insert_if_text(&mut self.log_directories, &directory),
+            Use::Package { name, file } => {
+                // An upgrade may have replaced an edited one.
+                self.read.remove(&file);
+                insert_name(&mut self.packages, name);
+            }
+            Use::Ids(mut ids) => {
+                ids.retain(|(_, id)| *id != 0);
+                for account in Account::with_ids(&ids) {
+                    insert_name(&mut self.accounts, (account.kind, account.name));
+                }
+            }
+            Use::Call(daemon) => {
+                self.daemons.retain(|known| known.endpoint != daemon.endpoint);
+                insert_name(&mut self.daemons, daemon);
+            }
             Use::InContainers { found, views } => {
                 let is_in_volume =
                     |file: &Path| views.iter().any(|view| view.locate(file) != Location::Container);
@@ -70,12 +112,6 @@ impl Touched {
 
     fn note_write(&mut self, file: &Path) {
         insert_if_room(&mut self.written, &as_text(file));
-    }
-
-    fn note_read(&mut self, file: &Path) {
-        if file.to_str().is_some() {
-            insert_if_room(&mut self.read, file);
-        }
     }
 
     /// A place ends when it has become a volume, and not when its container has taken the data along.
@@ -108,11 +144,47 @@ impl Touched {
 
     /// A file that was written differs anyway, and has a finding of its own.
     pub(crate) fn only_read(&self, coverage: &Coverage<'_>) -> impl Iterator<Item = &PathBuf> {
-        self.read.difference(&self.written).filter(|file| coverage.leaves_out(file))
+        let files = self.read.difference(&self.written).chain(self.removed.keys());
+        files.filter(|file| coverage.leaves_out(file))
     }
 
-    /// Those that are settled or gone. It blocks.
-    pub(crate) fn obsolete(&self, coverage: &Coverage<'_>) -> Self {
+    /// The files and directories to which a link may have led the service.
+    pub(crate) fn reached(&self) -> impl Iterator<Item = &PathBuf> {
+        self.read.iter().chain(&self.listed)
+    }
+
+    pub(crate) fn count_reached(&self) -> usize {
+        self.read.len() + self.listed.len()
+    }
+
+    /// Forgets the paths that are settled or gone. `now` is in milliseconds since 1970. It blocks.
+    pub(crate) fn review(&mut self, coverage: &Coverage<'_>, now: i64) {
+        self.review_reads(coverage, now);
+        self.review_writes(coverage);
+
+        self.in_containers.retain(|_, file| !coverage.ignores_path(file));
+        self.listed.retain(|directory| !coverage.layout.contains(directory) && !is_gone(directory));
+        self.log_directories.retain(|directory| !coverage.layout.contains(directory) && !is_gone(directory));
+    }
+
+    fn review_reads(&mut self, coverage: &Coverage<'_>, now: i64) {
+        self.read.retain(|file| !coverage.layout.contains(file));
+        self.removed.retain(|file, _| !coverage.layout.contains(file));
+
+        let returned: Vec<_> = self.removed.extract_if(.., |file, _| !is_gone(file)).collect();
+        let gone: Vec<_> = self.read.extract_if(.., |file| is_gone(file)).collect();
+        self.read.extend(returned.into_iter().map(|(file, _)| file));
+
+        // What the service writes itself comes and goes.
+        self.removed
+            .extend(gone.into_iter().filter(|file| !self.written.contains(file)).map(|file| (file, now)));
+        while self.removed.len() > MOST_REMOVED {
+            let oldest = self.removed.iter().min_by_key(|(_, time)| **time).map(|(file, _)| file.clone());
+            self.removed.retain(|file, _| Some(file) != oldest.as_ref());
+        }
+    }
+
+    fn review_writes(&mut self, coverage: &Coverage<'_>) {
         // A spool takes each file away again, and still has data. So a directory counts until it is empty.
         let has_successors = |file: &Path| {
             let directory = file.parent().filter(|_| coverage.directory_for(file).is_some());
@@ -124,25 +196,24 @@ impl Touched {
         // A program may tag its cache only after it has written there, and so may the owner.
         let directories: BTreeSet<&Path> =
             self.written.iter().flat_map(|file| file.ancestors().skip(1)).collect();
-        let tagged: Vec<&Path> =
-            directories.into_iter().filter(|directory| caches::is_tagged(directory)).collect();
+        let tagged = directories.into_iter().filter(|directory| caches::is_tagged(directory));
+        let tagged: Vec<PathBuf> = tagged.map(Path::to_owned).collect();
         let is_settled =
             |file: &Path| !coverage.leaves_out(file) || tagged.iter().any(|cache| file.starts_with(cache));
 
-        let written =
-            self.written.iter().filter(|file| is_settled(file) || is_gone(file) && !has_successors(file));
-        let read = self.read.iter().filter(|file| coverage.layout.contains(file) || is_gone(file));
-
-        let mut in_containers = self.in_containers.clone();
-        in_containers.retain(|_, file| coverage.ignores_path(file));
-
-        Self { written: written.cloned().collect(), read: read.cloned().collect(), in_containers }
+        self.written.retain(|file| !is_settled(file) && (!is_gone(file) || has_successors(file)));
     }
+}
 
-    pub(crate) fn forget(&mut self, obsolete: &Self) {
-        self.written.retain(|file| !obsolete.written.contains(file));
-        self.read.retain(|file| !obsolete.read.contains(file));
-        self.in_containers.retain(|place, _| !obsolete.in_containers.contains_key(place));
+fn insert_name<T: Ord>(names: &mut BTreeSet<T>, name: T) {
+    if names.len() < MOST_NAMES {
+        names.insert(name);
+    }
+}
+
+fn insert_if_text(paths: &mut BTreeSet<PathBuf>, path: &Path) {
+    if path.to_str().is_some() {
+        insert_if_room(paths, path);
     }
 }
 
@@ -198,11 +269,41 @@ mod tests {
         touched.note_containers(found.map(|(place, file)| (place.into(), file.into())).into(), |_| false);
 
         touched.note_containers(BTreeMap::new(), |_| false);
-        touched.forget(&touched.obsolete(&coverage(&["/app/cache"])));
+        touched.review(&coverage(&["/app/cache"]), 0);
         assert!(touched.in_containers.keys().eq([Path::new("/app/uploads")]));
 
         touched.note_containers(BTreeMap::new(), |file| file.starts_with("/app/uploads"));
         assert_eq!(touched, Touched::default());
+    }
+
+    #[test]
+    fn a_file_that_was_read_is_still_compared_when_it_is_gone() {
+        let top = testkit::TempDir::new();
+        let file = top.write("settings", "");
+        let mut touched = Touched::default();
+        touched.note(Use::Read(file.clone()));
+
+        fs::remove_file(&file).unwrap();
+        touched.review(&coverage(&[]), 7);
+        touched.review(&coverage(&[]), 8);
+        assert_eq!(touched.removed, [(file.clone(), 7)].into());
+
+        top.write("settings", "");
+        touched.review(&coverage(&[]), 9);
+        assert!(touched.removed.is_empty() && touched.read.contains(&file));
+    }
+
+    #[test]
+    fn the_record_of_version_0_5_opens() {
+        let state_dir = testkit::TempDir::new();
+        state_dir.write(
+            TOUCHED,
+            r#"{"written":["/srv/a/b"],"read":["/etc/a"],"in_containers":{"/app":"/app/c"}}"#,
+        );
+
+        let touched = Touched::load(&state_dir).unwrap();
+        assert_eq!(touched.gaps(&coverage(&[])).len(), 2);
+        assert!(touched.only_read(&coverage(&[])).eq([Path::new("/etc/a")]));
     }
 
     #[test]
@@ -217,7 +318,7 @@ mod tests {
 
         let mut loaded = Touched::load(&state_dir).unwrap();
         assert!(loaded.has_written_in(gone));
-        loaded.forget(&loaded.obsolete(&coverage(&[])));
+        loaded.review(&coverage(&[]), 0);
         assert!(loaded.has_written_in(present) && !loaded.has_written_in(gone));
     }
 }

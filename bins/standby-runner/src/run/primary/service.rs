@@ -18,7 +18,7 @@ use super::{floating, listening, start, syncs};
 use crate::copy::DATA;
 use crate::mount_name::mount_name;
 use crate::mount_watchdog::MountWatchdog;
-use crate::run::checks::{hang, unprotected};
+use crate::run::checks::{daemons, hang, old_programs, unprotected};
 use crate::run::host::{bare, mount_point};
 use crate::run::state::node::{Node, Topic};
 use crate::run::state::starts::Ending;
@@ -218,10 +218,12 @@ async fn until_failure(
         ended = until_exit(node, service, reports) => ended,
         error = until_unhealthy(node, term, service) => Err(Failure::Other(error)),
         error = until_unmounted(node, term) => Err(Failure::Unmounted(error)),
-        never = watch_start(node, service) => match never {},
+        never = watch_start(node, term, service) => match never {},
         never = listening::watch(node, service) => match never {},
         never = hang::watch(service, node.board.section()) => match never {},
         never = unprotected::watch(node, service) => match never {},
+        never = daemons::watch(node, service) => match never {},
+        never = old_programs::watch(service, node.board.section()) => match never {},
     }
 }
 
@@ -282,7 +284,7 @@ async fn is_being_upgraded(node: &Node) -> bool {
 }
 
 /// Tells the state machine when the service has begun to work.
-async fn watch_start(node: &Node, service: &Service) -> Infallible {
+async fn watch_start(node: &Node, term: &Term, service: &Service) -> Infallible {
     let readiness = &service.readiness;
     let looked = async {
         listening::until_listening(service).await;
@@ -295,7 +297,7 @@ async fn watch_start(node: &Node, service: &Service) -> Infallible {
     }
 
     node.update(Machine::service_works);
-    node.starts.works();
+    node.starts.works(term.epoch);
     node.solved(Topic::Service);
     std::future::pending().await
 }

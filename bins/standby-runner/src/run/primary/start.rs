@@ -56,9 +56,7 @@ pub(super) async fn start(
         readiness: Readiness::default(),
         over: CancellationToken::new(),
     };
-    if let Some(events) = file_events {
-        used_files::follow(node.clone(), events, service.processes.clone(), service.over.clone());
-    }
+    used_files::follow(node.clone(), file_events, service.processes.clone(), service.over.clone());
     Ok((service, reports))
 }
 

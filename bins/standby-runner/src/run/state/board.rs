@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use standby_setup::Account;
 
-use crate::protocol::Finding;
+use crate::protocol::{Daemon, Finding};
 use crate::run::host::gaps::Gap;
 use crate::run::host::touched::Touched;
 
@@ -21,6 +22,10 @@ pub(crate) struct Observations {
     pub(crate) gaps: Vec<Gap>,
     /// What does not work on this machine.
     pub(crate) problems: Vec<String>,
+    /// What is worth knowing, although a failover would work.
+    pub(crate) warnings: Vec<String>,
+    /// What this machine cannot find out, each as the end of a sentence.
+    pub(crate) blind_spots: Vec<String>,
     /// Why the service could not start here.
     pub(crate) obstacles: Vec<String>,
     /// Those of the service's addresses at which another program listens.
@@ -37,6 +42,10 @@ pub(crate) struct Observations {
     pub(crate) takeover_troubles: Vec<String>,
     /// What the service has used on this machine outside the mirror.
     pub(crate) touched: Option<Arc<Touched>>,
+    /// The accounts among that, as they are now.
+    pub(crate) accounts: Vec<Account>,
+    /// The daemons among that which still listen.
+    pub(crate) daemons: Vec<Daemon>,
 }
 
 impl Observations {
@@ -48,10 +57,16 @@ impl Observations {
         Self { gaps: gaps.into_iter().collect(), ..Self::default() }
     }
 
+    pub(crate) fn of_blind_spots(blind_spots: impl IntoIterator<Item = String>) -> Self {
+        Self { blind_spots: blind_spots.into_iter().collect(), ..Self::default() }
+    }
+
     fn add(&mut self, more: Self) {
         self.findings.extend(more.findings);
         self.gaps.extend(more.gaps);
         self.problems.extend(more.problems);
+        self.warnings.extend(more.warnings);
+        self.blind_spots.extend(more.blind_spots);
         self.obstacles.extend(more.obstacles);
         self.taken_addresses.extend(more.taken_addresses);
         self.owners.extend(more.owners);
@@ -60,11 +75,13 @@ impl Observations {
         self.address_troubles.extend(more.address_troubles);
         self.takeover_troubles.extend(more.takeover_troubles);
         self.touched = self.touched.take().or(more.touched);
+        self.accounts.extend(more.accounts);
+        self.daemons.extend(more.daemons);
     }
 
     /// Findings and gaps are logged elsewhere, since the owner may have settled them.
     fn log_lines(&self) -> Vec<String> {
-        let mut lines = self.problems.clone();
+        let mut lines = [&self.problems[..], &self.warnings].concat();
         lines.extend(
             self.obstacles.iter().map(|why| format!("the service could not start here, because {why}")),
         );

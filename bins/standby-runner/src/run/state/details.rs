@@ -5,16 +5,16 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use managed_service::Service;
+use managed_service::{Service, places};
 use mirror::RelativePath;
 use runner::service::Condition;
 use rustix::process::geteuid;
 
 use super::board::Observations;
 use super::node::{Node, Topic};
-use crate::coverage::Coverage;
+use crate::coverage::{Coverage, Subject};
 use crate::port::Port;
-use crate::protocol::{Backup, Concern, Details, Finding, ServiceDetails, unix_time};
+use crate::protocol::{Backup, Concern, Details, Finding, Needs, ServiceDetails, unix_time};
 use crate::run::host::gaps::{self, Gap};
 
 impl Node {
@@ -52,12 +52,13 @@ impl Node {
     pub(crate) fn findings(&self, seen: &Observations, coverage: &Coverage<'_>) -> Vec<Finding> {
         let mut gaps: BTreeSet<Gap> = seen.gaps.iter().cloned().collect();
         gaps.extend(seen.touched.iter().flat_map(|touched| touched.gaps(coverage)));
+        gaps.extend(seen.daemons.iter().filter(|daemon| daemon.keeps_data).cloned().map(Gap::Daemon));
 
         let mut findings = gaps::findings(&gaps, coverage);
         findings.extend(seen.findings.iter().cloned());
 
         let of_amendments = self.refused_amendments().into_iter().chain(self.unapplied_amendments());
-        findings.extend(of_amendments.map(|text| Finding { concern: Concern::Amendment, text }));
+        findings.extend(of_amendments.map(|text| Finding::new(Concern::Amendment, text)));
         findings
     }
 
@@ -99,6 +100,33 @@ impl Node {
         definition.into_iter().map(|(subject, value)| (subject.to_owned(), value)).collect()
     }
 
+    fn needs(&self, seen: &Observations, coverage: &Coverage<'_>) -> Needs {
+        let touched = seen.touched.clone().unwrap_or_default();
+        let installed = self.installation.condition.borrow().findings.clone();
+        let is_open = |subject: Subject| !coverage.ignores(&subject);
+
+        let mut needs = Needs {
+            listed_directories: touched.listed.clone(),
+            packages: touched.packages.clone(),
+            accounts: seen.accounts.clone(),
+            log_directories: touched.log_directories.clone(),
+            daemons: seen.daemons.iter().filter(|daemon| !daemon.keeps_data).cloned().collect(),
+            single_files: self.declared.borrow().equal_files.union(&installed.files).cloned().collect(),
+            reserved: coverage.layout.has_directories().then(|| coverage.reserved()),
+            blind_spots: seen.blind_spots.clone(),
+        };
+
+        needs.listed_directories.retain(|directory| coverage.leaves_out(directory));
+        needs.packages.retain(|name| is_open(Subject::Package(name.clone())));
+        needs.accounts.retain(|account| is_open(Subject::Account(account.kind, account.name.clone())));
+        needs.daemons.retain(|daemon| is_open(Subject::of_daemon(daemon)));
+        needs.log_directories.retain(|directory| {
+            !coverage.settles_path(directory)
+                && !installed.created_log_directories.iter().any(|own| own.starts_with(directory))
+        });
+        needs
+    }
+
     fn service_details(&self, seen: &Observations) -> ServiceDetails {
         let failure = self.problems.lock().get(&Topic::Service).cloned();
         let installed = self.installation.condition.borrow().findings.clone();
@@ -107,6 +135,7 @@ impl Node {
         let coverage = self.coverage();
         let findings = self.findings(seen, &coverage);
         let mut warnings = self.warnings();
+        warnings.extend(seen.warnings.iter().cloned());
         warnings.extend(findings.iter().map(|finding| finding.text.clone()));
 
         let declared = coverage.declared.equal_files.iter();
@@ -115,7 +144,11 @@ impl Node {
             .cloned()
             .collect();
         compared_files.extend(seen.touched.iter().flat_map(|touched| touched.only_read(&coverage)).cloned());
-        compared_files.extend(installed.files.into_iter().filter(|file| coverage.leaves_out(file)));
+
+        // A package stands for a unit that it has installed.
+        let mut definitions = installed.files;
+        definitions.retain(|file| coverage.leaves_out(file) && !places::is_installed(file));
+        compared_files.extend(definitions);
 
         ServiceDetails {
             state: self.term().map(|term| term.service_state()).unwrap_or_default(),
@@ -128,6 +161,7 @@ impl Node {
             warnings,
             findings,
             compared_files,
+            needs: Some(self.needs(seen, &coverage)),
             definition: self.definition(&coverage),
             accepted: Some(self.accepted()),
             amendments_failure: self.amendments_failure().cloned(),
@@ -135,6 +169,7 @@ impl Node {
             uid: (!self.installation.managed.launch.is_driver).then_some(uid),
             users: installed.users,
             images: installed.images,
+            image_times: installed.image_times,
             owners: seen.owners.iter().map(|(id, name)| (id.to_string(), name.clone())).collect(),
         }
     }

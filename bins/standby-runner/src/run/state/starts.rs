@@ -72,11 +72,16 @@ impl StartLog {
         *self.run.lock() = Some(Run { began: Instant::now(), works_since: None });
     }
 
-    pub(crate) fn works(&self) {
+    pub(crate) fn works(&self, epoch: u64) {
         if let Some(run) = &mut *self.run.lock() {
             run.works_since = Some(Instant::now());
         }
-        self.kept.send_replace(Starts { last_ran: Some(unix_time()), failed: None });
+
+        let now = Some(unix_time());
+        self.kept.send_modify(|kept| {
+            let ran_since = if kept.epoch == epoch { kept.ran_since } else { now };
+            *kept = Starts { ran_since, epoch, last_ran: now, failed: None };
+        });
     }
 
     /// `reason` is why it has ended.

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use managed_service::{Service, Tool, sync_file_system};
 use nix::unistd::User;
 use serde::{Deserialize, Serialize};
@@ -34,6 +34,7 @@ struct Note {
 }
 
 /// What has to change on this machine.
+#[derive(Default)]
 pub(super) struct Corrections {
     pub(super) changes: Vec<Change>,
     /// They run as an account whose id changes.
@@ -42,6 +43,67 @@ pub(super) struct Corrections {
     foreign: ForeignIds,
     /// The directories with foreign ids that the changes have come across.
     left_alone: BTreeSet<PathBuf>,
+    /// This is the runner, whose unit forbids mount namespaces.
+    is_confined: bool,
+}
+
+/// What a runner is going to change in its machine's accounts. All its methods block.
+pub struct AccountChanges(Corrections);
+
+impl AccountChanges {
+    /// As `join` would make them. The service must not run on this machine.
+    pub(crate) fn plan(
+        wanted: &[Account],
+        settings: &Settings,
+        other_groups: &[Settings],
+    ) -> anyhow::Result<Self> {
+        Corrections::plan(wanted, &BTreeSet::new(), settings, other_groups).map(Self)
+    }
+
+    /// For a machine on which accounts can only be created, and added to groups.
+    ///
+    /// # Errors
+    /// If an id would have to change. `reason` says why none can, and what to do.
+    pub fn without_renumbering(wanted: &[Account], reason: &str) -> anyhow::Result<Self> {
+        let changes =
+            Table::of_this_machine(wanted, &BTreeSet::new()).plan(wanted, &BTreeSet::new(), None)?;
+        if let Some(renumbering) = changes.iter().find(|change| matches!(change, Change::Renumber(_))) {
+            bail!("that needs the step \"{renumbering}\", {reason}");
+        }
+        Self::of(changes)
+    }
+
+    /// Creates those of the owners of a copied file that this machine lacks, with any ids.
+    ///
+    /// # Errors
+    /// If one cannot be created.
+    pub fn create_owners(owners: Vec<(Kind, String)>) -> anyhow::Result<()> {
+        let missing: BTreeSet<_> =
+            owners.into_iter().filter(|(kind, name)| kind.id_of(name).is_none()).collect();
+        if !missing.is_empty() {
+            Self::of(missing.into_iter().map(|(kind, name)| Change::CreateWithAnyId(kind, name)).collect())?
+                .apply()?;
+        }
+        Ok(())
+    }
+
+    fn of(changes: Vec<Change>) -> anyhow::Result<Self> {
+        Ok(Self(Corrections { changes, note: Note::read()?, ..Corrections::default() }))
+    }
+
+    /// A phrase for each step.
+    pub fn steps(&self) -> Vec<String> {
+        let restarts = self.0.units.iter().map(|unit| format!("{unit} is stopped meanwhile"));
+        self.0.changes.iter().map(ToString::to_string).chain(restarts).collect()
+    }
+
+    /// Returns what the operator should know.
+    ///
+    /// # Errors
+    /// If a step has failed. The changes can then be planned and applied again.
+    pub fn apply(self) -> anyhow::Result<Vec<String>> {
+        Corrections { is_confined: true, ..self.0 }.apply()
+    }
 }
 
 impl Corrections {
@@ -65,7 +127,7 @@ impl Corrections {
 
         let groups: Vec<&Settings> = other_groups.iter().chain([settings]).collect();
         let foreign = ForeignIds::of_this_machine(&groups);
-        Ok(Self { changes, units, note, foreign, left_alone: BTreeSet::new() })
+        Ok(Self { changes, units, note, foreign, left_alone: BTreeSet::new(), is_confined: false })
     }
 
     /// The directories of containers in which an account has files, and is going to lose them. If they are the host's
@@ -133,7 +195,7 @@ impl Corrections {
             self.renumber_files(renumbering)?;
         }
 
-        command(change).output()?;
+        command(change, self.is_confined).output()?;
         sync_file_system(Path::new("/etc"))
     }
 
@@ -218,10 +280,10 @@ fn check_other_groups(
     Ok(())
 }
 
-fn command(change: &Change) -> Tool {
+fn command(change: &Change, is_confined: bool) -> Tool {
     match change {
         Change::Renumber(Renumbering { kind: Kind::User, name, new, .. }) => {
-            usermod_without_home(name, *new).with([&format!("--uid={new}"), "--", name])
+            usermod_without_home(name, *new, is_confined).with([&format!("--uid={new}"), "--", name])
         }
         Change::Renumber(Renumbering { kind: Kind::Group, name, new, .. }) => {
             Tool::new("groupmod").with([&format!("--gid={new}"), "--", name])
@@ -243,7 +305,7 @@ fn command(change: &Change) -> Tool {
 
 /// If the home is the user's own, `usermod` gives all files in it the new id, also those of a backup. So it finds an
 /// empty directory of root's there.
-fn usermod_without_home(name: &str, new_id: u32) -> Tool {
+fn usermod_without_home(name: &str, new_id: u32, is_confined: bool) -> Tool {
     const COVER_AND_RUN: &str = r#"mount --no-mtab -t tmpfs none -- "$0" && exec usermod "$@""#;
 
     let is_own = |user: &User| {
@@ -251,9 +313,19 @@ fn usermod_without_home(name: &str, new_id: u32) -> Tool {
             .metadata()
             .is_ok_and(|home| home.is_dir() && [user.uid.as_raw(), new_id].contains(&home.uid()))
     };
+    // systemd would expand the `$` of the line.
+    let (unshare, line) = match is_confined {
+        true => {
+            let in_own_unit =
+                Tool::new("systemd-run").with(["--wait", "--pipe", "--quiet", "--collect", "unshare"]);
+            (in_own_unit, COVER_AND_RUN.replace('$', "$$"))
+        }
+        false => (Tool::new("unshare"), COVER_AND_RUN.to_owned()),
+    };
+
     match User::from_name(name).ok().flatten().filter(is_own) {
-        Some(user) => Tool::new("unshare")
-            .with(["--mount", "--propagation", "private", "sh", "-c", COVER_AND_RUN])
+        Some(user) => unshare
+            .with(["--mount", "--propagation", "private", "sh", "-c", &line])
             .with([user.dir.display().to_string()]),
         None => Tool::new("usermod"),
     }

@@ -23,6 +23,7 @@ use tokio::runtime::Handle;
 
 use crate::host::{Clock, Host, Operator, Runner, Systemd};
 use crate::{home, terminal};
+pub use accounts::AccountChanges;
 pub(crate) use disk::LocalDisk;
 pub use uncovered::MOUNT_PREFIX;
 

@@ -1,9 +1,12 @@
 //! The interface to a group that runs. The runner's command line has the real one, and the simulation has its own.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use standby::Amendments;
+use standby::{Amendments, Supply};
+
+use super::remedy::FileCopy;
 
 /// A group's record and its runners, as a command reaches them. Every call blocks.
 #[expect(
@@ -33,11 +36,17 @@ pub trait RunningGroup {
     /// where the files are now that the primary had there before, if it had any.
     fn release(&mut self, primary: &str, directory: &Path) -> anyhow::Result<Option<PathBuf>>;
 
-    /// Has a standby take the primary's file, and returns where it keeps its own. It puts that back unless
-    /// [`Self::keep_lent_files`] follows, also if this process is killed.
-    fn lend_file(&mut self, standby: &str, file: &Path) -> anyhow::Result<Option<PathBuf>>;
+    /// The steps by which a machine would get the accounts among these. Fails if it could not. It changes nothing.
+    fn plan_supplies(&mut self, machine: &str, supplies: &BTreeSet<Supply>) -> anyhow::Result<Vec<String>>;
 
-    /// Lets the standbys keep the files that they have got.
+    /// Has a machine take these, which the record must name. Returns what the operator should know.
+    fn supply(&mut self, machine: &str, supplies: &BTreeSet<Supply>) -> anyhow::Result<Vec<String>>;
+
+    /// Has a machine take another's version of a file, and returns where it keeps its own. It puts that back unless
+    /// [`Self::keep_lent_files`] follows, also if this process is killed.
+    fn lend_file(&mut self, machine: &str, file: &Path, copy: &FileCopy) -> anyhow::Result<Option<PathBuf>>;
+
+    /// Lets the machines keep the files that they have got.
     fn keep_lent_files(&mut self) -> anyhow::Result<()>;
 
     /// Has them put their own back.

@@ -5,8 +5,10 @@
 
 mod group;
 mod plan;
+mod remedy;
 mod undo;
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow};
@@ -16,6 +18,7 @@ use crate::host::Host;
 use crate::terminal::spinner;
 pub use group::{Examination, Machines, OwnFiles, RunningGroup};
 use plan::Plan;
+pub use remedy::{FileCopy, Remedy, Wish};
 pub use undo::{copy_out_of_mirror, unprotect};
 
 /// If the operator has thought for longer, the machines may have other files by now.
@@ -25,14 +28,14 @@ const STILL_FRESH: std::time::Duration = std::time::Duration::from_secs(5);
 ///
 /// # Errors
 /// Why that is not possible, or has failed. The error says so if the group is not as it was.
-pub fn protect(host: &Host, group: &mut dyn RunningGroup, wanted: &Amendments) -> anyhow::Result<()> {
-    let mut plan = Plan::make(group, wanted)?;
+pub fn protect(host: &Host, group: &mut dyn RunningGroup, wish: &Wish) -> anyhow::Result<()> {
+    let mut plan = Plan::make(group, wish)?;
     plan.show(host);
 
     let asked = host.clock.elapsed();
     host.operator.confirm()?;
     if host.clock.elapsed() > asked + STILL_FRESH {
-        plan = Plan::make(group, wanted)?;
+        plan = Plan::make(group, wish)?;
     }
 
     let before = group.amendments()?;
@@ -41,6 +44,12 @@ pub fn protect(host: &Host, group: &mut dyn RunningGroup, wanted: &Amendments) -
         for directory in &attempt.plan.additions.directories {
             host.say(format!("{} is mirrored now.", directory.display()));
         }
+        if attempt.plan.changes_primary() {
+            host.say(
+                "The primary has changed too. To restart the service with that, run `standby-runner pause` and \
+                 `standby-runner resume`.",
+            );
+        }
         return Ok(());
     };
 
@@ -48,12 +57,40 @@ pub fn protect(host: &Host, group: &mut dyn RunningGroup, wanted: &Amendments) -
         Ok(()) if attempt.has_copied_files => {
             Err(failure.context("`protect` has failed, and has only copied the files"))
         }
+        Ok(()) if !attempt.plan.supplies.is_empty() => Err(failure
+            .context("`protect` has failed, and has at most added accounts, empty directories and images")),
         Ok(()) => Err(failure.context("`protect` has failed, and the group is as it was")),
         Err(obstacle) => Err(anyhow!(
             "`protect` has failed ({failure:#}), and cannot take its steps back ({obstacle:#}): see `standby-runner \
              status`, and then run it again, with --undo to take them back"
         )),
     }
+}
+
+/// Like [`protect`], for those of these remedies that no machine refuses. `manual` are the findings that have none.
+///
+/// # Errors
+/// The same.
+pub fn settle(
+    host: &Host,
+    group: &mut dyn RunningGroup,
+    remedies: &BTreeSet<Remedy>,
+    mut manual: Vec<String>,
+) -> anyhow::Result<()> {
+    let mut wish = Wish::default();
+    for part in Wish::parts_of(remedies) {
+        match Plan::make(group, &part) {
+            Ok(_) => wish.add(part),
+            Err(refusal) => manual.push(format!("{}: {refusal:#}.", part.subject())),
+        }
+    }
+
+    host.say_list("These findings are left to you:", &manual);
+    if wish.is_empty() {
+        host.say("There is nothing that `protect` could do.");
+        return Ok(());
+    }
+    protect(host, group, &wish)
 }
 
 struct Attempt<'a> {
@@ -70,6 +107,7 @@ impl Attempt<'_> {
         let additions = self.plan.additions.clone();
         let must_work = self.plan.machines.service_works;
 
+        self.supply()?;
         if !additions.directories.is_empty() || !additions.files.is_empty() {
             let mirrored = self.mirrored()?;
             self.group.amend(&|amendments| amendments.permit(&additions, &mirrored))?;
@@ -81,8 +119,29 @@ impl Attempt<'_> {
         self.copy_files()?;
 
         // From here on, the runners restart by themselves for a port or a unit.
-        self.group.amend(&|amendments| amendments.add(&additions))?;
+        self.group.amend(&|amendments| {
+            amendments.add(&additions);
+            amendments.supplies.clear();
+        })?;
         self.group.until_applied(must_work)
+    }
+
+    /// These steps only add to a machine, so they are not taken back.
+    fn supply(&mut self) -> anyhow::Result<()> {
+        let all: BTreeSet<_> = self.plan.supplies.values().flatten().cloned().collect();
+        if all.is_empty() {
+            return Ok(());
+        }
+        self.group.amend(&|amendments| amendments.supplies.clone_from(&all))?;
+
+        for (machine, supplies) in &self.plan.supplies {
+            let progress = spinner(&format!("preparing {machine}"));
+            let remarks =
+                self.group.supply(machine, supplies).with_context(|| format!("cannot prepare {machine}"))?;
+            drop(progress);
+            remarks.iter().for_each(|remark| self.host.say(format!("On {machine}: {remark}")));
+        }
+        Ok(())
     }
 
     fn mirrored(&mut self) -> anyhow::Result<Vec<PathBuf>> {
@@ -106,12 +165,14 @@ impl Attempt<'_> {
 
     fn copy_files(&mut self) -> anyhow::Result<()> {
         let mut remarks = Vec::new();
-        for file in &self.plan.additions.files {
-            for standby in &self.plan.machines.standbys {
-                let lent = self.group.lend_file(standby, file);
-                let kept = lent.with_context(|| format!("cannot copy {} to {standby}", file.display()))?;
+        let Machines { primary, standbys, .. } = &self.plan.machines;
+
+        for (file, copy) in &self.plan.copies {
+            for machine in standbys.iter().chain([primary]).filter(|machine| **machine != copy.source) {
+                let lent = self.group.lend_file(machine, file, copy);
+                let kept = lent.with_context(|| format!("cannot copy {} to {machine}", file.display()))?;
                 remarks.extend(
-                    kept.map(|kept| format!("{standby} has kept its own version as {}.", kept.display())),
+                    kept.map(|kept| format!("{machine} has kept its own version as {}.", kept.display())),
                 );
             }
         }
@@ -133,7 +194,10 @@ impl Attempt<'_> {
             self.host.retry(|| undo::release(self.host, self.group, directory))?;
         }
 
-        self.group.amend(&|amendments| amendments.revert(&self.plan.additions, &self.before))?;
+        self.group.amend(&|amendments| {
+            amendments.revert(&self.plan.additions, &self.before);
+            amendments.supplies.clear();
+        })?;
         self.group.until_applied(false)?;
         self.give_units_back()
     }

@@ -1,18 +1,25 @@
 //! Decides from what all machines say whether `protect` may go on, and shows what it is going to do.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use indicatif::HumanBytes;
-use standby::{Amendments, OWN_HOST};
+use standby::{Amendments, Item, OWN_HOST, Supply};
 use terminal_text::word;
 
 use super::group::{Examination, Machines, OwnFiles, RunningGroup};
+use super::remedy::{FileCopy, Wish};
 use crate::host::Host;
 
 pub(super) struct Plan {
     pub(super) machines: Machines,
     pub(super) additions: Amendments,
+    /// One for each file of the additions.
+    pub(super) copies: BTreeMap<PathBuf, FileCopy>,
+    pub(super) supplies: BTreeMap<String, BTreeSet<Supply>>,
+    /// A line for each change of an account.
+    account_steps: Vec<String>,
     /// For each machine, those of the new units that run there.
     pub(super) running_units: Vec<(String, Vec<String>)>,
     bytes: u64,
@@ -21,14 +28,15 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    pub(super) fn make(group: &mut dyn RunningGroup, wanted: &Amendments) -> anyhow::Result<Self> {
+    pub(super) fn make(group: &mut dyn RunningGroup, wish: &Wish) -> anyhow::Result<Self> {
         let machines = group.machines()?;
+        let account_steps = steps_for_accounts(group, wish)?;
         let mut examine = |machine: &str, wanted: &Amendments, bytes| {
             let examined = group.examine(machine, wanted, bytes);
             examined.with_context(|| format!("nothing was changed, because of {machine}"))
         };
 
-        let of_primary = examine(&machines.primary, wanted, 0)?;
+        let of_primary = examine(&machines.primary, &wish.additions, 0)?;
         check_all_respond(&machines, &of_primary.resolved)?;
 
         let mut running_units = vec![(machines.primary.clone(), of_primary.running_units.clone())];
@@ -39,9 +47,19 @@ impl Plan {
             left_behind.extend(versions_left_behind(standby, &of_standby));
             running_units.push((standby.clone(), of_standby.running_units));
         }
+
+        let mut additions = of_primary.resolved;
+        let from_primary = FileCopy { source: machines.primary.clone(), is_removal: false };
+        let mut copies = wish.copies.clone();
+        copies.extend(additions.files.iter().map(|file| (file.clone(), from_primary.clone())));
+        additions.files.extend(wish.copies.keys().cloned());
+
         Ok(Self {
             machines,
-            additions: of_primary.resolved,
+            additions,
+            copies,
+            supplies: wish.supplies.clone(),
+            account_steps,
             running_units,
             bytes: of_primary.bytes,
             left_behind,
@@ -49,17 +67,16 @@ impl Plan {
     }
 
     pub(super) fn show(&self, host: &Host) {
-        let Amendments { directories, files, ports, units, .. } = &self.additions;
+        let Amendments { directories, ports, units, .. } = &self.additions;
         let primary = &self.machines.primary;
         let size = HumanBytes(self.bytes);
 
+        host.say_list("These accounts will change:", &self.account_steps);
+        self.show_supplies(host);
+        self.show_copies(host);
         host.say_list(
             &format!("These directories of {primary} will be mirrored ({size}). The service is restarted once for each:"),
             directories.iter().map(|directory| directory.display()),
-        );
-        host.say_list(
-            &format!("These files of {primary} will be copied to the other machines, whose own versions are moved aside:"),
-            files.iter().map(|file| file.display()),
         );
 
         let ports = ports.iter().map(|port| format!("port {}", port.replace(OWN_HOST, "ADDRESS-OF-EACH")));
@@ -69,6 +86,50 @@ impl Plan {
         );
         self.left_behind.iter().for_each(|sentence| host.say(sentence));
     }
+
+    fn show_supplies(&self, host: &Host) {
+        for (machine, supplies) in &self.supplies {
+            let others = supplies.iter().filter(|supply| !is_account(supply));
+            let lines = others.map(|Supply { item, source }| format!("{item}, from {source}"));
+            host.say_list(&format!("{machine} will get:"), lines);
+        }
+    }
+
+    fn show_copies(&self, host: &Host) {
+        for copy in self.copies.values().collect::<BTreeSet<_>>() {
+            let source = &copy.source;
+            let heading = match copy.is_removal {
+                true => format!(
+                    "These files were removed on {source}, and will be moved aside on the other machines:"
+                ),
+                false => format!(
+                    "These files of {source} will be copied to the other machines, whose own versions are moved aside:"
+                ),
+            };
+            let files = self.copies.iter().filter(|(_, own)| *own == copy).map(|(file, _)| file.display());
+            host.say_list(&heading, files);
+        }
+    }
+
+    /// Whether the primary gets a file or an image, which a service that runs does not notice.
+    pub(super) fn changes_primary(&self) -> bool {
+        let primary = &self.machines.primary;
+        self.supplies.contains_key(primary) || self.copies.values().any(|copy| copy.source != *primary)
+    }
+}
+
+fn is_account(supply: &Supply) -> bool {
+    matches!(supply.item, Item::User(_) | Item::Group(_))
+}
+
+fn steps_for_accounts(group: &mut dyn RunningGroup, wish: &Wish) -> anyhow::Result<Vec<String>> {
+    let mut lines = Vec::new();
+    for (machine, supplies) in wish.supplies.iter().filter(|(_, supplies)| supplies.iter().any(is_account)) {
+        let steps = group.plan_supplies(machine, supplies);
+        let steps = steps.with_context(|| format!("nothing was changed, because of {machine}"))?;
+        lines.extend(steps.iter().map(|step| format!("on {machine}, {step}")));
+    }
+    Ok(lines)
 }
 
 fn check_all_respond(machines: &Machines, additions: &Amendments) -> anyhow::Result<()> {

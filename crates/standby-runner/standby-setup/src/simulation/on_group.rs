@@ -1,16 +1,17 @@
 //! A running group, as a simulated `protect` reaches it.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
-use standby::Amendments;
+use standby::{Amendments, Supply};
 
 use super::files::Node;
 use super::trial::{Process, run_process};
 use super::world::{STATE_DIR, World};
 use crate::host::Clock;
-use crate::protect::{Examination, Machines, OwnFiles, RunningGroup, copy_out_of_mirror};
+use crate::protect::{Examination, FileCopy, Machines, OwnFiles, RunningGroup, copy_out_of_mirror};
 
 const STAGE: &str = "/var/lib/standby-runner/wiki/data/.standby-runner-stage";
 
@@ -155,7 +156,20 @@ impl RunningGroup for Process {
         })
     }
 
-    fn lend_file(&mut self, _standby: &str, file: &Path) -> anyhow::Result<Option<PathBuf>> {
+    fn plan_supplies(&mut self, _machine: &str, supplies: &BTreeSet<Supply>) -> anyhow::Result<Vec<String>> {
+        panic!("{supplies:?}: accounts are not simulated")
+    }
+
+    fn supply(&mut self, _machine: &str, supplies: &BTreeSet<Supply>) -> anyhow::Result<Vec<String>> {
+        panic!("{supplies:?}: accounts and images are not simulated")
+    }
+
+    fn lend_file(
+        &mut self,
+        _machine: &str,
+        file: &Path,
+        _copy: &FileCopy,
+    ) -> anyhow::Result<Option<PathBuf>> {
         panic!("{file:?}: single files are not simulated")
     }
 

@@ -38,7 +38,7 @@ fn group_with_app() -> Lab {
 
 /// `None` if the command was killed.
 fn try_protect(lab: &Lab, path: &str) -> Option<anyhow::Result<()>> {
-    run_process(|| protect(&lab.host(OPERATOR), &mut lab.process(OPERATOR), &directory(path)))
+    run_process(|| protect(&lab.host(OPERATOR), &mut lab.process(OPERATOR), &directory(path).into()))
 }
 
 fn undo(lab: &Lab, path: &str) {

@@ -1,18 +1,20 @@
+mod inventories;
+
 use super::*;
 use crate::commands::samples::{service, survey_after};
-use crate::protocol::{Backup, Concern, Finding, Fingerprint, ServiceState};
+use crate::protocol::{Backup, Concern, Finding, ServiceState};
 
-fn checks_after(change: impl FnOnce(&mut [Details; 3]), files: &ComparedFiles) -> Vec<Check> {
-    run(&survey_after(change), &StoreMembers::Unknown, files)
+fn checks_after(change: impl FnOnce(&mut [Details; 3]), inventories: &Inventories) -> Vec<Check> {
+    run(&survey_after(change), &StoreMembers::Unknown, inventories)
 }
 
 fn advice_after(change: fn(&mut [Details; 3])) -> Result<String, String> {
-    advice(&checks_after(change, &ComparedFiles::default()), false)
+    advice(&checks_after(change, &Inventories::default()), false)
 }
 
 /// The codes of the checks that do not pass.
 fn failing_after(change: impl FnOnce(&mut [Details; 3])) -> Vec<String> {
-    let checks = checks_after(change, &ComparedFiles::default());
+    let checks = checks_after(change, &Inventories::default());
     checks.into_iter().filter(|check| check.result != Outcome::Passed).map(|check| check.code).collect()
 }
 
@@ -67,10 +69,12 @@ fn a_finding_of_any_machine_fails_its_own_check() {
         (Concern::Write, "writes_mirrored"),
         (Concern::Port, "ports_covered"),
         (Concern::Undecided, "nothing_undecided"),
+        (Concern::Daemon, "daemons_follow"),
+        (Concern::OldProgram, "programs_current"),
         (Concern::Hang, "service_reads"),
         (Concern::Amendment, "machines_agree"),
     ] {
-        let finding = Finding { concern, text: "something is open".to_owned() };
+        let finding = Finding::new(concern, "something is open".to_owned());
         assert_eq!(failing_after(|all| service(&mut all[2]).findings.push(finding)), [code]);
     }
 }
@@ -97,36 +101,9 @@ fn machines_must_agree_on_what_both_report() {
     assert!(with_ports([Some("[80]"), Some("[80]"), None]).is_empty());
 }
 
-/// The primary and the first standby have each file, and the second has `theirs`.
-fn findings_about(paths: &[&str], theirs: &Fingerprint) -> Vec<String> {
-    let answers = [Fingerprint::Present(1), Fingerprint::Present(1), theirs.clone()];
-    let machines =
-        answers.iter().enumerate().map(|(n, one)| (format!("m{n}:1"), Ok(vec![one.clone(); paths.len()])));
-    let files = ComparedFiles { paths: paths.iter().map(Into::into).collect(), machines: machines.collect() };
-
-    checks_after(|_| {}, &files).into_iter().flat_map(|check| check.findings).collect()
-}
-
-#[test]
-fn only_files_that_differ_are_named() {
-    assert!(findings_about(&["/etc/wiki.conf"], &Fingerprint::Present(1)).is_empty());
-
-    let [one] = &findings_about(&["/etc/wiki.conf"], &Fingerprint::Present(2))[..] else { panic!() };
-    assert!(one.contains("differs on m2:1") && one.contains("protect --file /etc/wiki.conf`"), "{one}");
-
-    let many = ["/opt/app/a", "/opt/app/b", "/opt/app/lib/c", "/opt/app/lib/d"];
-    let [all] = &findings_about(&many, &Fingerprint::Absent)[..] else { panic!() };
-    assert!(all.contains("4 files") && all.contains("protect --dir /opt/app`"), "{all}");
-
-    let [unknown] = &findings_about(&["/etc/key"], &Fingerprint::Unreadable("denied".into()))[..] else {
-        panic!()
-    };
-    assert!(unknown.contains("cannot be read on m2:1"), "{unknown}");
-}
-
 #[test]
 fn without_a_primary_nothing_else_counts_as_passed() {
-    let checks = checks_after(|all| all[0].report.leads = false, &ComparedFiles::default());
+    let checks = checks_after(|all| all[0].report.leads = false, &Inventories::default());
 
     assert_eq!((checks[0].code.as_str(), checks[0].result), ("has_primary", Outcome::Failed));
     assert!(checks[1..].iter().all(|check| check.result == Outcome::Unknown));
@@ -134,7 +111,7 @@ fn without_a_primary_nothing_else_counts_as_passed() {
 
 #[test]
 fn the_reference_has_every_code() {
-    let page = include_str!("../../../../../docs/reference/standby-runner.md");
+    let page = include_str!("../../../../../../docs/reference/standby-runner.md");
     for code in CHECKS.iter().map(|(code, ..)| *code).chain([HAS_PRIMARY]) {
         assert!(page.contains(&format!("| `{code}` |")), "{code}");
     }
@@ -148,7 +125,7 @@ fn no_finding_vouches_for_what_another_has_refuted() {
         all[2].reaches_store = false;
         all[2].problems.push("cannot reach the store".to_owned());
     };
-    let checks = checks_after(change, &ComparedFiles::default());
+    let checks = checks_after(change, &Inventories::default());
 
     let findings: Vec<&String> = checks.iter().flat_map(|check| &check.findings).collect();
     assert_eq!(findings.len(), 4, "{findings:?}");
@@ -194,7 +171,7 @@ fn a_single_machine_needs_a_backup_in_place_of_a_spare() {
         });
         survey.machines.truncate(1);
         survey.record.min_copies = 1;
-        advice(&run(&survey, &StoreMembers::Unknown, &ComparedFiles::default()), survey.is_alone())
+        advice(&run(&survey, &StoreMembers::Unknown, &Inventories::default()), survey.is_alone())
     };
 
     assert!(advice_with("file:/s", backup(Some(1), None)).unwrap().contains("no automatic failover"));
@@ -207,7 +184,7 @@ fn a_group_that_is_too_small_is_not_told_to_wait() {
     let mut survey = survey_after(|all| all[1].report.contends = false);
     survey.machines.truncate(2);
 
-    let checks = run(&survey, &StoreMembers::Unknown, &ComparedFiles::default());
+    let checks = run(&survey, &StoreMembers::Unknown, &Inventories::default());
     assert!(advice(&checks, false).unwrap_err().contains("add one more machine"));
 }
 

@@ -1,0 +1,61 @@
+//! Decides which machine has the newest version of a file that differs.
+//!
+//! The primary's is not always the one: after a failover, the version that the owner has edited is on a standby.
+
+use crate::protocol::{Details, FileState, Fingerprint, Starts};
+
+/// What one machine has at a path.
+#[derive(Clone, Copy)]
+pub(super) struct Version<'a> {
+    pub(super) machine: &'a Details,
+    pub(super) state: &'a FileState,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Newest {
+    Primary,
+    Standby,
+    /// Only a person can tell.
+    Unclear,
+}
+
+/// A version that differs from the primary's, and which of the two all machines should have. `None` if all are equal.
+pub(super) fn judge<'a>(primary: Version<'a>, standbys: &[Version<'a>]) -> Option<(Version<'a>, Newest)> {
+    let mut differing = standbys.iter().copied().filter(|standby| standby.differs_from(primary));
+
+    let rivals = differing.clone().filter(|standby| standby.may_be_newer_than(primary));
+    if let Some(rival) = rivals.max_by_key(|rival| rival.state.changed) {
+        return Some((rival, if rival.was_made_as_primary() { Newest::Standby } else { Newest::Unclear }));
+    }
+
+    // A file that the primary has never had was not removed by anybody.
+    let never_had_it = primary.is_absent() && primary.state.changed.is_none();
+    Some((differing.next()?, if never_had_it { Newest::Unclear } else { Newest::Primary }))
+}
+
+impl Version<'_> {
+    pub(super) fn is_absent(self) -> bool {
+        self.state.content == Fingerprint::Absent
+    }
+
+    /// A runner of version 0.5 does not say who may use a file.
+    fn differs_from(self, other: Self) -> bool {
+        let access = self.state.access.as_ref().zip(other.state.access.as_ref());
+        self.state.content != other.state.content || access.is_some_and(|(own, others)| own != others)
+    }
+
+    /// A package that was installed later has changed its files later, but brings the times at which they were written.
+    fn may_be_newer_than(self, primary: Self) -> bool {
+        let has_changed_later = self.state.changed > primary.state.changed;
+        has_changed_later && (self.was_made_as_primary() || self.state.written > primary.state.written)
+    }
+
+    /// That is where the owner makes changes.
+    fn was_made_as_primary(self) -> bool {
+        let Some(Starts { ran_since: Some(first), last_ran: Some(last), .. }) = self.machine.starts() else {
+            return false;
+        };
+        let second = self.state.changed.and_then(|time| u64::try_from(time / 1000).ok());
+        second.is_some_and(|second| (*first..=*last).contains(&second))
+    }
+}

@@ -1,0 +1,114 @@
+//! What the service needs of a machine besides the mirror, and what a machine has of that.
+//!
+//! Each runner reports the [`Needs`] that it has seen. `status` joins them to one [`Question`], and compares the
+//! [`Inventory`] with which each machine answers it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+use managed_service::sockets::Endpoint;
+use serde::{Deserialize, Serialize};
+use standby_setup::Account;
+
+/// What the service has used on one machine, and its owner has not accepted to be without. The files that it has read
+/// are in [`ServiceDetails::compared_files`](crate::protocol::ServiceDetails).
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Needs {
+    /// The directories that it has opened, as it does to list them.
+    pub listed_directories: BTreeSet<PathBuf>,
+    /// The packages from which it has loaded something.
+    pub packages: BTreeSet<String>,
+    /// Those that it runs as, and those that own its files.
+    pub accounts: Vec<Account>,
+    /// The directories in which it has opened a log.
+    pub log_directories: BTreeSet<PathBuf>,
+    /// The local daemons without data that it has called.
+    pub daemons: BTreeSet<Daemon>,
+    /// The files that are copied even if their directory could be mirrored, such as those that define it.
+    pub single_files: BTreeSet<PathBuf>,
+    /// The paths around which no further directory can be mirrored. `None` in a group with `mount`, which takes none.
+    pub reserved: Option<Vec<PathBuf>>,
+    /// What this machine cannot find out, each as the end of a sentence.
+    pub blind_spots: Vec<String>,
+}
+
+/// Another program of the same machine, of which the service is a client.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Daemon {
+    /// Where the service has connected to it.
+    pub endpoint: Endpoint,
+    /// `None` if systemd has not started it as a service.
+    pub unit: Option<String>,
+    /// It has files that a failover would leave behind.
+    pub keeps_data: bool,
+}
+
+/// The needs of all machines together.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[expect(missing_docs, reason = "each field is that of `Needs`")]
+pub struct Question {
+    pub files: Vec<PathBuf>,
+    pub listed_directories: Vec<PathBuf>,
+    pub packages: BTreeSet<String>,
+    pub accounts: Vec<Account>,
+    pub log_directories: BTreeSet<PathBuf>,
+    pub endpoints: BTreeSet<Endpoint>,
+}
+
+impl Question {
+    pub(crate) fn is_empty(&self) -> bool {
+        let has_no_paths =
+            self.files.is_empty() && self.listed_directories.is_empty() && self.log_directories.is_empty();
+        has_no_paths && self.packages.is_empty() && self.accounts.is_empty() && self.endpoints.is_empty()
+    }
+}
+
+/// What one machine has of the things in a [`Question`].
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Inventory {
+    /// In the order of the question.
+    pub files: Vec<FileState>,
+    /// In the order of the question. The content of each is the names in it.
+    pub listed_directories: Vec<FileState>,
+    /// The version of each of the packages that it has. `None` without dpkg.
+    pub packages: Option<BTreeMap<String, String>>,
+    /// In the order of the question: how each account differs, as the end of a sentence about it.
+    pub accounts: Vec<Option<String>>,
+    /// Those of the directories for logs that it lacks.
+    pub missing_log_directories: BTreeSet<PathBuf>,
+    /// Those of the endpoints at which nothing listens.
+    pub silent_endpoints: BTreeSet<Endpoint>,
+}
+
+/// One machine's version of a file. Its times are in milliseconds since 1970.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct FileState {
+    /// What it has.
+    pub content: Fingerprint,
+    /// The mode and the owners of a regular file.
+    pub access: Option<String>,
+    /// When its content was written, which a copy or a package may have kept from elsewhere.
+    pub written: Option<i64>,
+    /// When it came to be as it is on this machine, or was removed. `None` if that was before the machine joined.
+    pub changed: Option<i64>,
+}
+
+impl From<Fingerprint> for FileState {
+    fn from(content: Fingerprint) -> Self {
+        Self { content, access: None, written: None, changed: None }
+    }
+}
+
+/// What a machine has at a path.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Fingerprint {
+    /// Nothing.
+    Absent,
+    /// A checksum of a file's content, or of where a link leads.
+    Present(u64),
+    /// With the reason.
+    Unreadable(String),
+}
