@@ -244,6 +244,11 @@ components:
             failure:
               type: string
               nullable: true
+            starts:
+              $ref: '#/components/schemas/Starts'
+            is_steady:
+              type: boolean
+              description: The service has worked for 3 s since its last start.
             obstacle:
               type: string
               nullable: true
@@ -273,14 +278,35 @@ components:
                       - port
                       - undecided
                       - hang
+                      - daemon
+                      - old_program
                       - amendment
                   text:
                     type: string
+                  remedies:
+                    type: array
+                    description: The steps with which `protect` settles it. Empty if that takes a person.
+                    items:
+                      type: object
+                      required:
+                        - step
+                      properties:
+                        step:
+                          type: string
+                          enum:
+                            - mirror
+                            - port
+                        directory:
+                          type: string
+                        number:
+                          type: integer
             compared_files:
               type: array
               description: The files outside the mirror that must be equal on all machines.
               items:
                 type: string
+            needs:
+              $ref: '#/components/schemas/Needs'
             definition:
               type: object
               description: The settings in which all machines must agree, as text.
@@ -291,6 +317,12 @@ components:
               description: For a compose project, a fingerprint of each of its images on this machine, by name.
               additionalProperties:
                 type: string
+            image_times:
+              type: object
+              description: When each of those images was built, in seconds since 1970.
+              additionalProperties:
+                type: integer
+                format: int64
             accepted:
               type: object
               nullable: true
@@ -302,6 +334,21 @@ components:
                 amendments:
                   type: object
                   description: The lists `directories`, `dropped`, `files`, `ports`, `units` and `ignored`.
+                  properties:
+                    supplies:
+                      type: array
+                      description: The accounts, directories for logs and images that a running `protect` hands over.
+                      items:
+                        type: object
+                        properties:
+                          item:
+                            type: object
+                            description: One of `group`, `user`, `directory` and `image`, with its name.
+                            additionalProperties:
+                              type: string
+                          source:
+                            type: string
+                            description: The address of the machine that has it.
                   additionalProperties:
                     type: array
                     items:
@@ -354,6 +401,115 @@ components:
         address_troubles:
           type: array
           description: Why it lacks a floating address or could not get it, or why `on-takeover` has not succeeded.
+          items:
+            type: string
+    Starts:
+      type: object
+      description: What the starts of the service on this machine have shown. Times are in seconds since 1970.
+      properties:
+        ran_since:
+          type: integer
+          format: int64
+          nullable: true
+          description: When it began to work here in this machine's last term as the primary.
+        epoch:
+          type: integer
+          format: int64
+          description: The epoch of that term.
+        last_ran:
+          type: integer
+          format: int64
+          nullable: true
+          description: When it was last seen to work here.
+        failed:
+          type: object
+          nullable: true
+          description: Null unless the last start has failed.
+          properties:
+            time:
+              type: integer
+              format: int64
+            reason:
+              type: string
+    Needs:
+      type: object
+      description: What the service has used on this machine besides files, without what is ignored.
+      properties:
+        listed_directories:
+          type: array
+          items:
+            type: string
+        packages:
+          type: array
+          items:
+            type: string
+        accounts:
+          type: array
+          items:
+            type: object
+            properties:
+              kind:
+                type: string
+                enum:
+                  - Group
+                  - User
+              name:
+                type: string
+              id:
+                type: integer
+                format: int64
+              profile:
+                type: object
+                nullable: true
+                description: Null for a group.
+                properties:
+                  home:
+                    type: string
+                  shell:
+                    type: string
+                  group:
+                    type: string
+                  further_groups:
+                    type: array
+                    items:
+                      type: string
+        log_directories:
+          type: array
+          items:
+            type: string
+        daemons:
+          type: array
+          description: The local daemons without data that it has called.
+          items:
+            type: object
+            properties:
+              endpoint:
+                type: object
+                description: Either the path of a Unix socket or a TCP port.
+                properties:
+                  path:
+                    type: string
+                  port:
+                    type: integer
+              unit:
+                type: string
+                nullable: true
+              keeps_data:
+                type: boolean
+        single_files:
+          type: array
+          description: The files that are copied even if their directory could be mirrored.
+          items:
+            type: string
+        reserved:
+          type: array
+          nullable: true
+          description: The paths around which no further directory can be mirrored. Null in a group with `mount`.
+          items:
+            type: string
+        blind_spots:
+          type: array
+          description: What this machine cannot find out.
           items:
             type: string
     Backup:
