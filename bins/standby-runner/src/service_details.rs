@@ -76,6 +76,9 @@ pub struct FailedStart {
     pub time: u64,
     /// How it has failed, and where to look.
     pub reason: String,
+    /// The directories, ports and units that `protect` had added to the service by then.
+    #[serde(default)]
+    pub added: BTreeSet<String>,
 }
 
 /// Something that a runner has seen on its machine.

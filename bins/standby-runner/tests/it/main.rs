@@ -19,6 +19,7 @@ mod guide;
 mod harness;
 mod join_token;
 mod links;
+mod needs;
 mod pause;
 mod protect;
 mod services;

@@ -23,6 +23,8 @@ class Notes(socketserver.StreamRequestHandler):
                     return
                 case ["get", name]:
                     answer = Path(name).read_text() if Path(name).exists() else "none"
+                case ["list", name]:
+                    answer = " ".join(sorted(os.listdir(name)))
                 case ["slow", name]:
                     Path(name).touch()
                     time.sleep(2)

@@ -226,7 +226,8 @@ async fn what_cannot_be_protected_is_refused_before_anything_changes() {
     let taken = taken.local_addr().unwrap();
 
     for (words, code, why) in [
-        ("protect --yes", 2, "name what to protect"),
+        ("protect --yes", 0, "nothing that `protect` could do"),
+        ("protect --yes --undo", 2, "name what to undo"),
         ("protect --yes --dir /srv/missing", 1, "cannot use /srv/missing"),
         ("protect --yes --dir /srv", 1, "not the service's alone"),
         ("protect --yes --dir /tmp", 1, "not the service's alone"),

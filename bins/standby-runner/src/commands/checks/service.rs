@@ -67,7 +67,7 @@ pub(super) fn runs_its_newest_images(&Facts { survey, primary, .. }: &Facts<'_>)
 /// Only a start on that machine shows that the cause is gone.
 pub(super) fn has_started_everywhere(&Facts { survey, .. }: &Facts<'_>) -> Vec<Flaw> {
     let flaw = |standby: &Details| {
-        let FailedStart { time, reason } = standby.failed_start()?;
+        let FailedStart { time, reason, .. } = standby.failed_start()?;
         Some(Flaw::not_protected(format!(
             "the last start on {} has failed, {} ago ({reason}): correct the cause, and run `standby-runner drill`.",
             standby.address,

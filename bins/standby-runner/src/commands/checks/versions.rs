@@ -24,7 +24,7 @@ pub(super) fn judge<'a>(primary: Version<'a>, standbys: &[Version<'a>]) -> Optio
     let mut differing = standbys.iter().copied().filter(|standby| standby.differs_from(primary));
 
     let rivals = differing.clone().filter(|standby| standby.may_be_newer_than(primary));
-    if let Some(rival) = rivals.max_by_key(|rival| rival.state.changed) {
+    if let Some(rival) = rivals.max_by_key(|rival| rival.dates_from()) {
         return Some((rival, if rival.was_made_as_primary() { Newest::Standby } else { Newest::Unclear }));
     }
 
@@ -44,18 +44,27 @@ impl Version<'_> {
         self.state.content != other.state.content || access.is_some_and(|(own, others)| own != others)
     }
 
-    /// A package that was installed later has changed its files later, but brings the times at which they were written.
+    /// Nobody has changed what a machine had before it joined, and a file that it has lost as a standby is only missing.
     fn may_be_newer_than(self, primary: Self) -> bool {
-        let has_changed_later = self.state.changed > primary.state.changed;
-        has_changed_later && (self.was_made_as_primary() || self.state.written > primary.state.written)
+        let is_change = self.state.changed.is_some() && (!self.is_absent() || self.was_made_as_primary());
+        is_change && self.dates_from() >= primary.dates_from()
     }
 
-    /// That is where the owner makes changes.
+    /// What the owner puts on a primary is new, even if it is an old file. Elsewhere a package may have brought an old
+    /// one just now, so the time counts at which that was written.
+    fn dates_from(self) -> Option<i64> {
+        let FileState { written, changed, .. } = *self.state;
+        if self.was_made_as_primary() { changed } else { written.or(changed) }
+    }
+
+    /// Only the machine's last term is known.
     fn was_made_as_primary(self) -> bool {
         let Some(Starts { ran_since: Some(first), last_ran: Some(last), .. }) = self.machine.starts() else {
             return false;
         };
+        let last = if self.machine.report.leads { u64::MAX } else { *last };
+
         let second = self.state.changed.and_then(|time| u64::try_from(time / 1000).ok());
-        second.is_some_and(|second| (*first..=*last).contains(&second))
+        second.is_some_and(|second| (*first..=last).contains(&second))
     }
 }

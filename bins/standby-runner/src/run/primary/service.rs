@@ -94,8 +94,8 @@ async fn run_until_resignation(node: &Arc<Node>, term: &Term, mount: &Arc<Mount>
         } else if let Err(failure) = run_once(node, term, mount, fence).await {
             report(node, &failure);
         } else {
-            node.starts
-                .ended(Ending::Stopped, "the service had not begun to work when it was stopped".to_owned());
+            let reason = "the service had not begun to work when it was stopped";
+            node.starts.ended(Ending::Stopped, reason.to_owned(), &node.amendments());
         }
     }
 }
@@ -115,7 +115,7 @@ async fn sit_out_pause(node: &Node, term: &Term) {
 fn report(node: &Node, failure: &Failure) {
     node.counters.service_failures.inc();
     node.problem(Topic::Service, failure.text());
-    node.starts.ended(failure.ending(), failure.text());
+    node.starts.ended(failure.ending(), failure.text(), &node.amendments());
 
     match failure {
         Failure::Exited(_) | Failure::Killed(_) => node.update(Machine::service_exited),

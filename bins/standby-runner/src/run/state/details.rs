@@ -153,7 +153,7 @@ impl Node {
         ServiceDetails {
             state: self.term().map(|term| term.service_state()).unwrap_or_default(),
             failure,
-            starts: Some(self.starts.summary()),
+            starts: Some(self.starts.summary(&self.amendments())),
             is_steady: self.starts.is_steady(),
             obstacle: seen.obstacles.first().cloned().or(installed.obstacle),
             addresses: self.run.ports.iter().map(Port::service_name).collect(),

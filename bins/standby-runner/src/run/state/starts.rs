@@ -1,10 +1,12 @@
 //! What the starts of the service on this machine have shown. No comparison of machines proves as much as one start.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
+use standby::Amendments;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -85,12 +87,17 @@ impl StartLog {
     }
 
     /// `reason` is why it has ended.
-    pub(crate) fn ended(&self, ending: Ending, reason: String) {
+    pub(crate) fn ended(&self, ending: Ending, reason: String, amendments: &Amendments) {
         self.note_run();
 
         let Some(run) = self.run.lock().take() else { return };
         if run.is_failed_start(ending, Instant::now()) {
-            self.kept.send_modify(|kept| kept.failed = Some(FailedStart { time: unix_time(), reason }));
+            self.kept.send_modify(|kept| {
+                // A start that failed before something was added does not stop counting when that is taken back.
+                let earlier = kept.failed.take().filter(|failed| still_counts(failed, amendments));
+                let added = earlier.map_or_else(|| added_parts(amendments), |failed| failed.added);
+                kept.failed = Some(FailedStart { time: unix_time(), reason, added });
+            });
         }
     }
 
@@ -104,9 +111,21 @@ impl StartLog {
         self.run.lock().is_some_and(|run| run.is_steady(Instant::now()))
     }
 
-    pub(crate) fn summary(&self) -> Starts {
-        self.kept.borrow().clone()
+    pub(crate) fn summary(&self, amendments: &Amendments) -> Starts {
+        let mut starts = self.kept.borrow().clone();
+        starts.failed.take_if(|failed| !still_counts(failed, amendments));
+        starts
     }
+}
+
+/// A `protect` that makes the service fail takes its additions back. That start then says nothing about the machine.
+fn still_counts(failed: &FailedStart, amendments: &Amendments) -> bool {
+    failed.added.is_subset(&added_parts(amendments))
+}
+
+fn added_parts(Amendments { directories, ports, units, .. }: &Amendments) -> BTreeSet<String> {
+    let directories = directories.iter().map(|directory| directory.display().to_string());
+    directories.chain(ports.iter().chain(units).cloned()).collect()
 }
 
 /// On a task of its own, so that a disk that hangs does not hold the service up.
@@ -155,6 +174,24 @@ mod tests {
         assert!(has_failed(None, Ending::Failed, 600));
         assert!(has_failed(Some(10), Ending::Exited, 11));
         assert!(has_failed(None, Ending::Stopped, 120));
+    }
+
+    #[test]
+    fn only_a_failure_that_came_with_an_addition_goes_with_it() {
+        let plain = Amendments::default();
+        let with_unit = Amendments { units: ["picky.service".to_owned()].into(), ..Amendments::default() };
+        let counts_after = |attempts: &[&Amendments]| {
+            let log = StartLog::load(&testkit::TempDir::new());
+            for amendments in attempts {
+                log.begins();
+                log.ended(Ending::Failed, String::new(), amendments);
+            }
+            [&with_unit, &plain].map(|now| log.summary(now).failed.is_some())
+        };
+
+        assert_eq!(counts_after(&[&with_unit]), [true, false]);
+        assert_eq!(counts_after(&[&plain, &with_unit]), [true, true]);
+        assert_eq!(counts_after(&[&with_unit, &plain]), [true, true]);
     }
 
     #[test]

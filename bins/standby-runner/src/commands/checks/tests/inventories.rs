@@ -111,6 +111,12 @@ fn a_later_edit_on_a_standby_is_left_to_the_owner() {
 fn a_package_that_a_standby_gets_later_is_no_edit() {
     let as_installed = FileState { written: Some(1000), ..edited(1, 400) };
     assert_eq!(of_files(&["/etc/wiki/a.conf"], &edited(2, 300), &as_installed).1, [mirror("/etc/wiki")]);
+
+    // Nor is it one after a failover to that standby.
+    assert_eq!(
+        of_files(&["/etc/wiki.conf"], &as_installed, &edited(2, 150)).1,
+        [copy("/etc/wiki.conf", "m2:1", false)]
+    );
 }
 
 #[test]
