@@ -431,6 +431,11 @@ components:
               format: int64
             reason:
               type: string
+            added:
+              type: array
+              description: The directories, ports and units that `protect` had added to the service by then.
+              items:
+                type: string
     Needs:
       type: object
       description: What the service has used on this machine besides files, without what is ignored.
