@@ -16,8 +16,9 @@ const LOCAL: [&str; 9] = ["ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs",
 /// Each muted file stays in the kernel's memory.
 const MOST_MUTED: usize = 4096;
 
+/// The root counts whatever its kind, since the runner cannot help waiting for that.
 pub(crate) fn is_local(mount: &MountInfo) -> bool {
-    LOCAL.contains(&mount.kind.as_str())
+    LOCAL.contains(&mount.kind.as_str()) || mount.path == Path::new("/")
 }
 
 pub(crate) struct FileEvents {

@@ -34,7 +34,7 @@ pub(crate) struct LinkSearch {
 impl LinkSearch {
     pub(crate) fn new(used: impl IntoIterator<Item = PathBuf>, mirrored: Vec<PathBuf>) -> Self {
         let mounts = mirror::mounts_of("self").unwrap_or_default().into_iter();
-        let foreign = mounts.filter(|mount| !is_local(mount) && mount.path != Path::new("/"));
+        let foreign = mounts.filter(|mount| !is_local(mount));
         let closed = foreign.map(|mount| mount.path).chain(mirrored.iter().cloned()).collect();
 
         Self { used: used.into_iter().chain(mirrored.iter().cloned()).collect(), mirrored, closed }
