@@ -77,12 +77,12 @@ impl FromStr for Subject {
             Some(("group", name)) => return Ok(Self::Account(AccountKind::Group, name.to_owned())),
             _ => {}
         }
-        if KINDS_OF_UNITS.iter().any(|kind| text.ends_with(kind)) {
-            return Ok(Self::Unit(text.to_owned()));
-        }
         if pattern::has_wildcard(text) {
             pattern::check(text).map_err(|mistake| format!("'{text}' is not a valid pattern: {mistake}"))?;
             return Ok(Self::Path(Path::new("/**").join(text)));
+        }
+        if KINDS_OF_UNITS.iter().any(|kind| text.ends_with(kind)) {
+            return Ok(Self::Unit(text.to_owned()));
         }
 
         let port = match text.strip_suffix("/udp") {

@@ -1,5 +1,6 @@
 //! `drill`: runs the service on each standby in turn, and ends where it began.
 
+use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
@@ -23,8 +24,8 @@ pub(crate) async fn run(config: &Config, values: &Values) -> anyhow::Result<()> 
     let moves = standbys.len() + 1;
     say(format!("The service moves {moves} times: to {}, and back to {origin}.", standbys.join(", to ")))?;
     say("Each time, open connections end, and new ones wait until it has started.")?;
-    if !values.switch(key!("yes")) {
-        ensure!(standby_setup::ask("Go on?") != Some(false), "nothing was changed");
+    if !values.switch(key!("yes")) && io::stdin().is_terminal() {
+        ensure!(standby_setup::ask("Go on?") == Some(true), "nothing was changed");
     }
     say("")?;
 

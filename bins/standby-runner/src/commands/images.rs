@@ -46,16 +46,16 @@ fn compare(name: &str, one: &Details, other: &Details) -> Option<Ordering> {
     Some(times.map_or(Ordering::Equal, |(one, other)| one.cmp(other)))
 }
 
-/// The steps that give every machine the newest version of each of the primary's images.
+/// The steps that give every machine the newest version of each image of the `definer`, whose compose file counts.
 ///
 /// A machine that does not report an image gets it too, since its compose file may be about to name it.
-pub(super) fn remedies(survey: &Survey, primary: &Details) -> BTreeSet<Remedy> {
+pub(super) fn remedies(survey: &Survey, definer: &Details) -> BTreeSet<Remedy> {
     let has = |machine: &Details, name: &str| {
         machine.service.as_ref().is_some_and(|own| own.images.contains_key(name))
     };
     let mut remedies = BTreeSet::new();
 
-    for name in primary.service.iter().flat_map(|service| service.images.keys()) {
+    for name in definer.service.iter().flat_map(|service| service.images.keys()) {
         let is_newest = |machine: &&Details| {
             has(machine, name)
                 && survey.answering().all(|other| compare(name, machine, other).is_none_or(Ordering::is_gt))

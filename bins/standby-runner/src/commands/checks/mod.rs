@@ -118,7 +118,7 @@ pub(super) fn run(survey: &Survey, store: &StoreMembers, inventories: &Inventori
 /// `None` without a primary.
 pub(super) fn work(survey: &Survey, store: &StoreMembers, inventories: &Inventories) -> Option<Work> {
     let facts = Facts { survey, primary: survey.primary()?, store, inventories };
-    let mut work = Work { remedies: images::remedies(survey, facts.primary), manual: Vec::new() };
+    let mut work = Work::default();
 
     let of_coverage =
         CHECKS.iter().filter(|(code, ..)| CHECKS_OF_COVERAGE.contains(code) || *code == VERSIONS_EQUAL);
@@ -128,7 +128,19 @@ pub(super) fn work(survey: &Survey, store: &StoreMembers, inventories: &Inventor
         }
         work.remedies.extend(flaw.remedies);
     }
+
+    let images = images::remedies(survey, definer(&facts, &work.remedies));
+    work.remedies.extend(images);
     Some(work)
+}
+
+/// The machine whose definition of the service all are going to have.
+fn definer<'a>(facts: &Facts<'a>, remedies: &BTreeSet<Remedy>) -> &'a Details {
+    let gives_definition = |machine: &&Details| {
+        let defines = |file| machine.needs().is_some_and(|needs| needs.single_files.contains(file));
+        remedies.iter().any(|remedy| matches!(remedy, Remedy::Copy { file, copy } if copy.source == machine.address && defines(file)))
+    };
+    facts.survey.primary_first().find(gives_definition).unwrap_or(facts.primary)
 }
 
 /// `Ok` if the service works, and would work as it does now after the loss of any one machine. For a group that

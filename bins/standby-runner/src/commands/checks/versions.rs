@@ -25,7 +25,8 @@ pub(super) fn judge<'a>(primary: Version<'a>, standbys: &[Version<'a>]) -> Optio
 
     let rivals = differing.clone().filter(|standby| standby.may_be_newer_than(primary));
     if let Some(rival) = rivals.max_by_key(|rival| rival.dates_from()) {
-        return Some((rival, if rival.was_made_as_primary() { Newest::Standby } else { Newest::Unclear }));
+        let wins = rival.was_made_as_primary() && rival.dates_from() >= primary.dates_from();
+        return Some((rival, if wins { Newest::Standby } else { Newest::Unclear }));
     }
 
     // A file that the primary has never had was not removed by anybody.
@@ -47,7 +48,10 @@ impl Version<'_> {
     /// Nobody has changed what a machine had before it joined, and a file that it has lost as a standby is only missing.
     fn may_be_newer_than(self, primary: Self) -> bool {
         let is_change = self.state.changed.is_some() && (!self.is_absent() || self.was_made_as_primary());
-        is_change && self.dates_from() >= primary.dates_from()
+
+        // Another mode renews the primary's file too, but is no answer to an edit.
+        let is_later_edit = self.was_made_as_primary() && self.state.written > primary.state.written;
+        is_change && (self.dates_from() >= primary.dates_from() || is_later_edit && !primary.is_absent())
     }
 
     /// What the owner puts on a primary is new, even if it is an old file. Elsewhere a package may have brought an old

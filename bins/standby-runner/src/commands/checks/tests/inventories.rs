@@ -10,12 +10,15 @@ use crate::protocol::{FileCopy, FileState, Fingerprint, Needs, Question, Starts}
 
 /// The last standby was the primary in this time, in seconds.
 const TERM: (u64, u64) = (100, 200);
+const PRESENT_TERM: u64 = 1000;
 
 /// What `status` says, and what `protect` would do, if the machines answer the question like this.
 fn outcome(needs: Needs, question: Question, answers: [Inventory; 3]) -> (Vec<String>, Vec<Remedy>) {
     let survey = survey_after(|all| {
         let reserved = Some(vec!["/var/lib/wiki".into()]);
         service(&mut all[0]).needs = Some(Needs { reserved, ..needs });
+        service(&mut all[0]).starts =
+            Some(Starts { ran_since: Some(PRESENT_TERM), last_ran: Some(PRESENT_TERM), ..Starts::default() });
         service(&mut all[2]).starts =
             Some(Starts { ran_since: Some(TERM.0), last_ran: Some(TERM.1), ..Starts::default() });
     });
@@ -213,4 +216,14 @@ fn what_a_machine_cannot_tell_is_said_and_fails_nothing() {
     let unknown = checks.iter().find(|check| check.result == Outcome::Unknown).unwrap();
     assert_eq!(unknown.findings, ["m1:1 cannot tell which packages."]);
     assert!(advice(&checks, false).unwrap().contains("nothing to do"));
+}
+
+#[test]
+fn an_old_file_that_the_owner_puts_on_the_primary_hides_no_edit() {
+    let put_back = FileState { written: Some(1000), ..edited(1, 1500) };
+    assert_eq!(
+        of_files(&["/etc/wiki.conf"], &put_back, &edited(2, 50)).1,
+        [copy("/etc/wiki.conf", "m0:1", false)]
+    );
+    assert!(of_files(&["/etc/wiki.conf"], &put_back, &edited(2, 150)).1.is_empty());
 }
