@@ -364,6 +364,6 @@ mod tests {
 
         let expected = "--uid=120 --no-user-group --no-create-home --system --gid=repos --home-dir=/srv/git \
                         --shell=/bin/sh -- git";
-        assert_eq!(command(&Change::Create(account)), Tool::new("useradd").with(expected.split(' ')));
+        assert_eq!(command(&Change::Create(account), false), Tool::new("useradd").with(expected.split(' ')));
     }
 }
