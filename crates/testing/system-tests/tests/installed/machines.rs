@@ -49,10 +49,18 @@ pub(crate) struct Lab {
 
 impl Lab {
     pub(crate) async fn new(count: usize) -> Self {
-        needs::root();
-        needs::docker();
-        build_image(IMAGE, include_str!("Dockerfile"));
+        build_plain_image();
+        Self::of_image(count, IMAGE).await
+    }
 
+    /// Machines on which `dockerfile` has installed more. It begins with the image of those of [`Self::new`].
+    pub(crate) async fn with_more(count: usize, image: &str, dockerfile: &str) -> Self {
+        build_plain_image();
+        build_image(image, dockerfile);
+        Self::of_image(count, image).await
+    }
+
+    async fn of_image(count: usize, image: &str) -> Self {
         let given = TempDir::new();
         succeeded(Command::new("cp").arg("-rT").arg(root().join(FILES)).arg(&*given));
         succeeded(Command::new("chmod").arg("755").arg(&*given));
@@ -62,7 +70,7 @@ impl Lab {
 
         let mut lab = Self { machines: Vec::new(), client, beats: Beats::new(), given };
         for number in 1..=count {
-            let machine = lab.create_machine(number);
+            let machine = lab.create_machine(number, image);
             lab.boot(&machine).await;
             lab.machines.push(machine);
         }
@@ -76,7 +84,7 @@ impl Lab {
         lab
     }
 
-    fn create_machine(&self, number: usize) -> Machine {
+    fn create_machine(&self, number: usize, image: &str) -> Machine {
         let volumes = [
             format!("{}:/given:ro", self.given.display()),
             format!("{}:/beats", self.beats.folder().display()),
@@ -90,7 +98,7 @@ impl Lab {
 
         let mut arguments: Vec<&str> = MACHINE_OPTIONS.split_whitespace().collect();
         arguments.extend(volumes.iter().flat_map(|volume| ["--volume", volume]));
-        arguments.extend([IMAGE, "sh", "/given/boot.sh"]);
+        arguments.extend([image, "sh", "/given/boot.sh"]);
         Machine::create(number, &arguments)
     }
 
@@ -250,12 +258,18 @@ impl Drop for Machine {
     }
 }
 
+fn build_plain_image() {
+    needs::root();
+    needs::docker();
+    build_image(IMAGE, include_str!("Dockerfile"));
+}
+
 fn docker(arguments: &[&str]) -> Output {
     let output = Command::new("docker").args(arguments).stdin(Stdio::null()).output();
     output.unwrap_or_else(|_| Command::new("false").output().unwrap())
 }
 
-fn printed(output: &Output) -> String {
+pub(crate) fn printed(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
 }
 

@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test that meets what it did not expect has failed")]
 #![expect(clippy::print_stderr, reason = "a failed test shows how far it came, and what its machines logged")]
 
+mod administrator;
 mod backup;
 mod faults;
 mod firewall;
@@ -12,6 +13,7 @@ mod machines;
 mod one_machine;
 mod setup;
 mod standby;
+mod upgrades;
 mod ways_out;
 mod whole_service;
 

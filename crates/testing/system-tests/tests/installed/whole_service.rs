@@ -122,3 +122,30 @@ async fn a_local_database_fails_status_until_it_follows_with_its_data() {
     first.sh("standby-runner protect --undo --dir /etc/redis --yes");
     first.sh("! mountpoint -q /etc/redis && test -s /etc/redis/redis.conf");
 }
+
+/// An application that calls a daemon without data, once it has been told to.
+const START_CALLER: &str = "
+printf '[Service]\\nExecStart=busybox nc -ll -p 11211 -e cat\\n' >/etc/systemd/system/echo.service
+printf '[Service]\\nStateDirectory=app\\nExecStart=sh -c \"while sleep 1; do test ! -e /run/call || sleep 8 | busybox nc 127.0.0.1 11211; done\"\\n' \\
+    >/etc/systemd/system/app.service
+systemctl start app";
+
+#[tokio::test]
+async fn a_daemon_that_the_service_begins_to_call_later_must_run_on_each_machine() {
+    let lab = Lab::new(3).await;
+    let [first, second, third] = &lab.machines[..] else { unreachable!() };
+    lab.on_each(START_CALLER);
+
+    let join = without_kills(first, "standby-runner setup --unit app --address $HERE --yes");
+    for machine in [second, third] {
+        machine.sh(&format!("{join} --yes"));
+    }
+    until_whole(first).await;
+
+    first.sh("systemctl start echo; touch /run/call");
+    second.until("standby-runner status | grep 'calls echo.service .* nothing listens on 10.0.0.3'").await;
+    second.refuses("standby-runner status", 1, "install and enable that daemon there");
+
+    lab.on_each("systemctl start echo");
+    until_whole(second).await;
+}

@@ -1,0 +1,156 @@
+//! An administrator changes the primary at random, and does what `status` advises. Whenever that exits with 0, a drill
+//! must pass, and each change must be in force on each machine.
+
+mod changes;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde_json::Value;
+use testkit::Rng;
+use tokio::time::sleep;
+
+use crate::machines::{Lab, Machine, printed};
+use crate::setup::{until_whole, without_kills};
+
+const ROUNDS: u64 = 6;
+const MOST_CHANGES_IN_A_ROUND: u64 = 3;
+/// Counts the looks at a `status` that only says to wait, too.
+const MOST_STEPS: usize = 40;
+/// The runner needs a few seconds to notice a program that has been replaced.
+const TIME_TO_NOTICE: Duration = Duration::from_secs(6);
+const PAUSE: Duration = Duration::from_secs(2);
+
+struct Administrator<'a> {
+    lab: &'a Lab,
+    rng: Rng,
+    /// By the subject of their change.
+    probes: BTreeMap<String, String>,
+    changes_made: u64,
+}
+
+#[tokio::test]
+async fn whenever_status_passes_each_machine_runs_the_service_with_all_changes() {
+    let lab = Lab::with_more(3, "muster/website-test", include_str!("../website.Dockerfile")).await;
+    let [first, second, third] = &lab.machines[..] else { unreachable!() };
+    first.sh(changes::OFFER_PACKAGES);
+    lab.on_each(changes::PREPARE_EACH);
+
+    let join = without_kills(first, "standby-runner setup --unit nginx --address $HERE --yes");
+    for machine in [second, third] {
+        machine.sh(&format!("{join} --yes"));
+    }
+    until_whole(first).await;
+
+    let mut administrator =
+        Administrator { lab: &lab, rng: Rng::from_env(), probes: BTreeMap::new(), changes_made: 0 };
+    for _ in 0..ROUNDS {
+        administrator.change_the_primary().await;
+        administrator.perhaps_move_too_early().await;
+        administrator.follow_advice().await;
+        administrator.prove_it().await;
+    }
+}
+
+impl<'a> Administrator<'a> {
+    fn status(&self) -> Value {
+        serde_json::from_slice(&self.lab.machines[0].run("standby-runner status --json").stdout).unwrap()
+    }
+
+    fn primary(&self) -> &'a Machine {
+        self.first_named_in(self.status()["primary"].as_str().unwrap())
+    }
+
+    fn first_named_in(&self, text: &str) -> &'a Machine {
+        let places =
+            self.lab.machines.iter().filter_map(|machine| Some((text.find(&machine.ipv4())?, machine)));
+        places.min_by_key(|(place, _)| *place).unwrap().1
+    }
+
+    async fn change_the_primary(&mut self) {
+        let primary = self.primary();
+        for _ in 0..=self.rng.within(0..MOST_CHANGES_IN_A_ROUND) {
+            self.changes_made += 1;
+            let change = changes::any(&mut self.rng, self.changes_made);
+            eprintln!("change {} on {}: {}", self.changes_made, primary.ipv4(), change.subject);
+
+            primary.sh(&change.commands);
+            primary.until(&change.probe).await;
+            self.probes.insert(change.subject, change.probe);
+        }
+
+        sleep(TIME_TO_NOTICE).await;
+        assert_eq!(self.primary().ipv4(), primary.ipv4(), "a change has caused a failover");
+    }
+
+    /// The service may fail on the others and come back, or run there without the changes.
+    async fn perhaps_move_too_early(&mut self) {
+        if self.rng.percent(30) {
+            let output = self.primary().run("standby-runner switchover");
+            eprintln!("an early switchover: {}", printed(&output));
+            sleep(TIME_TO_NOTICE).await;
+        }
+    }
+
+    async fn follow_advice(&mut self) {
+        for _ in 0..MOST_STEPS {
+            let status = self.status();
+            let advice = status["advice"].as_str().unwrap();
+            eprintln!("status: {advice}");
+
+            // One administrator heeds a warning, and another does not.
+            let command = advice.split('`').nth(1);
+            if status["can_lose_machine"] == true && (command.is_none() || self.rng.percent(50)) {
+                return;
+            }
+            if let Some(command) = command {
+                self.obey(command, advice);
+            }
+            sleep(PAUSE).await;
+        }
+        panic!("the advice of status does not lead to an end");
+    }
+
+    /// Only the next `status` says whether it has helped.
+    fn obey(&mut self, command: &str, advice: &str) {
+        let anywhere = self.rng.pick(&self.lab.machines);
+        let (machine, line) = match command.split(' ').collect::<Vec<_>>()[..] {
+            ["apt-get", ..] => (
+                self.first_named_in(advice),
+                format!("apt-get update >/dev/null; {command} --yes >/dev/null"),
+            ),
+            ["standby-runner", "protect", ..] if self.rng.percent(70) => {
+                (anywhere, "standby-runner protect --yes".to_owned())
+            }
+            ["standby-runner", "protect", ..] => (anywhere, format!("{command} --yes")),
+            ["standby-runner", "drill" | "pause" | "resume" | "switchover", ..] => {
+                (anywhere, command.to_owned())
+            }
+            _ => panic!("this is no way to keep a change: {advice}"),
+        };
+        eprintln!("on {}, `{line}`: {}", machine.ipv4(), printed(&machine.run(&line)));
+    }
+
+    /// Ends on any machine, which gets the next changes.
+    async fn prove_it(&mut self) {
+        let primary = self.primary();
+        eprintln!("{}", primary.sh("standby-runner drill"));
+
+        let mut route = self.lab.others(primary);
+        route.push(primary);
+        route.extend(self.rng.percent(60).then(|| route[0]));
+        for machine in route {
+            machine.until("standby-runner switchover --to $HERE:7160").await;
+            for (subject, probe) in &self.probes {
+                let output = machine.run(probe);
+                assert!(
+                    output.status.success(),
+                    "{subject} is not in force on {}: `{probe}`: {}",
+                    machine.ipv4(),
+                    printed(&output)
+                );
+            }
+        }
+        self.follow_advice().await;
+    }
+}

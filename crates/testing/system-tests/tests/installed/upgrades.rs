@@ -1,0 +1,50 @@
+//! Upgrades of the service's packages, as the manual describes them.
+
+use system_tests::root;
+
+use crate::machines::{Lab, Machine};
+use crate::setup::{until_whole, without_kills};
+
+const PAGE: &str = "docs/operations/standby-runner.md";
+
+fn query(statement: &str) -> String {
+    format!(
+        "cd /; runuser -u postgres -- psql --port 5432 --no-align --tuples-only --command \"{statement}\""
+    )
+}
+
+/// The block of commands in the manual that has this text.
+fn recipe_with(text: &str) -> String {
+    let page = std::fs::read_to_string(root().join(PAGE)).unwrap();
+    let mut blocks = page.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
+    blocks.find(|block| block.contains(text)).unwrap().to_owned()
+}
+
+async fn expect_version_and_rows(machine: &Machine, version: &str, rows: &str) {
+    assert!(machine.until(&query("show server_version")).await.starts_with(version));
+    assert_eq!(machine.sh(&query("select count(*) from notes")), rows);
+}
+
+#[tokio::test]
+async fn postgresql_gets_a_new_major_version_by_the_manual() {
+    let lab = Lab::with_more(3, "muster/postgres-test", include_str!("postgres.Dockerfile")).await;
+    let [first, second, third] = &lab.machines[..] else { unreachable!() };
+    lab.on_each("echo \"listen_addresses = '*'\" >>/etc/postgresql/15/main/postgresql.conf; systemctl restart postgresql");
+    first.until(&query("create table notes as select generate_series(1, 1000) as id")).await;
+
+    let join = without_kills(first, "standby-runner setup --unit postgresql --address $HERE --yes");
+    for machine in [second, third] {
+        machine.sh(&format!("{join} --yes"));
+    }
+    until_whole(first).await;
+
+    eprintln!("{}", first.sh(&recipe_with("pg_upgradecluster")));
+    expect_version_and_rows(first, "17.", "1000").await;
+    first.sh(&query("insert into notes values (1001)"));
+    eprintln!("{}", first.sh(&recipe_with("pg_dropcluster")));
+    until_whole(first).await;
+
+    lab.cut_power(first);
+    let primary = second.until("standby-runner status --json | grep -o '\"primary\":\"10.0.0.[23]'").await;
+    expect_version_and_rows(if primary.contains("0.2") { second } else { third }, "17.", "1001").await;
+}
