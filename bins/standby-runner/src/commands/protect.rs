@@ -43,8 +43,8 @@ pub(crate) async fn protect(config: &Config, host: Host, values: &Values) -> any
     let steps = move |host: &Host, group: &mut dyn RunningGroup| match source {
         _ if is_undo => unprotect(host, group, &wanted).and_then(|()| group.until_applied(false)),
         Some(source) => {
-            let wish = Wish::of_files(wanted.files, &source, &group.machines()?)?;
-            standby_setup::protect(host, group, &wish)
+            group.machines()?.check_has(&source)?;
+            standby_setup::protect(host, group, &Wish::of_files(wanted.files, source))
         }
         None => standby_setup::protect(host, group, &wanted.into()),
     };

@@ -82,7 +82,10 @@ pub(crate) async fn run(start: &Start<Config>) -> anyhow::Result<()> {
     tasks.spawn(observe::exchange_reports(node.clone()));
     tasks.spawn(kept::keep_showing(node.clone()));
     tasks.spawn(lease::take_turns(node.clone()));
-    tasks.spawn(starts::keep_saving(node.clone()));
+    tasks.spawn({
+        let node = node.clone();
+        async move { starts::keep_saving(&node.starts, node.copy.path()).await }
+    });
     tasks.spawn(floating::keep(node.clone()));
     tasks.spawn(calls::listen(node.clone(), peers));
     tasks.spawn(preflight::keep_inspecting(node.clone()));

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
@@ -10,7 +9,6 @@ use standby::Amendments;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::node::Node;
 use crate::copy::STARTS;
 use crate::protocol::{FailedStart, Starts, unix_time};
 
@@ -129,17 +127,18 @@ fn added_parts(Amendments { directories, ports, units, .. }: &Amendments) -> BTr
 }
 
 /// On a task of its own, so that a disk that hangs does not hold the service up.
-pub(crate) async fn keep_saving(node: Arc<Node>) {
-    let mut kept = node.starts.kept.subscribe();
+pub(crate) async fn keep_saving(log: &StartLog, state_dir: &Path) {
+    let mut kept = log.kept.subscribe();
     loop {
         if timeout(NOTE_RUN_EVERY, kept.changed()).await.is_err() {
-            node.starts.note_run();
+            log.note_run();
             continue;
         }
 
         // The probes report a disk that fails.
         let starts = kept.borrow_and_update().clone();
-        if node.on_disk(move |copy| write(copy.path(), &starts)).await.is_err() {
+        let state_dir = state_dir.to_owned();
+        if threads::blocking(move || write(&state_dir, &starts)).await.is_err() {
             sleep(SAVE_AGAIN_AFTER).await;
             kept.mark_changed();
         }

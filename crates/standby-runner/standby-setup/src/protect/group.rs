@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use anyhow::ensure;
 use serde::{Deserialize, Serialize};
 use standby::{Amendments, Supply};
 
@@ -71,6 +72,20 @@ pub struct Machines {
     pub absent: Vec<String>,
     /// The service takes clients, or is paused, and each runner has its ports and units.
     pub service_works: bool,
+}
+
+impl Machines {
+    /// # Errors
+    /// Unless this is the address of one that responds.
+    pub fn check_has(&self, address: &str) -> anyhow::Result<()> {
+        let addresses: Vec<&str> = self.standbys.iter().chain([&self.primary]).map(String::as_str).collect();
+        ensure!(
+            addresses.contains(&address),
+            "no runner of the group responds at {address}: name one of {}",
+            addresses.join(", ")
+        );
+        Ok(())
+    }
 }
 
 /// What a machine says to a wish of `protect`.

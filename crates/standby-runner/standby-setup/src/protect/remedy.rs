@@ -3,11 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use anyhow::ensure;
 use serde::{Deserialize, Serialize};
 use standby::{Amendments, Supply};
-
-use super::group::Machines;
 
 /// One step that settles a finding.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -70,20 +67,9 @@ impl From<Amendments> for Wish {
 
 impl Wish {
     /// Files as the machine with this address has them.
-    ///
-    /// # Errors
-    /// If that is not one of the machines.
-    pub fn of_files(files: BTreeSet<PathBuf>, source: &str, machines: &Machines) -> anyhow::Result<Self> {
-        let addresses: Vec<&str> =
-            machines.standbys.iter().chain([&machines.primary]).map(String::as_str).collect();
-        ensure!(
-            addresses.contains(&source),
-            "no runner of the group responds at {source}: name one of {}",
-            addresses.join(", ")
-        );
-
-        let copy = FileCopy { source: source.to_owned(), is_removal: false };
-        Ok(Self { copies: files.into_iter().map(|file| (file, copy.clone())).collect(), ..Self::default() })
+    pub fn of_files(files: BTreeSet<PathBuf>, source: String) -> Self {
+        let copy = FileCopy { source, is_removal: false };
+        Self { copies: files.into_iter().map(|file| (file, copy.clone())).collect(), ..Self::default() }
     }
 
     pub(super) fn is_empty(&self) -> bool {
