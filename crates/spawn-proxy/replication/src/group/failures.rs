@@ -173,8 +173,8 @@ impl Step<'_> {
 
     /// A request that crashes its handler would otherwise be sent for ever, and hold up all later writes.
     fn has_dropped_too_often(&self, node: usize, sequence: u64, outcomes: &[Outcome]) -> bool {
-        let limit =
-            if outcomes.iter().any(Outcome::is_delivered) { MAX_UNANSWERED_ALONE } else { MAX_UNANSWERED };
+        let has_any_response = outcomes.iter().any(|outcome| outcome.status().is_some());
+        let limit = if has_any_response { MAX_UNANSWERED_ALONE } else { MAX_UNANSWERED };
         let failure = self.group.failure(node, sequence);
         self.group.policy.fails_writes && failure.is_some_and(|failure| failure.unanswered >= limit)
     }

@@ -200,3 +200,22 @@ fn a_node_that_has_a_failed_write_once_is_healed_if_those_that_served_have_it_tw
     cluster.finish();
     assert_eq!(cluster.serving(), [A, B, C]);
 }
+
+#[test]
+fn two_lost_responses_do_not_hide_a_write_that_the_other_node_keeps_refusing() {
+    let mut cluster = Cluster::new(2, broadcast_mode(), Weather::Rough);
+    cluster.refuse_writes(B, 500);
+    cluster.lose_next_response(A);
+    let note = cluster.write(Write::Put(0));
+    cluster.wait_until(|cluster| cluster.is_in_doubt(A, note));
+    assert!(cluster.has_applied(A, note));
+
+    // If A gave up now, a dead letter at B would agree with it.
+    cluster.lose_next_response(A);
+    cluster.settle();
+    assert!(cluster.is_acknowledged(note), "A has given up a write that crashes no handler");
+
+    cluster.accept_writes(B);
+    cluster.finish();
+    assert!(cluster.serving().iter().all(|node| cluster.has_applied(*node, note)));
+}
