@@ -1,9 +1,9 @@
 //! A file that lies in a shared directory, such as `/etc/vsftpd.conf`. It cannot be mirrored, because editors replace
 //! it by renaming. So each machine has its own, and `join` and `protect` make them equal.
 
-use std::fs;
+mod access;
+
 use std::io::{self, Read};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use standby_backup::sha256_of;
 
+use self::access::{Access, Owner, accesses_from, create_directories, missing_directories, owners_for};
 use crate::accounts::Kind;
 
 /// Where a machine keeps the files that were replaced, under their whole paths. Beside the original, a second file
@@ -62,20 +63,6 @@ pub(crate) enum Content {
     Link(PathBuf),
 }
 
-/// The owners go by name where they have one, since no file system carries their ids to the other machine.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Access {
-    mode: u32,
-    user: Owner,
-    group: Owner,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-enum Owner {
-    Name(String),
-    Id(u32),
-}
-
 impl Content {
     pub(crate) fn of(bytes: &[u8]) -> Self {
         Self::Base64(BASE64_STANDARD.encode(bytes))
@@ -89,54 +76,6 @@ impl Content {
             }
         };
         BASE64_STANDARD.encode(digest.finalize())
-    }
-}
-
-impl Owner {
-    fn by_name(kind: Kind, id: u32) -> Self {
-        kind.name_of(id).map_or(Self::Id(id), Self::Name)
-    }
-
-    fn by_id(_: Kind, id: u32) -> Self {
-        Self::Id(id)
-    }
-
-    fn id(&self, kind: Kind) -> anyhow::Result<u32> {
-        match self {
-            Self::Id(id) => Ok(*id),
-            Self::Name(name) => {
-                kind.id_of(name).with_context(|| format!("its owner {name} is missing: create it"))
-            }
-        }
-    }
-}
-
-impl Access {
-    fn of(file: &fs::Metadata, owner: fn(Kind, u32) -> Owner) -> Self {
-        Self {
-            mode: file.mode() & 0o7777,
-            user: owner(Kind::User, file.uid()),
-            group: owner(Kind::Group, file.gid()),
-        }
-    }
-
-    /// `None` if this machine lacks an owner.
-    fn as_numbers(&self) -> Option<[u32; 3]> {
-        Some([self.mode, self.user.id(Kind::User).ok()?, self.group.id(Kind::Group).ok()?])
-    }
-
-    fn names(&self) -> impl Iterator<Item = (Kind, String)> {
-        [(Kind::User, &self.user), (Kind::Group, &self.group)].into_iter().filter_map(|(kind, owner)| {
-            match owner {
-                Owner::Name(name) => Some((kind, name.clone())),
-                Owner::Id(_) => None,
-            }
-        })
-    }
-
-    fn give_to(&self, file: &Handle) -> anyhow::Result<()> {
-        file.set_owner(Some(self.user.id(Kind::User)?), Some(self.group.id(Kind::Group)?))?;
-        Ok(file.set_mode(self.mode)?)
     }
 }
 
@@ -349,35 +288,6 @@ impl SingleFile {
     }
 }
 
-/// Those of a directory and of the directories above it.
-fn accesses_from(directory: &Path, owner: fn(Kind, u32) -> Owner) -> io::Result<Vec<Access>> {
-    directory.ancestors().map(|above| Ok(Access::of(&Handle::directory(above)?.metadata()?, owner))).collect()
-}
-
-/// This directory and those above it, as far as this machine lacks them.
-fn missing_directories<'a>(
-    directory: &'a Path,
-    accesses: &'a [Access],
-) -> impl Iterator<Item = (&'a Path, &'a Access)> {
-    directory.ancestors().zip(accesses).take_while(|(above, _)| !above.exists())
-}
-
-fn create_directories(directory: &Path, accesses: &[Access]) -> anyhow::Result<()> {
-    let missing: Vec<_> = missing_directories(directory, accesses).collect();
-    for (path, access) in missing.into_iter().rev() {
-        access.give_to(&Entry::at(path)?.create_private_directory()?)?;
-    }
-    Ok(())
-}
-
-/// A container knows owners by their numbers, whatever the host calls them.
-fn owners_for(service: &Service) -> fn(Kind, u32) -> Owner {
-    match service {
-        Service::Compose(_) => Owner::by_id,
-        Service::Units(_) | Service::Command(_) => Owner::by_name,
-    }
-}
-
 /// What was made of a file's content, its access, and that of the directories above it.
 type Parts<T> = (T, Access, Vec<Access>);
 
@@ -469,8 +379,8 @@ fn read_checksum(file: &Handle) -> anyhow::Result<String> {
 
 #[cfg(test)]
 mod tests {
-    use std::fs::Permissions;
-    use std::os::unix::fs::{PermissionsExt, symlink};
+    use std::fs::{self, Permissions};
+    use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 
     use testkit::TempDir;
 
