@@ -37,14 +37,15 @@ const PID_OF_SYSTEMD: i32 = 1;
 pub(crate) async fn watch(node: &Arc<Node>, service: &Service) -> Infallible {
     let section = node.board.section();
 
-    // A container's connections are in a network namespace of its own.
-    if !matches!(node.run.service, managed_service::Service::Compose(_)) {
+    let blind_spot = if matches!(node.run.service, managed_service::Service::Compose(_)) {
+        // A container's connections are in a network namespace of its own.
+        "whether the containers call a daemon outside the project, such as a database on the host".to_owned()
+    } else {
         let error = keep_looking(node, service).await;
-        let blind_spot = format!(
-            "which daemons the service calls, because the kernel does not list its sockets ({error})"
-        );
-        section.publish(Observations::of_blind_spots([blind_spot]));
-    }
+        format!("which daemons the service calls, because the kernel does not list its sockets ({error})")
+    };
+
+    section.publish(Observations::of_blind_spots([blind_spot]));
     std::future::pending().await
 }
 
