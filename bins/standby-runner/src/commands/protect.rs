@@ -66,7 +66,13 @@ pub(crate) async fn ignore(config: &Config, host: Host, values: &Values, name: &
     let steps = move |host: &Host, group: &mut dyn RunningGroup| {
         if is_undo {
             unprotect(host, group, &ignored)?;
-            say(format!("{subject} is no longer ignored."))
+            say(format!("{subject} is no longer ignored."))?;
+            if matches!(subject, Subject::Path(_)) {
+                say(
+                    "Writes were not recorded while it was, so `status` fails only once the service has written there again.",
+                )?;
+            }
+            Ok(())
         } else {
             group.amend(&|amendments| amendments.add(&ignored))?;
             say(format!("{subject} stays behind in a failover, and `status` now accepts that."))

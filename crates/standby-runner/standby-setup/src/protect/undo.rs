@@ -63,6 +63,11 @@ fn check(unwanted: &Amendments, amendments: &Amendments, mirrored: &[PathBuf]) -
         bail!("{} is not one of the group's directories: those are {}", word(unknown), known.join(", "));
     }
 
+    if !amendments.ignored.is_empty() && !unwanted.ignored.is_subset(&amendments.ignored) {
+        let known: Vec<String> = amendments.ignored.iter().map(word).collect();
+        bail!("that is not one of the names that were given to `ignore`: those are {}", known.join(", "));
+    }
+
     let mut rest = amendments.clone();
     rest.remove(unwanted);
     ensure!(
