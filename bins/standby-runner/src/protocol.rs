@@ -73,6 +73,8 @@ pub enum Call {
     Fingerprints(Vec<PathBuf>),
     /// Answered with an [`Inventory`]. Versions up to 0.5 know only `Fingerprints`.
     Inventory(Question),
+    /// Answered when the machine has looked at its units or its project again. Versions up to 0.5 do not know it.
+    Inspect,
     /// Answered with the time at which each of the service's timers has last run.
     TimerRuns,
     /// Asks whether this machine could protect these, given that they take so much room. Answered with an

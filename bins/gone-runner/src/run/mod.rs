@@ -100,7 +100,7 @@ async fn take_over(id: String, run: &RunConfig) -> anyhow::Result<(Managed, watc
     });
     let managed = managed.await?;
 
-    let condition = runner::service::inspect(&managed, Arc::new(Path::to_owned)).await;
+    let (condition, _) = runner::service::inspect(&managed, Arc::new(Path::to_owned)).await;
     Ok((managed, condition))
 }
 

@@ -103,6 +103,10 @@ async fn answer_call(
             let inventory = threads::blocking(move || take_stock(&node, &mut stocktaker, &question)).await;
             sender.answer(inventory.map_err(|error| error.to_string())).await
         }
+        (Call::Inspect, _) => {
+            node.installation.inspections.inspect_now().await;
+            sender.answer(Ok(())).await
+        }
         (Call::TimerRuns, _) => {
             sender.answer(Ok(threads::blocking(move || timers::last_runs(&node)).await)).await
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use daemon::settings::{Problems, Values, key};
 use managed_service::{ComposeProject, Findings, Inspector, Launch, Managed, Options, Plan, Service};
 use supervise::Spec;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::command;
@@ -98,23 +98,46 @@ pub struct Condition {
 /// Tells where this machine has a file of the service now.
 pub type Locate = Arc<dyn Fn(&Path) -> PathBuf + Send + Sync>;
 
+/// Asks for an inspection before its time.
+#[derive(Debug)]
+pub struct InspectionRequests(mpsc::Sender<oneshot::Sender<()>>);
+
+impl InspectionRequests {
+    /// Returns when the [`Condition`] is that of an inspection that has begun after this call.
+    pub async fn inspect_now(&self) {
+        let (done, until_done) = oneshot::channel();
+        // A command has no inspections.
+        if self.0.send(done).await.is_ok() {
+            let _ = until_done.await;
+        }
+    }
+}
+
 /// Inspects the service once, and then goes on in the background for as long as the result has a receiver. So
 /// containers of the project that ran beside the runner have stopped when this returns.
-pub async fn inspect(managed: &Managed, locate: Locate) -> watch::Receiver<Condition> {
+pub async fn inspect(managed: &Managed, locate: Locate) -> (watch::Receiver<Condition>, InspectionRequests) {
     let (condition, receiver) =
         watch::channel(Condition { warnings: managed.warnings.clone(), ..Condition::default() });
-    let Some(inspector) = managed.inspector() else { return receiver };
+    let (requests, mut requested) = mpsc::channel(1);
+    let Some(inspector) = managed.inspector() else { return (receiver, InspectionRequests(requests)) };
 
     let mut inspections =
         Inspections { condition, locate, lasting_warnings: managed.warnings.clone(), strays: None };
     let mut inspector = inspections.run(inspector).await;
     tokio::spawn(async move {
         while !inspections.condition.is_closed() {
-            sleep(INSPECT_EVERY).await;
+            let done = tokio::select! {
+                () = sleep(INSPECT_EVERY) => None,
+                Some(done) = requested.recv() => Some(done),
+            };
+
             inspector = inspections.run(inspector).await;
+            if let Some(done) = done {
+                let _ = done.send(());
+            }
         }
     });
-    receiver
+    (receiver, InspectionRequests(requests))
 }
 
 struct Inspections {

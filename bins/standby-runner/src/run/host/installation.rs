@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use managed_service::{Managed, Options, Plan};
-use runner::service::{Condition, Locate};
+use runner::service::{Condition, InspectionRequests, Locate};
 use standby::Amendments;
 use tokio::sync::watch;
 
@@ -20,6 +20,7 @@ pub(crate) struct Installation {
     pub(crate) managed: Managed,
     pub(crate) entrances: Entrances,
     pub(crate) condition: watch::Receiver<Condition>,
+    pub(crate) inspections: InspectionRequests,
     /// That of the settings, with its links resolved.
     own_layout: Layout,
     /// As `protect` has changed it.
@@ -60,8 +61,9 @@ pub(crate) async fn take_over(
     let (managed, entrances, layout, own_layout) = installed.await?;
 
     let layout = watch::Sender::new(Arc::new(layout));
-    let condition = runner::service::inspect(&managed, locator(layout.subscribe(), data.clone())).await;
-    Ok(Installation { managed, entrances, condition, own_layout, layout, data })
+    let (condition, inspections) =
+        runner::service::inspect(&managed, locator(layout.subscribe(), data.clone())).await;
+    Ok(Installation { managed, entrances, condition, inspections, own_layout, layout, data })
 }
 
 /// `whole` also has the added directories.

@@ -1,7 +1,8 @@
-//! Upgrades of the service's packages, as the manual describes them.
+//! Upgrades of the service's packages and images, as the manual describes them.
 
 use system_tests::root;
 
+use crate::INSTALL_PROJECT;
 use crate::machines::{Lab, Machine};
 use crate::setup::{until_whole, without_kills};
 
@@ -47,4 +48,52 @@ async fn postgresql_gets_a_new_major_version_by_the_manual() {
     lab.cut_power(first);
     let primary = second.until("standby-runner status --json | grep -o '\"primary\":\"10.0.0.[23]'").await;
     expect_version_and_rows(if primary.contains("0.2") { second } else { third }, "17.", "1001").await;
+}
+
+/// Builds an image that differs from the project's by a variable.
+fn build_release(machine: &Machine, name: &str, release: u32) {
+    machine.sh(&format!(
+        "base=$(docker create programs sh); docker commit --change 'ENV RELEASE={release}' $base {name}; docker rm $base"
+    ));
+}
+
+/// Ends with the first machine as the primary, as it began.
+async fn carry_release_to_all(lab: &Lab, release: u32) {
+    let first = &lab.machines[0];
+    // At once, before the runner's next inspection of the project.
+    let printed = first.sh("standby-runner protect --yes");
+    assert_eq!(printed.matches("  the image programs").count(), 2, "{printed}");
+    until_whole(first).await;
+
+    for machine in lab.machines.iter().rev() {
+        machine.until("standby-runner switchover --to $HERE:7160").await;
+        let running = machine.sh("docker exec $(docker ps --quiet --filter name=db) sh -c 'echo $RELEASE'");
+        assert_eq!(running, release.to_string(), "on {}", machine.ipv4());
+    }
+    until_whole(first).await;
+}
+
+#[tokio::test]
+async fn protect_sends_a_rebuilt_image_and_one_with_a_new_tag() {
+    let lab = Lab::new(3).await;
+    let [first, second, third] = &lab.machines[..] else { unreachable!() };
+    lab.on_each(&format!("{INSTALL_PROJECT}\ncd /srv/notes && sed -i '/^  beat:/,/beats:/d' compose.yml"));
+    first.sh("docker save programs >/beats/image; cd /srv/notes && docker-compose up --detach");
+    lab.on_each("docker load </beats/image");
+
+    let join =
+        without_kills(first, "standby-runner setup --compose /srv/notes/compose.yml --address $HERE --yes");
+    for machine in [second, third] {
+        machine.sh(&format!("{join} --yes"));
+    }
+    assert!(until_whole(first).await.contains("cannot tell whether the containers call a daemon"));
+
+    let original = second.sh("docker images --quiet programs");
+    build_release(first, "programs", 2);
+    carry_release_to_all(&lab, 2).await;
+    assert_eq!(second.sh("docker images --quiet standby-runner-replaced"), original);
+
+    build_release(first, "programs:3", 3);
+    first.sh("sed -i 's/image: programs/&:3/' /srv/notes/compose.yml");
+    carry_release_to_all(&lab, 3).await;
 }
