@@ -220,7 +220,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }} might not survive the loss of a machine: standby-runner status says why"
       - alert: StandbyUnprotected
-        expr: standby_runner_check_failed{check=~"packages_present|accounts_equal|writes_mirrored|files_equal|log_directories_present|ports_covered|daemons_follow|nothing_undecided"} == 1
+        expr: standby_runner_check_failed{check=~"packages_present|accounts_equal|writes_mirrored|files_equal|directories_present|ports_covered|daemons_follow|nothing_undecided"} == 1
         for: 5m
         labels: {severity: ticket}
         annotations:

@@ -4,11 +4,15 @@
 //! [`Inventory`] with which each machine answers it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use managed_service::sockets::Endpoint;
 use serde::{Deserialize, Serialize};
 use standby_setup::Account;
+
+/// Each machine has its own version of this file, so only [`HostNames`] are compared.
+pub(crate) const HOSTS: &str = "/etc/hosts";
 
 /// What the service has used on one machine, and its owner has not accepted to be without. The files that it has read
 /// are in [`ServiceDetails::compared_files`](crate::protocol::ServiceDetails).
@@ -21,10 +25,12 @@ pub struct Needs {
     pub packages: BTreeSet<String>,
     /// Those that it runs as, and those that own its files.
     pub accounts: Vec<Account>,
-    /// The directories in which it has opened a log.
-    pub log_directories: BTreeSet<PathBuf>,
+    /// The directories that it needs without their files, such as those for its logs.
+    pub volatile_directories: BTreeSet<PathBuf>,
     /// The local daemons without data that it has called.
     pub daemons: BTreeSet<Daemon>,
+    /// It has read `/etc/hosts`.
+    pub reads_host_names: bool,
     /// The files that are copied even if their directory could be mirrored, such as those that define it.
     pub single_files: BTreeSet<PathBuf>,
     /// The paths around which no further directory can be mirrored. `None` in a group with `mount`, which takes none.
@@ -53,15 +59,18 @@ pub struct Question {
     pub listed_directories: Vec<PathBuf>,
     pub packages: BTreeSet<String>,
     pub accounts: Vec<Account>,
-    pub log_directories: BTreeSet<PathBuf>,
+    pub volatile_directories: BTreeSet<PathBuf>,
     pub endpoints: BTreeSet<Endpoint>,
+    pub host_names: bool,
 }
 
 impl Question {
     pub(crate) fn is_empty(&self) -> bool {
-        let has_no_paths =
-            self.files.is_empty() && self.listed_directories.is_empty() && self.log_directories.is_empty();
-        has_no_paths && self.packages.is_empty() && self.accounts.is_empty() && self.endpoints.is_empty()
+        let has_no_paths = self.files.is_empty()
+            && self.listed_directories.is_empty()
+            && self.volatile_directories.is_empty();
+        let has_no_names = self.packages.is_empty() && self.accounts.is_empty() && !self.host_names;
+        has_no_paths && has_no_names && self.endpoints.is_empty()
     }
 }
 
@@ -77,10 +86,21 @@ pub struct Inventory {
     pub packages: Option<BTreeMap<String, String>>,
     /// In the order of the question: how each account differs, as the end of a sentence about it.
     pub accounts: Vec<Option<String>>,
-    /// Those of the directories for logs that it lacks.
-    pub missing_log_directories: BTreeSet<PathBuf>,
+    /// Those of the volatile directories that it lacks.
+    pub missing_directories: BTreeSet<PathBuf>,
     /// Those of the endpoints at which nothing listens.
     pub silent_endpoints: BTreeSet<Endpoint>,
+    /// `None` unless they were asked for.
+    pub host_names: Option<HostNames>,
+}
+
+/// What a machine's `/etc/hosts` says. All names are in lower case.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct HostNames {
+    /// The names of the machine itself. Other machines may know it by other addresses, or not at all.
+    pub own: BTreeSet<String>,
+    /// The addresses of each other name.
+    pub others: BTreeMap<String, BTreeSet<IpAddr>>,
 }
 
 /// One machine's version of a file. Its times are in milliseconds since 1970.

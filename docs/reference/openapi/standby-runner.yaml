@@ -337,7 +337,7 @@ components:
                   properties:
                     supplies:
                       type: array
-                      description: The accounts, directories for logs and images that a running `protect` hands over.
+                      description: The accounts, empty directories and images that a running `protect` hands over.
                       items:
                         type: object
                         properties:
@@ -478,8 +478,12 @@ components:
                     type: array
                     items:
                       type: string
-        log_directories:
+        reads_host_names:
+          type: boolean
+          description: It has read /etc/hosts.
+        volatile_directories:
           type: array
+          description: The directories that it needs without their files, such as those for its logs.
           items:
             type: string
         daemons:

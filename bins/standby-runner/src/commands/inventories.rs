@@ -56,7 +56,8 @@ fn question(survey: &Survey) -> Question {
 
         listed_directories.extend(&needs.listed_directories);
         question.packages.extend(needs.packages.iter().cloned());
-        question.log_directories.extend(needs.log_directories.iter().cloned());
+        question.volatile_directories.extend(needs.volatile_directories.iter().cloned());
+        question.host_names |= needs.reads_host_names;
         question.endpoints.extend(needs.daemons.iter().map(|daemon| daemon.endpoint.clone()));
 
         for account in &needs.accounts {

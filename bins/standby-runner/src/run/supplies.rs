@@ -1,4 +1,4 @@
-//! Hands accounts, directories for logs and images from one machine to another, for `protect`.
+//! Hands accounts, empty directories and images from one machine to another, for `protect`.
 //!
 //! As with [single files](super::single_files), both ends take only what the group's record names.
 

@@ -50,7 +50,7 @@ pub enum Item {
     Group(String),
     /// A user of the system, by its name.
     User(String),
-    /// A directory for logs, without its files.
+    /// A directory without its files, such as one for logs.
     Directory(PathBuf),
     /// An image of Docker, by its name.
     Image(String),

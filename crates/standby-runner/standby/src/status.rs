@@ -75,7 +75,7 @@ pub const CHECKS_OF_COVERAGE: [&str; 8] = [
     "accounts_equal",
     "writes_mirrored",
     "files_equal",
-    "log_directories_present",
+    "directories_present",
     "ports_covered",
     "daemons_follow",
     "nothing_undecided",

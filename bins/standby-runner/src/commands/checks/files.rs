@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use terminal_text::word;
 
 use super::versions::{Newest, Version, judge};
-use super::{Facts, Flaw};
+use super::{Facts, Flaw, host_names};
 use crate::coverage::{Subject, directory_to_share};
 use crate::protocol::{FileCopy, FileState, Fingerprint, Inventory, Remedy};
 
@@ -48,6 +48,7 @@ pub(super) fn are_equal(facts: &Facts<'_>) -> Vec<Flaw> {
         let directory = directory.filter(|_| differences.iter().all(Difference::is_settled_by_mirror));
         flaws.extend(of_differences(directory.as_deref(), &differences));
     }
+    flaws.extend(host_names::are_equal(facts));
     Flaw::at_most(MOST_NAMED, flaws)
 }
 

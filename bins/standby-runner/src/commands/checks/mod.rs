@@ -7,6 +7,7 @@ mod backups;
 pub(super) mod copies;
 mod files;
 mod flaw;
+mod host_names;
 pub(super) mod leadership;
 mod needs;
 mod service;
@@ -79,7 +80,7 @@ const CHECKS: [Row; 34] = [
     ("machines_agree", Outcome::Failed, agreement::on_the_service),
     (CHECKS_OF_COVERAGE[2], Outcome::Failed, service::writes_are_mirrored),
     (CHECKS_OF_COVERAGE[3], Outcome::Failed, files::are_equal),
-    (CHECKS_OF_COVERAGE[4], Outcome::Failed, needs::log_directories_are_present),
+    (CHECKS_OF_COVERAGE[4], Outcome::Failed, needs::directories_are_present),
     (CHECKS_OF_COVERAGE[5], Outcome::Failed, service::ports_are_covered),
     (CHECKS_OF_COVERAGE[6], Outcome::Failed, needs::daemons_follow),
     (CHECKS_OF_COVERAGE[7], Outcome::Failed, service::nothing_is_undecided),

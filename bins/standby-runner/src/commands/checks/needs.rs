@@ -1,5 +1,5 @@
-//! The checks of what the service needs of each machine besides files: packages, accounts, directories for its logs
-//! and other daemons.
+//! The checks of what the service needs of each machine besides files: packages, accounts, empty directories and
+//! other daemons.
 
 use std::collections::BTreeMap;
 
@@ -91,16 +91,17 @@ pub(super) fn accounts_are_equal(facts: &Facts<'_>) -> Vec<Flaw> {
     flaws
 }
 
-pub(super) fn log_directories_are_present(facts: &Facts<'_>) -> Vec<Flaw> {
+pub(super) fn directories_are_present(facts: &Facts<'_>) -> Vec<Flaw> {
     let mut flaws = Vec::new();
     for (machine, inventory) in facts.answers() {
-        for directory in &inventory.missing_log_directories {
-            let Some(source) = first_to_need(facts, |needs| needs.log_directories.contains(directory)) else {
+        for directory in &inventory.missing_directories {
+            let Some(source) = first_to_need(facts, |needs| needs.volatile_directories.contains(directory))
+            else {
                 continue;
             };
 
             let text = format!(
-                "The service has written a log in {} on {}, and {} lacks that directory: run `standby-runner protect`, or {}.",
+                "The service uses the directory {} on {}, and {} lacks it: run `standby-runner protect`, or {}.",
                 word(directory),
                 source.address,
                 machine.address,

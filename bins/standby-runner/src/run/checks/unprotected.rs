@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use managed_service::sockets::{self, Socket};
+use managed_service::sockets::{self, Endpoint, Socket};
 use managed_service::{OpenFiles, places};
-use standby_setup::{ContainerFiles, ids_of_process};
+use standby_setup::{AccountKind, ContainerFiles, ids_of_process};
 use tokio::time::{Instant, sleep};
 
 use super::usage::tell;
@@ -20,6 +20,7 @@ use crate::mount_name::is_ours;
 use crate::run::host::gaps::Gap;
 use crate::run::host::processes::{Location, MOST_DESCRIPTORS, Processes, View};
 use crate::run::host::processor_time;
+use crate::run::host::tmpfiles::BootDirectory;
 use crate::run::host::touched::Use;
 use crate::run::state::board::Observations;
 use crate::run::state::node::Node;
@@ -67,8 +68,12 @@ fn look(node: &Node, processes: &Processes) -> BTreeSet<Gap> {
     let open = OpenFiles::of(&pids, MOST_DESCRIPTORS);
 
     // A worker may change to its user, and then open no file.
+    let accounts: BTreeSet<_> = pids.iter().flat_map(|pid| ids_of_process(*pid)).collect();
+    if !matches!(node.run.service, managed_service::Service::Compose(_)) {
+        note_boot_directories(node, &accounts, &open);
+    }
     if matches!(node.run.service, managed_service::Service::Units(_)) {
-        tell(node, Use::Ids(pids.iter().flat_map(|pid| ids_of_process(*pid)).collect()));
+        tell(node, Use::Ids(accounts));
     }
 
     for (pid, files) in &open.written {
@@ -82,6 +87,28 @@ fn look(node: &Node, processes: &Processes) -> BTreeSet<Gap> {
         note_written(node, &on_host);
     }
     of_ports(node, &open)
+}
+
+/// Another machine needs such a directory now, and its rule for the next boot.
+fn note_boot_directories(node: &Node, accounts: &BTreeSet<(AccountKind, u32)>, open: &OpenFiles) {
+    let directories = BootDirectory::all();
+    if directories.is_empty() {
+        return;
+    }
+
+    let mut open_paths: Vec<PathBuf> = open.written.values().flatten().cloned().collect();
+    for (endpoint, inode) in sockets::endpoints() {
+        if let Endpoint::Path(path) = endpoint
+            && open.socket_inodes.contains(&inode)
+        {
+            open_paths.extend(path.canonicalize());
+        }
+    }
+
+    for directory in directories.into_iter().filter(|directory| directory.serves(accounts, &open_paths)) {
+        tell(node, Use::Read(directory.rule));
+        tell(node, Use::Volatile(directory.path));
+    }
 }
 
 async fn keep_searching_containers(node: &Arc<Node>, service: &Service) -> Infallible {

@@ -14,6 +14,7 @@ use standby_setup::{AccountKind, ids_of_process};
 use tokio_util::sync::CancellationToken;
 
 use super::usage::tell;
+use crate::needs::HOSTS;
 use crate::run::host::file_events::{FileEvent, FileEvents};
 use crate::run::host::processes::{Location, Processes, View};
 use crate::run::host::touched::Use;
@@ -166,6 +167,10 @@ impl Follower {
         if event.is_of_directory() {
             self.note_directory(&path, &view);
         } else if places::belongs_to_machine(&path) {
+            // A container has a file of its own.
+            if path == Path::new(HOSTS) && !view.is_container() {
+                tell(&self.node, Use::HostNames);
+            }
             self.events.mute(&event);
         } else if places::is_volatile(&path) {
             self.note_log(&path, &view);
@@ -193,7 +198,7 @@ impl Follower {
     fn note_log(&mut self, path: &Path, view: &View) {
         let directory = path.parent().filter(|directory| places::has_logs(directory) && !view.is_container());
         if let Some(directory) = directory.filter(|directory| self.is_new_directory(directory)) {
-            tell(&self.node, Use::Log(directory.to_owned()));
+            tell(&self.node, Use::Volatile(directory.to_owned()));
         }
     }
 

@@ -12,6 +12,7 @@ use standby_setup::{Account, AccountKind};
 use twox_hash::XxHash3_64;
 
 use super::fingerprints::Fingerprints;
+use super::host_names;
 use super::packages::Versions;
 use crate::coverage::Coverage;
 use crate::needs::{FileState, Fingerprint, Inventory, Question};
@@ -53,8 +54,8 @@ impl Stocktaker {
             listed_directories,
             packages: self.versions.now()?.map(wanted_versions),
             accounts: question.accounts.iter().map(Account::difference_here).collect(),
-            missing_log_directories: question
-                .log_directories
+            missing_directories: question
+                .volatile_directories
                 .iter()
                 .filter(|path| !path.is_dir())
                 .cloned()
@@ -65,6 +66,7 @@ impl Stocktaker {
                 .filter(|one| !listening.contains_key(one))
                 .cloned()
                 .collect(),
+            host_names: question.host_names.then(host_names::of_this_machine),
         })
     }
 }

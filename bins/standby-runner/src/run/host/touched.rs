@@ -31,8 +31,10 @@ pub(crate) enum Use {
     Write(PathBuf),
     /// It has opened this directory.
     List(PathBuf),
-    /// It has opened a log in this directory.
-    Log(PathBuf),
+    /// It needs this directory, but not the files in it, such as its logs or its sockets.
+    Volatile(PathBuf),
+    /// It has read `/etc/hosts`.
+    HostNames,
     /// It has read this file, which is as this package has it.
     Package {
         name: String,
@@ -59,10 +61,11 @@ pub(crate) struct Touched {
     /// machine may still have them, and the service would read them there.
     pub(crate) removed: BTreeMap<PathBuf, i64>,
     pub(crate) listed: BTreeSet<PathBuf>,
-    pub(crate) log_directories: BTreeSet<PathBuf>,
+    pub(crate) volatile_directories: BTreeSet<PathBuf>,
     pub(crate) packages: BTreeSet<String>,
     pub(crate) accounts: BTreeSet<(AccountKind, String)>,
     pub(crate) daemons: BTreeSet<Daemon>,
+    pub(crate) reads_host_names: bool,
 }
 
 impl Touched {
@@ -86,7 +89,8 @@ impl Touched {
             Use::Read(file) => insert_if_text(&mut self.read, &file),
             Use::Write(file) => self.note_write(&file),
             Use::List(directory) => insert_if_text(&mut self.listed, &directory),
-            Use::Log(directory) => insert_if_text(&mut self.log_directories, &directory),
+            Use::Volatile(directory) => insert_if_text(&mut self.volatile_directories, &directory),
+            Use::HostNames => self.reads_host_names = true,
             Use::Package { name, file } => {
                 // An upgrade may have replaced an edited one.
                 self.read.remove(&file);
@@ -164,7 +168,8 @@ impl Touched {
 
         self.in_containers.retain(|_, file| !coverage.ignores_path(file));
         self.listed.retain(|directory| !coverage.layout.contains(directory) && !is_gone(directory));
-        self.log_directories.retain(|directory| !coverage.layout.contains(directory) && !is_gone(directory));
+        self.volatile_directories
+            .retain(|directory| !coverage.layout.contains(directory) && !is_gone(directory));
     }
 
     fn review_reads(&mut self, coverage: &Coverage<'_>, now: i64) {

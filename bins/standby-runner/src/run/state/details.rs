@@ -13,6 +13,7 @@ use rustix::process::geteuid;
 use super::board::Observations;
 use super::node::{Node, Topic};
 use crate::coverage::{Coverage, Subject};
+use crate::needs::HOSTS;
 use crate::port::Port;
 use crate::protocol::{Backup, Concern, Details, Finding, Needs, ServiceDetails, unix_time};
 use crate::run::host::gaps::{self, Gap};
@@ -109,8 +110,9 @@ impl Node {
             listed_directories: touched.listed.clone(),
             packages: touched.packages.clone(),
             accounts: seen.accounts.clone(),
-            log_directories: touched.log_directories.clone(),
+            volatile_directories: touched.volatile_directories.clone(),
             daemons: seen.daemons.iter().filter(|daemon| !daemon.keeps_data).cloned().collect(),
+            reads_host_names: touched.reads_host_names && is_open(Subject::Path(HOSTS.into())),
             single_files: self.declared.borrow().equal_files.union(&installed.files).cloned().collect(),
             reserved: coverage.layout.has_directories().then(|| coverage.reserved()),
             blind_spots: seen.blind_spots.clone(),
@@ -120,7 +122,7 @@ impl Node {
         needs.packages.retain(|name| is_open(Subject::Package(name.clone())));
         needs.accounts.retain(|account| is_open(Subject::Account(account.kind, account.name.clone())));
         needs.daemons.retain(|daemon| is_open(Subject::of_daemon(daemon)));
-        needs.log_directories.retain(|directory| {
+        needs.volatile_directories.retain(|directory| {
             !coverage.settles_path(directory)
                 && !installed.created_log_directories.iter().any(|own| own.starts_with(directory))
         });

@@ -6,6 +6,7 @@ use standby::{Item, Supply};
 
 use super::super::*;
 use crate::commands::samples::{service, survey_after};
+use crate::needs::HostNames;
 use crate::protocol::{FileCopy, FileState, Fingerprint, Needs, Question, Starts};
 
 /// The last standby was the primary in this time, in seconds.
@@ -197,14 +198,36 @@ fn a_package_is_to_be_installed_or_upgraded_where_it_is_behind() {
 
 #[test]
 fn a_directory_for_logs_is_created_where_it_is_missing() {
-    let needs = Needs { log_directories: ["/var/log/shop".into()].into(), ..Needs::default() };
+    let needs = Needs { volatile_directories: ["/var/log/shop".into()].into(), ..Needs::default() };
     let lacking =
-        Inventory { missing_log_directories: needs.log_directories.clone(), ..Inventory::default() };
+        Inventory { missing_directories: needs.volatile_directories.clone(), ..Inventory::default() };
     let (_, remedies) =
         outcome(needs, Question::default(), [Inventory::default(), lacking, Inventory::default()]);
 
     let supply = Supply { item: Item::Directory("/var/log/shop".into()), source: "m0:1".to_owned() };
     assert_eq!(remedies, [Remedy::Take { machine: "m1:1".to_owned(), supply }]);
+}
+
+#[test]
+fn names_in_etc_hosts_must_be_equal_except_those_of_the_machines() {
+    let table = |own: &str, others: &[(&str, &str)]| {
+        let entry = |(name, address): &(&str, &str)| ((*name).to_owned(), [address.parse().unwrap()].into());
+        let names = HostNames { own: [own.to_owned()].into(), others: others.iter().map(entry).collect() };
+        Inventory { host_names: Some(names), ..Inventory::default() }
+    };
+    let findings = |reads_host_names, last: &[(&str, &str)]| {
+        let answers = [
+            table("web0", &[("db", "10.0.0.9"), ("web1", "10.0.0.1")]),
+            table("web1", &[("db", "10.0.0.9"), ("printer", "10.0.0.8")]),
+            table("web2", last),
+        ];
+        outcome(Needs { reads_host_names, ..Needs::default() }, Question::default(), answers).0
+    };
+
+    assert!(findings(true, &[("db", "10.0.0.9")]).is_empty());
+    assert!(findings(false, &[]).is_empty());
+    assert!(findings(true, &[])[0].contains("gives db 10.0.0.9 on m0:1, but no address on m2:1"));
+    assert!(findings(true, &[("db", "10.0.0.7")])[0].contains("but 10.0.0.7 on m2:1"));
 }
 
 #[test]

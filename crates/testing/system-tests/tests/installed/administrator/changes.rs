@@ -10,6 +10,8 @@ echo 'deb [trusted=yes] file:/beats/packages ./' >/etc/apt/sources.list
 systemctl restart nginx";
 pub(super) const OFFER_PACKAGES: &str = "cp -r /root/packages /beats && chmod -R a+rX /beats && cd /beats/packages && apt-ftparchive packages . >Packages";
 
+const REPEATED: usize = 3;
+
 pub(super) struct Change {
     /// A later change of the same subject outdates this one.
     pub(super) subject: String,
@@ -19,11 +21,29 @@ pub(super) struct Change {
     pub(super) probe: String,
 }
 
-/// `number` is higher than that of every earlier change.
-pub(super) fn any(rng: &mut Rng, number: u64) -> Change {
-    let kinds =
-        [site_with_a_log, setting, module, certificate, drop_in, listed_folder, account, upgrade, removal];
-    rng.pick(&kinds)(number)
+/// Its argument is higher than that of every earlier change.
+pub(super) type Kind = fn(u64) -> Change;
+
+const KINDS: [Kind; 11] = [
+    site_with_a_log,
+    setting,
+    module,
+    certificate,
+    drop_in,
+    listed_folder,
+    account,
+    upgrade,
+    removal,
+    socket_in_run,
+    host_name,
+];
+
+/// Each kind once, and some twice.
+pub(super) fn in_random_order(rng: &mut Rng) -> Vec<Kind> {
+    let mut kinds = KINDS.to_vec();
+    kinds.extend((0..REPEATED).map(|_| *rng.pick(&KINDS)));
+    kinds.sort_by_cached_key(|_| rng.within(0..u64::MAX));
+    kinds
 }
 
 fn change(subject: impl Into<String>, commands: &str, probe: &str) -> Change {
@@ -96,6 +116,26 @@ fn listed_folder(number: u64) -> Change {
     let location = add_location(&name, "root /srv; autoindex on;");
     let commands = format!("mkdir /srv/{name}; touch /srv/{name}/report; {location}");
     change(&name, &commands, &format!("curl -s $HERE/{name}/ | grep report"))
+}
+
+fn socket_in_run(number: u64) -> Change {
+    let name = format!("admin{number}");
+    let commands = format!(
+        "echo 'd /run/{name} 0755 www-data' >/etc/tmpfiles.d/{name}.conf; systemd-tmpfiles --create /etc/tmpfiles.d/{name}.conf
+        echo 'server {{ listen unix:/run/{name}/socket; return 200 {name}; }}' >/etc/nginx/conf.d/{name}.conf
+        systemctl reload nginx"
+    );
+    let probe = format!(
+        "test -e /etc/tmpfiles.d/{name}.conf; curl -s --unix-socket /run/{name}/socket http://admin/ | grep -x {name}"
+    );
+    change(&name, &commands, &probe)
+}
+
+fn host_name(number: u64) -> Change {
+    let name = format!("backend{number}");
+    let location = add_location(&name, &format!("proxy_pass http://{name}:81;"));
+    let commands = format!("echo '127.0.0.1 {name}' >>/etc/hosts; {location}");
+    change(&name, &commands, &format!("curl -s $HERE/{name} | grep 502"))
 }
 
 fn account(number: u64) -> Change {

@@ -13,17 +13,17 @@ use tokio::time::sleep;
 use crate::machines::{Lab, Machine, printed};
 use crate::setup::{until_whole, without_kills};
 
-const ROUNDS: u64 = 6;
-const MOST_CHANGES_IN_A_ROUND: u64 = 3;
+const MOST_CHANGES_IN_A_ROUND: u64 = 4;
 /// Counts the looks at a `status` that only says to wait, too.
 const MOST_STEPS: usize = 40;
-/// The runner needs a few seconds to notice a program that has been replaced.
-const TIME_TO_NOTICE: Duration = Duration::from_secs(6);
+/// The runner looks at the service's sockets only every 15 s.
+const TIME_TO_NOTICE: Duration = Duration::from_secs(17);
 const PAUSE: Duration = Duration::from_secs(2);
 
 struct Administrator<'a> {
     lab: &'a Lab,
     rng: Rng,
+    pending: Vec<changes::Kind>,
     /// By the subject of their change.
     probes: BTreeMap<String, String>,
     changes_made: u64,
@@ -42,9 +42,11 @@ async fn whenever_status_passes_each_machine_runs_the_service_with_all_changes()
     }
     until_whole(first).await;
 
+    let mut rng = Rng::from_env();
+    let pending = changes::in_random_order(&mut rng);
     let mut administrator =
-        Administrator { lab: &lab, rng: Rng::from_env(), probes: BTreeMap::new(), changes_made: 0 };
-    for _ in 0..ROUNDS {
+        Administrator { lab: &lab, rng, pending, probes: BTreeMap::new(), changes_made: 0 };
+    while !administrator.pending.is_empty() {
         administrator.change_the_primary().await;
         administrator.perhaps_move_too_early().await;
         administrator.follow_advice().await;
@@ -70,8 +72,9 @@ impl<'a> Administrator<'a> {
     async fn change_the_primary(&mut self) {
         let primary = self.primary();
         for _ in 0..=self.rng.within(0..MOST_CHANGES_IN_A_ROUND) {
+            let Some(kind) = self.pending.pop() else { break };
             self.changes_made += 1;
-            let change = changes::any(&mut self.rng, self.changes_made);
+            let change = kind(self.changes_made);
             eprintln!("change {} on {}: {}", self.changes_made, primary.ipv4(), change.subject);
 
             primary.sh(&change.commands);
@@ -99,7 +102,7 @@ impl<'a> Administrator<'a> {
             eprintln!("status: {advice}");
 
             // One administrator heeds a warning, and another does not.
-            let command = advice.split('`').nth(1);
+            let command = system_tests::code(advice).find(|command| !command.starts_with("journalctl"));
             if status["can_lose_machine"] == true && (command.is_none() || self.rng.percent(50)) {
                 return;
             }
@@ -119,6 +122,12 @@ impl<'a> Administrator<'a> {
                 self.first_named_in(advice),
                 format!("apt-get update >/dev/null; {command} --yes >/dev/null"),
             ),
+            // This advice is the only one that has no command but `ignore`.
+            ["standby-runner", "ignore", "/etc/hosts"] => {
+                let name = advice.split_once("gives ").unwrap().1.split(' ').next().unwrap();
+                let lacking = self.first_named_in(advice.split_once(", but ").unwrap().1);
+                (lacking, format!("echo '127.0.0.1 {name}' >>/etc/hosts"))
+            }
             ["standby-runner", "protect", ..] if self.rng.percent(70) => {
                 (anywhere, "standby-runner protect --yes".to_owned())
             }
