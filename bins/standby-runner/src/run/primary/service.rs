@@ -165,7 +165,7 @@ fn obstacle_in_files(node: &Node, mount: &Mount) -> Option<String> {
 
 async fn run_once(node: &Arc<Node>, term: &Term, mount: &Arc<Mount>, fence: &Fence) -> Result<(), Failure> {
     let Some(_turn) = node.unless(stops_service, term.turn.lock()).await else { return Ok(()) };
-    node.starts.begins();
+    node.starts.begins(&node.amendments_in_force());
 
     let preparation = async {
         tokio::join!(listening::ports_are_free(node), timers::catch_up(node), floating::until_tried(node))

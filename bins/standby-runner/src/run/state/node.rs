@@ -342,6 +342,14 @@ impl Node {
         self.accepted().amendments
     }
 
+    /// The ports and units are those with which the runner has started, whatever the record says by now.
+    pub(crate) fn amendments_in_force(&self) -> Amendments {
+        let Amendments { ports, units, .. } = self.beginning.accepted.amendments.clone();
+        let tried = Amendments { ports, units, ..Amendments::default() };
+        let applied = if self.beginning.failure.is_none() { tried } else { Amendments::default() };
+        Amendments { directories: self.amendments().directories, ..applied }
+    }
+
     pub(crate) fn layout(&self) -> Arc<Layout> {
         self.installation.layout()
     }

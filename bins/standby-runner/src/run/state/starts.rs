@@ -32,18 +32,19 @@ pub(crate) enum Ending {
 }
 
 /// The present run.
-#[derive(Clone, Copy)]
 struct Run {
     began: Instant,
+    /// What `protect` had added to the service that was started. The record may have lost that by the run's end.
+    added: BTreeSet<String>,
     works_since: Option<Instant>,
 }
 
 impl Run {
-    fn is_steady(self, now: Instant) -> bool {
+    fn is_steady(&self, now: Instant) -> bool {
         self.works_since.is_some_and(|since| now >= since + STEADY)
     }
 
-    fn is_failed_start(self, ending: Ending, now: Instant) -> bool {
+    fn is_failed_start(&self, ending: Ending, now: Instant) -> bool {
         match ending {
             Ending::Stopped => self.works_since.is_none() && now >= self.began + HOPELESS,
             Ending::Exited => !self.is_steady(now),
@@ -68,8 +69,9 @@ impl StartLog {
         Self { kept: watch::Sender::new(kept), run: None.into() }
     }
 
-    pub(crate) fn begins(&self) {
-        *self.run.lock() = Some(Run { began: Instant::now(), works_since: None });
+    pub(crate) fn begins(&self, in_force: &Amendments) {
+        *self.run.lock() =
+            Some(Run { began: Instant::now(), added: added_parts(in_force), works_since: None });
     }
 
     pub(crate) fn works(&self, epoch: u64) {
@@ -93,20 +95,20 @@ impl StartLog {
             self.kept.send_modify(|kept| {
                 // A start that failed before something was added does not stop counting when that is taken back.
                 let earlier = kept.failed.take().filter(|failed| still_counts(failed, amendments));
-                let added = earlier.map_or_else(|| added_parts(amendments), |failed| failed.added);
+                let added = earlier.map_or(run.added, |failed| failed.added);
                 kept.failed = Some(FailedStart { time: unix_time(), reason, added });
             });
         }
     }
 
     fn note_run(&self) {
-        if self.run.lock().is_some_and(|run| run.works_since.is_some()) {
+        if self.run.lock().as_ref().is_some_and(|run| run.works_since.is_some()) {
             self.kept.send_modify(|kept| kept.last_ran = Some(unix_time()));
         }
     }
 
     pub(crate) fn is_steady(&self) -> bool {
-        self.run.lock().is_some_and(|run| run.is_steady(Instant::now()))
+        self.run.lock().as_ref().is_some_and(|run| run.is_steady(Instant::now()))
     }
 
     pub(crate) fn summary(&self, amendments: &Amendments) -> Starts {
@@ -164,7 +166,8 @@ mod tests {
     fn has_failed(works_at: Option<u64>, ending: Ending, ends_at: u64) -> bool {
         let began = Instant::now();
         let at = |seconds| began + Duration::from_secs(seconds);
-        Run { began, works_since: works_at.map(at) }.is_failed_start(ending, at(ends_at))
+        Run { began, added: BTreeSet::new(), works_since: works_at.map(at) }
+            .is_failed_start(ending, at(ends_at))
     }
 
     #[test]
@@ -182,7 +185,7 @@ mod tests {
         let counts_after = |attempts: &[&Amendments]| {
             let log = StartLog::load(&testkit::TempDir::new());
             for amendments in attempts {
-                log.begins();
+                log.begins(amendments);
                 log.ended(Ending::Failed, String::new(), amendments);
             }
             [&with_unit, &plain].map(|now| log.summary(now).failed.is_some())
@@ -191,6 +194,16 @@ mod tests {
         assert_eq!(counts_after(&[&with_unit]), [true, false]);
         assert_eq!(counts_after(&[&plain, &with_unit]), [true, true]);
         assert_eq!(counts_after(&[&with_unit, &plain]), [true, true]);
+    }
+
+    #[test]
+    fn a_start_that_fails_after_its_addition_was_taken_back_does_not_count() {
+        let plain = Amendments::default();
+        let log = StartLog::load(&testkit::TempDir::new());
+
+        log.begins(&Amendments { units: ["picky.service".to_owned()].into(), ..Amendments::default() });
+        log.ended(Ending::Failed, String::new(), &plain);
+        assert!(log.summary(&plain).failed.is_none());
     }
 
     #[test]
