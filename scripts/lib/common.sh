@@ -42,51 +42,10 @@ find_cargo() {
     has cargo || die "there is no cargo; install Rust as https://rustup.rs says, then run this again"
 }
 
-# apt_install PACKAGE...: as root, or by sudo where that asks no password.
-apt_install() {
-    local as_root=()
-    if [ "$(id -u)" -ne 0 ]; then
-        if ! sudo -n true 2>/dev/null; then
-            say "missing, and this is not root: run  sudo apt-get install $*  and try again"
-            return 1
-        fi
-        as_root=(sudo -n)
-    fi
-    if ! has apt-get; then
-        say "missing, and there is no apt-get here: install what this machine calls $*"
-        return 1
-    fi
-    say "installing $*"
-    # The lists may be old or absent on a fresh machine, and an update that partly fails may still do.
-    "${as_root[@]}" apt-get update -q >&2 || say "apt-get update failed; trying with the lists that are there"
-    # The first two variables keep the packages from starting their services, without systemd and with it.
-    local install=("${as_root[@]}" env RUNLEVEL=1 SYSTEMD_OFFLINE=1 DEBIAN_FRONTEND=noninteractive
-        apt-get install -y -q --no-install-recommends)
-    "${install[@]}" "$@" >&2 && return
-
-    # apt installs nothing at all if it does not know one of the names.
-    local package failed=()
-    for package in "$@"; do
-        "${install[@]}" "$package" >&2 || failed+=("$package")
-    done
-    [ "${#failed[@]}" -gt 0 ] || return 0
-    say "apt could not install ${failed[*]}: see its messages above, or install what this distribution has instead"
-    return 1
-}
-
-# need COMMAND=PACKAGE...: installs the packages of the commands that are not there, in one go.
-need() {
-    local pair missing=()
-    for pair in "$@"; do
-        has "${pair%%=*}" || missing+=("${pair#*=}")
-    done
-    [ "${#missing[@]}" -eq 0 ] || apt_install "${missing[@]}"
-}
-
-# Debian keeps the server's programs out of PATH; the tests find them.
-need_postgres() { has initdb || compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || apt_install postgresql; }
-
 has() { command -v "$1" >/dev/null; }
+
+# shellcheck source=scripts/lib/packages.sh
+source "$root/scripts/lib/packages.sh"
 
 listens() { (exec 3<>"/dev/tcp/127.0.0.1/$1") 2>/dev/null; }
 
@@ -99,27 +58,21 @@ is_among() {
     return 1
 }
 
-# What a build needs beside Rust: a linker, a C compiler for the TLS library's C code, and libzmq, which pkg-config finds.
-need_build_tools() {
-    find_cargo
-    need cc=build-essential pkg-config=pkg-config || die "a build needs a C compiler and pkg-config"
-    pkg-config --exists libzmq || apt_install libzmq3-dev || die "a build needs libzmq (Debian: libzmq3-dev)"
-}
-
-# need_crate NAME [VERSION]: a program from a crate of the same name, built into $target/tools where the machine has none.
+# need_crate NAME VERSION: a program from a crate of the same name, built into $target/tools where the machine has none.
 need_crate() {
     PATH=$PATH:${CARGO_HOME:-$HOME/.cargo}/bin:$target/tools/bin
     has "$1" && return
     find_cargo
-    say "building $1 (some minutes, once)"
-    cargo install --quiet --locked --root "$target/tools" "$1${2:+@$2}"
+    say "building $1 $2 (some minutes, once)"
+    # Optimising such a tool takes longer than it ever saves.
+    CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16 \
+        cargo install --quiet --locked --root "$target/tools" "$1@$2"
 }
 
-need_test_runner() {
-    need_build_tools
-    need_crate cargo-nextest || die "the tests need cargo-nextest:  cargo install --locked cargo-nextest"
-    need python3=python3 || die "the tests need python3"
-}
+need_nextest() { need_crate cargo-nextest 0.9.143 || die "the tests need cargo-nextest, which could not be built"; }
+
+# asks_for_help ARGUMENT...: if so, a script must install and build nothing.
+asks_for_help() { is_among -h "$@" || is_among --help "$@"; }
 
 need_docker() {
     has docker || die "there is no docker here (Debian: docker.io)"
@@ -150,6 +103,7 @@ programs=(demo "${daemons[@]}")
 # build ARGUMENTS...: builds all programs together, because cargo rebuilds them when the set of packages changes. cargo
 # names each crate as it begins, so a log shows progress too.
 build() {
+    find_cargo
     say "building; only the first build takes long"
     cargo build "$@" "${programs[@]/#/--package=}"
 }
@@ -158,6 +112,7 @@ build() {
 # Tests turn on more features of tokio and others. cargo does the same only if it builds an example: this is the smallest.
 build_as_tests_do() {
     [ $# -gt 0 ] || set -- "${programs[@]}"
+    find_cargo
     say "building without optimisation; only the first build takes long"
     cargo build --workspace "${@/#/--bin=}" --example lookup_rate
 }

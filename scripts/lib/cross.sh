@@ -14,8 +14,7 @@ cross_to() {
     export CARGO_BUILD_TARGET=$cpu-unknown-linux-gnu DEB_HOST_ARCH=$1
     dpkg --print-foreign-architectures | grep -qx "$1" || dpkg --add-architecture "$1" ||
         die "run  sudo dpkg --add-architecture $1  and try again"
-    need "$gnu-gcc=gcc-${gnu/_/-}" "qemu-$cpu-static=qemu-user-static" || die "a cross build needs gcc and qemu for $1"
-    [ -e "/usr/lib/$gnu/pkgconfig/libzmq.pc" ] || apt_install "libzmq3-dev:$1" || die "a cross build needs libzmq for $1"
+    must_have "$gnu-gcc=gcc-${gnu/_/-}" "qemu-$cpu-static=qemu-user-static" "/usr/lib/$gnu/pkgconfig/libzmq.pc=libzmq3-dev:$1"
     if [ -z "${MUSTER_BIN:-}" ]; then
         find_cargo
         rustup target add "$CARGO_BUILD_TARGET" || die "Rust has no standard library for $CARGO_BUILD_TARGET here"

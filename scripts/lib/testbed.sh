@@ -4,16 +4,17 @@
 source "$(dirname "${BASH_SOURCE[0]}")/common.sh"
 export PYTHONPATH=$root/scripts/lib
 
-# need_testbed COMMAND=PACKAGE...: these, and the tools that make namespaces.
-need_testbed() {
-    set -- python3=python3 ip=iproute2 unshare=util-linux mount=mount "$@"
-    need "$@" || die "this needs ${*%%=*}"
-}
+# prepare_testbed debug|release ARGUMENT...: installs $packages and the tools that make namespaces. It builds the
+# programs, unless MUSTER_BIN or --bin says where they are.
+prepare_testbed() {
+    ! asks_for_help "$@" || return 0
+    packages+=(python3=python3 ip=iproute2 unshare=util-linux mount=mount)
+    if [ -n "${MUSTER_BIN:-}" ] || [[ " $* " == *" --bin"[\ =]* ]]; then
+        must_have "${packages[@]}"
+        return
+    fi
 
-# build_unless_given debug|release ARGUMENT...: builds the programs, unless MUSTER_BIN or --bin says where they are.
-build_unless_given() {
-    [ -z "${MUSTER_BIN:-}" ] && [[ " $* " != *" --bin"[\ =]* && " $* " != *" --help "* && " $* " != *" -h "* ]] || return 0
-    need_build_tools
+    must_have "${packages[@]}" "${build_tools[@]}"
     if [ "$1" = release ]; then build --release; else build_as_tests_do; fi
     export MUSTER_BIN=$target/$1
 }

@@ -116,6 +116,78 @@ fn a_package_that_apt_does_not_know_keeps_no_other_from_being_installed() {
 }
 
 #[test]
+fn apt_is_asked_again_until_another_has_released_its_locks() {
+    let checkout = Checkout::new();
+    checkout.add_program("id", "echo 0");
+    checkout.add_program("sleep", "");
+    checkout.add_program(
+        "apt-get",
+        r#"echo >>"tries-$1"; [ "$(wc -l <"tries-$1")" -ge 3 ] || { echo "E: Could not get lock" >&2; exit 100; }"#,
+    );
+
+    let printed = checkout.run("source scripts/lib/common.sh; apt_install redis-server", 0);
+
+    assert!(printed.contains("waiting for another apt") && !printed.contains("failed"), "{printed}");
+    assert_eq!(checkout.run("cat tries-update tries-install | wc -l", 0), "6\n");
+}
+
+#[test]
+fn only_the_servers_of_added_packages_are_disabled() {
+    let checkout = Checkout::new();
+    checkout.add_program("id", "echo 0");
+    checkout.add_program("apt-get", "echo 'Inst added (1 Debian)'; echo 'Inst upgraded [1] (2 Debian)'");
+    checkout.add_program(
+        "dpkg-query",
+        "printf '%s\\n' /usr/bin/$2 /etc/init.d/$2 /lib/systemd/system/$2.service /lib/systemd/system/$2@.service",
+    );
+    for tool in ["systemctl", "update-rc.d"] {
+        checkout.add_program(tool, r#"echo "$*" >>calls"#);
+    }
+
+    checkout.run("source scripts/lib/common.sh; apt_install added", 0);
+
+    assert_eq!(checkout.run("cat calls", 0), "added disable\n--quiet disable added.service\n");
+}
+
+#[test]
+fn a_user_who_is_not_root_gets_one_command_for_all_missing_packages() {
+    let checkout = Checkout::new();
+    checkout.add_program("id", "echo 1000");
+    checkout.add_program("sudo", "exit 1");
+    // The scripts ask with `command -v`, and bash takes a function from the environment.
+    let lacks_all = "command() { case $2 in cc | curl | redis-server) false ;; *) builtin command \"$@\" ;; esac; }; \
+                     export -f command; unset MUSTER_BIN";
+
+    for script in ["run", "test", "bench", "soak"] {
+        let printed = checkout.run(&format!("{lacks_all}; scripts/{script}"), 1);
+        let commands: Vec<&str> = printed.lines().filter(|line| line.contains("apt-get")).collect();
+
+        let [command] = commands[..] else { panic!("{script}: {printed}") };
+        for part in ["sudo apt-get update &&", " build-essential", " curl", " redis-server"] {
+            assert!(command.contains(part), "{script}: {printed}");
+        }
+    }
+}
+
+#[test]
+fn help_installs_and_builds_nothing() {
+    let checkout = Checkout::new();
+    for tool in ["apt-get", "cargo", "micromamba", "rustup", "sudo"] {
+        checkout.add_program(tool, "echo $0 >>calls; exit 1");
+    }
+
+    let scripts = root().join("scripts").read_dir().unwrap().map(|entry| entry.unwrap());
+    let names = scripts.filter(|entry| entry.path().is_file()).map(|entry| entry.file_name().into_string().unwrap());
+    let modes = ["bench --standby", "soak --standby", "soak --proxies", "soak --services", "test --all"];
+
+    // The help of scripts/compose is that of Compose, which needs Docker.
+    for line in names.filter(|name| name != "compose").chain(modes.map(str::to_owned)) {
+        assert!(!checkout.run(&format!("scripts/{line} --help"), 0).is_empty(), "{line}");
+        assert!(!checkout.0.join("calls").exists(), "{line}: {}", checkout.run("cat calls", 0));
+    }
+}
+
+#[test]
 fn images_have_a_c_library_that_can_run_the_programs_of_this_machine() {
     let checkout = Checkout::new();
     for (glibc, suite) in [("2.35", "bookworm"), ("2.36", "bookworm"), ("2.39", "trixie"), ("2.41", "trixie")]
