@@ -154,6 +154,7 @@ fn setup_options(config: &Config, values: &Values) -> anyhow::Result<SetupOption
         is_alone,
         reachability: reachability(config, values),
         ignores_firewall: values.switch(key!("ignore-firewall")),
+        ignores_platform: values.switch(key!("ignore-platform")),
     })
 }
 
@@ -211,6 +212,7 @@ fn setup_from_backup(
         choices: choices_of_machine(values)?,
         reachability: reachability(config, values),
         ignores_firewall: values.switch(key!("ignore-firewall")),
+        ignores_platform: values.switch(key!("ignore-platform")),
     };
     standby_setup::setup_from(&host, &backup)
 }
@@ -218,6 +220,7 @@ fn setup_from_backup(
 fn backup_directory(config: &Config, values: &Values) -> anyhow::Result<PathBuf> {
     let is_for_member = values.switch(key!("witness"))
         || values.switch(key!("ignore-firewall"))
+        || values.switch(key!("ignore-platform"))
         || config.replaced.is_some()
         || config.address.is_some();
     ensure!(
@@ -268,6 +271,7 @@ fn join_options(config: &Config, values: &Values) -> anyhow::Result<JoinOptions>
         is_witness,
         choices,
         ignores_firewall: values.switch(key!("ignore-firewall")),
+        ignores_platform: values.switch(key!("ignore-platform")),
     })
 }
 

@@ -31,6 +31,12 @@ const IGNORE_FIREWALL: Setting = option(
     "Go on even if this machine's firewall would change which clients reach the service, or cannot be judged",
 );
 
+const IGNORE_PLATFORM: Setting = option(
+    "ignore-platform",
+    Kind::Switch,
+    "Go on even if SELinux is enforcing, or Docker is installed as a snap",
+);
+
 pub(super) const SETUP: Subcommand = Subcommand {
     uses: Uses::only(&[GROUP_FLAGS, &["state-dir", "advertise"], runner::api::FLAGS])
         .refusing_the_rest(EDIT_AFTERWARDS),
@@ -68,6 +74,7 @@ pub(super) const SETUP: Subcommand = Subcommand {
         ADDRESS,
         PUBLIC_ADDRESS,
         IGNORE_FIREWALL,
+        IGNORE_PLATFORM,
         option(
             "yes",
             Kind::Switch,
@@ -113,6 +120,7 @@ pub(super) const JOIN: Subcommand = Subcommand {
             .value_name("FILE"),
         ADDRESS,
         IGNORE_FIREWALL,
+        IGNORE_PLATFORM,
         YES,
     ],
     arguments: &[Argument::optional(

@@ -47,6 +47,8 @@ pub struct Backup<'a> {
     pub reachability: Reachability,
     /// Go on even if the firewall would let other clients reach the service.
     pub ignores_firewall: bool,
+    /// Go on even on a kind of machine on which a runner is not expected to work.
+    pub ignores_platform: bool,
 }
 
 /// The note of an attempt that is under way.
@@ -66,6 +68,10 @@ pub fn setup_from(host: &Host, backup: &Backup<'_>) -> anyhow::Result<()> {
     let old = Settings::parse(&description.settings)?;
     let home = Home::new(host, old.id())?;
     let _only_installer = home.lock()?;
+
+    if !backup.ignores_platform {
+        host.service.check_platform(&old.service())?;
+    }
 
     let earlier = earlier_attempt(&home)?;
     check_old_group_is_gone(&home, &description)?;

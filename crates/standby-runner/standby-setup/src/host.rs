@@ -55,6 +55,9 @@ pub(crate) trait Installation: Send + Sync {
     /// Fails unless the service runs, and does so without a runner.
     fn survey(&self, subject: &Subject<'_>) -> anyhow::Result<Survey>;
 
+    /// Fails on a kind of machine on which a runner is not expected to work.
+    fn check_platform(&self, service: &Service) -> anyhow::Result<()>;
+
     /// Checks what a runner needs of the kernel.
     fn check_kernel(&self, settings: &Settings) -> anyhow::Result<()>;
 

@@ -32,6 +32,8 @@ pub struct JoinOptions {
     pub choices: Choices,
     /// Go on even if the firewall would let other clients reach the service.
     pub ignores_firewall: bool,
+    /// Go on even on a kind of machine on which a runner is not expected to work.
+    pub ignores_platform: bool,
 }
 
 /// Checks that this machine could run the service, asks, gives it what it lacks, and joins.
@@ -176,6 +178,9 @@ impl Joining<'_> {
             return Ok(Comparison::default());
         }
 
+        if !self.options.ignores_platform {
+            service.check_platform(&settings.service())?;
+        }
         place::check_directories(home, settings)?;
         place::check_tls_files(&home.host, settings)?;
         service.check_kernel(settings)?;

@@ -54,7 +54,7 @@ pub(crate) fn paragraphs(survey: &Survey, settings: &Settings, is_alone: bool) -
             "These daemons have data that stays with this machine. If the service uses one, add it with --unit:",
             &survey.other_stores,
         ),
-        list("These searches were cut short, so check that no directory is missing:", &survey.cut_short),
+        list("These searches are incomplete, so check that no directory is missing:", &survey.cut_short),
     ];
     paragraphs.into_iter().flatten().collect()
 }

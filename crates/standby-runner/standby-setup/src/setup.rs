@@ -45,6 +45,8 @@ pub struct SetupOptions {
     pub reachability: Reachability,
     /// Go on even if the firewall would let other clients reach the service.
     pub ignores_firewall: bool,
+    /// Go on even on a kind of machine on which a runner is not expected to work.
+    pub ignores_platform: bool,
 }
 
 /// Shows the plan, asks, and prints the line with which the other machines join.
@@ -52,6 +54,10 @@ pub struct SetupOptions {
 /// # Errors
 /// What is missing or has failed. The service still runs then, and this can be repeated.
 pub fn setup(host: &Host, options: &SetupOptions) -> anyhow::Result<()> {
+    if !options.ignores_platform {
+        host.service.check_platform(&options.service)?;
+    }
+
     let name_of_service = host.service.name(&options.service)?;
     let home = Home::new(host, options.name.as_ref().unwrap_or(&name_of_service))?;
     let _only_installer = home.lock()?;

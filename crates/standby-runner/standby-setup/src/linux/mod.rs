@@ -10,6 +10,7 @@ mod foreign_ids;
 mod lock_file;
 mod network;
 mod owned_files;
+mod platform;
 mod running_as;
 mod service;
 mod uncovered;

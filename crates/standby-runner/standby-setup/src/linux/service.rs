@@ -7,6 +7,7 @@ use anyhow::{Context, ensure};
 use managed_service::{OpenFiles, Service, sockets};
 use transparent_relay::{PrivatePort, Rebinding};
 
+use super::platform;
 use crate::host::Installation;
 use crate::settings::{Settings, plan_of};
 use crate::survey::{Subject, Survey, random_ports};
@@ -39,6 +40,10 @@ impl Installation for InstalledService {
     }
 
     /// The runner would find that out only after the service was stopped.
+    fn check_platform(&self, service: &Service) -> anyhow::Result<()> {
+        platform::check(service)
+    }
+
     fn check_kernel(&self, settings: &Settings) -> anyhow::Result<()> {
         let fuse = File::options().read(true).write(true).open("/dev/fuse");
         fuse.context("cannot open /dev/fuse: run `modprobe fuse`")?;
@@ -47,8 +52,8 @@ impl Installation for InstalledService {
         let refusal = || format!("the runner could not pass clients to port {port}");
         transparent_relay::check_routing().with_context(refusal)?;
         if matches!(settings.service(), Service::Units(_)) {
-            let programs = PrivatePort::reserve(port).and_then(|private| Rebinding::load(port, &private));
-            programs.with_context(refusal)?;
+            let private = PrivatePort::reserve(port).with_context(refusal)?;
+            Rebinding::load(port, &private).map_err(platform::explain_refused_bpf).with_context(refusal)?;
         }
         Ok(())
     }

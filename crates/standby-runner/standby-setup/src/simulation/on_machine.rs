@@ -153,6 +153,10 @@ impl Installation for Process {
         Ok(Survey { directories: DIRECTORIES.map(PathBuf::from).into(), ..Survey::default() })
     }
 
+    fn check_platform(&self, _service: &Service) -> anyhow::Result<()> {
+        Ok(())
+    }
+
     fn check_kernel(&self, _settings: &Settings) -> anyhow::Result<()> {
         Ok(())
     }

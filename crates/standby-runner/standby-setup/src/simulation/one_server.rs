@@ -62,6 +62,7 @@ fn set_up_from(host: &Host, description: &Description) -> anyhow::Result<()> {
         choices: Choices::new(),
         reachability: Default::default(),
         ignores_firewall: false,
+        ignores_platform: false,
     };
     setup_from(host, &backup)
 }

@@ -56,6 +56,8 @@ use usage::Usage;
 use users::User;
 
 const MOST_UNREADABLE_PATHS: usize = 10;
+const WITHOUT_PACKAGES: &str =
+    "what the service's packages name, such as the homes of people who log in to it, because dpkg is missing";
 
 /// Asks the owner a question of yes or no. `None` if nobody is there to answer.
 pub(crate) type Ask<'a> = &'a dyn Fn(&str) -> Option<bool>;
@@ -102,7 +104,7 @@ pub(crate) struct Survey {
     pub(crate) bytes: u64,
     /// What a runner would not protect, each as the end of a sentence.
     pub(crate) not_covered: Vec<String>,
-    /// The searches that ran out of time, each as the end of a sentence.
+    /// The searches that ran out of time or could not be made, each as the end of a sentence.
     pub(crate) cut_short: Vec<String>,
 }
 
@@ -127,6 +129,7 @@ impl Survey {
         let mut survey = Self::default();
         let (findings, usage) = match subject.service {
             Service::Units(named) => {
+                survey.cut_short.extend(packages.is_empty().then(|| WITHOUT_PACKAGES.to_owned()));
                 let belongings = belongings_of_units(machine, &usage, &chosen, subject, describe)?;
                 let findings = survey.add_units(belongings, named).without(subject.ignored)?;
 

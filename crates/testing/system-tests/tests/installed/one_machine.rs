@@ -74,6 +74,36 @@ async fn commands_that_call_docker_or_systemd_are_fenced() {
     ));
 }
 
+/// SELinux and snap are only imitated, by the signs that `setup` goes by.
+#[tokio::test]
+async fn setup_refuses_a_machine_on_which_the_runner_cannot_work() {
+    let lab = Lab::new(1).await;
+    let machine = &lab.machines[0];
+    machine.sh(&format!("{INSTALL_UNITS}\nsystemctl start redis-server"));
+    let pid = machine.sh("pgrep redis-server");
+    let setup = "standby-runner setup --unit redis-server --address $HERE";
+
+    let enforcing = |line: &str| {
+        format!(
+            "mkdir -p /run/fs/cgroup /run/fs/selinux; echo 1 >/run/fs/selinux/enforce
+            unshare --mount sh -ec 'mount --rbind /sys/fs/cgroup /run/fs/cgroup; mount --rbind /run/fs /sys/fs; {line}'"
+        )
+    };
+    machine.refuses(&enforcing(&format!("{setup} --yes")), 1, "SELinux is enforcing");
+    machine.refuses(&enforcing(&format!("{setup} --ignore-platform")), 1, "add --yes");
+
+    let without_bpf = "systemd-run --quiet --pipe -p SystemCallFilter=~bpf -p SystemCallErrorNumber=EPERM";
+    machine.refuses(&format!("{without_bpf} {setup} --yes"), 1, "a container (docker) that forbids BPF");
+    assert_eq!(machine.sh("pgrep redis-server"), pid);
+
+    machine.sh(
+        "printf '#!/bin/sh\\necho /var/snap/docker/common/var-lib-docker' >/usr/local/bin/docker; chmod +x /usr/local/bin/docker
+        install -D /given/compose.yml /srv/notes/compose.yml",
+    );
+    machine.refuses("standby-runner setup --compose /srv/notes --yes", 1, "Docker is installed as a snap");
+    machine.sh("! test -e /etc/standby-runner/redis-server.toml");
+}
+
 #[tokio::test]
 async fn a_missing_requirement_is_named_before_anything_changes() {
     let lab = Lab::new(1).await;
