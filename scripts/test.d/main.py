@@ -39,12 +39,17 @@ junit.path = '{junit}'
 """
 
 
+def names_packages(arguments: list[str]) -> bool:
+    """Otherwise cargo would take only the six daemons."""
+    return any(argument.startswith(("-p", "--package", "--workspace")) for argument in arguments)
+
+
 class Run:
     def __init__(self, target: Path, level: str, arguments: list[str], scratch: Path) -> None:
         self.programs = target / "debug"
         self.level = level
         self.is_whole = not arguments
-        self.arguments = arguments or ["--workspace"]
+        self.arguments = arguments if names_packages(arguments) else ["--workspace", *arguments]
         self.scratch = scratch
         self.summary = Summary()
 
