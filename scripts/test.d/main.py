@@ -9,16 +9,21 @@ import signal
 import subprocess
 import sys
 import tempfile
+import threading
 import time
+from collections.abc import Iterable
 from pathlib import Path
 
 import fuse
+from progress import shortened
 from stages import LEVELS, Stage, filter_of
 from summary import Summary
 
 # How many tests run at a time for each core.
 COMPUTING_TESTS = 2
 WAITING_TESTS = 5
+
+LONGEST_WAIT_FOR_OUTPUT = 5
 
 SHORT_SOAKS = {
     "soak of several proxies": ["--proxies", "--faults", "8", "--slack", "15"],
@@ -119,7 +124,7 @@ class Run:
         """Runs a command, notes its time and its results, and returns whether it has succeeded."""
         print(f"== {name}", file=sys.stderr, flush=True)
         began = time.monotonic()
-        exit_code = call(command)
+        exit_code = call(command, is_shortened=self.is_whole)
         self.summary.seconds_of_steps[name] = time.monotonic() - began
 
         earlier_failures = len(self.summary.failed)
@@ -136,9 +141,9 @@ class Run:
         return self.scratch / f"{stage.name}.xml"
 
 
-def call(command: list[str]) -> int:
+def call(command: list[str], is_shortened: bool) -> int:
     """Runs a command. A signal ends the run, but only after the command has stopped its tests and servers."""
-    child = subprocess.Popen(command)
+    child = subprocess.Popen(command, stderr=subprocess.PIPE if is_shortened else None, text=True, errors="replace")
     received: list[int] = []
 
     def on_signal(number: int, _frame: object) -> None:
@@ -148,13 +153,22 @@ def call(command: list[str]) -> int:
             child.terminate()
 
     handlers = {number: signal.signal(number, on_signal) for number in (signal.SIGINT, signal.SIGTERM)}
+    # A server that a test has left behind may keep the pipe open, so its end is not waited for.
+    printer = threading.Thread(target=print_shortened, args=[child.stderr or []], daemon=True)
+    printer.start()
     exit_code = child.wait()
+    printer.join(LONGEST_WAIT_FOR_OUTPUT)
     for number, handler in handlers.items():
         signal.signal(number, handler)
 
     if received:
         sys.exit(128 + received[0])
     return exit_code
+
+
+def print_shortened(lines: Iterable[str]) -> None:
+    for line in shortened(lines):
+        print(line, end="", file=sys.stderr, flush=True)
 
 
 def main() -> int:

@@ -78,6 +78,20 @@ fn a_stage_that_ends_without_results_fails_the_run() {
 }
 
 #[test]
+fn a_whole_run_prints_its_failures_and_not_each_test_that_passes() {
+    let checkout = Checkout::new();
+    let output = r#"printf '%s\n' '   Compiling tokio v1.0.0' '        PASS [   0.024s] (  1/2) it quiet' \
+        '        FAIL [   0.024s] (  2/2) it loud' '    it has panicked' >&2"#;
+    checkout.add_program("cargo", &format!("{output}\n{CARGO}"));
+    checkout.add_program("env", r#"while [ "$1" != cargo ]; do shift; done; exec "$@""#);
+
+    let whole = checkout.run("scripts/test --quick", 0);
+    assert!(whole.contains("it loud\n    it has panicked"), "{whole}");
+    assert!(!whole.contains("it quiet") && !whole.contains("tokio"), "{whole}");
+    assert!(checkout.run("scripts/test --quick -p common", 0).contains("it quiet"));
+}
+
+#[test]
 fn all_tests_cannot_pass_without_docker() {
     let checkout = Checkout::new();
     checkout.add_program("docker", "exit 1");
@@ -177,7 +191,8 @@ fn help_installs_and_builds_nothing() {
     }
 
     let scripts = root().join("scripts").read_dir().unwrap().map(|entry| entry.unwrap());
-    let names = scripts.filter(|entry| entry.path().is_file()).map(|entry| entry.file_name().into_string().unwrap());
+    let names =
+        scripts.filter(|entry| entry.path().is_file()).map(|entry| entry.file_name().into_string().unwrap());
     let modes = ["bench --standby", "soak --standby", "soak --proxies", "soak --services", "test --all"];
 
     // The help of scripts/compose is that of Compose, which needs Docker.
