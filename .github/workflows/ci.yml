@@ -82,6 +82,12 @@ jobs:
           apt-get update
           apt-get install -y ./target/dist/muster_*.deb
           for program in $(dpkg --listfiles muster | grep '^/usr/bin/.'); do "$program" --version; done
+      - name: The archive's programs start
+        if: matrix.suite == 'bookworm'
+        run: |
+          mkdir unpacked
+          tar -xf target/dist/muster_*.tar.gz -C unpacked --strip-components=1
+          for program in unpacked/bin/*; do "$program" --version; done
       - uses: actions/upload-artifact@v4
         with:
           name: release-${{ matrix.suite }}-${{ matrix.architecture }}
@@ -100,7 +106,7 @@ jobs:
       - run: cat release-*/SHA256SUMS >SHA256SUMS
       - run: >-
           gh release create "$GITHUB_REF_NAME" --verify-tag --notes-file release-bookworm-amd64/NOTES.md
-          release-*/muster_*.deb SHA256SUMS
+          release-*/muster_*.deb release-*/muster_*.tar.gz SHA256SUMS
         env:
           GH_REPO: ${{ github.repository }}
           GH_TOKEN: ${{ github.token }}

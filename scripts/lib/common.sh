@@ -95,6 +95,17 @@ base_image() {
     echo "${BASE:-debian:$suite-slim}"
 }
 
+# By Debian's names.
+own_architecture() {
+    dpkg --print-architecture 2>/dev/null || uname -m | sed 's/x86_64/amd64/; s/aarch64/arm64/'
+}
+
+# The system whose libraries the programs need, such as debian12.
+distribution() {
+    # shellcheck source=/dev/null
+    (. /etc/os-release && tr -cd 'a-z0-9' <<<"$ID${VERSION_ID:-}")
+}
+
 workspace_version() { sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -n 1; }
 
 daemons=(spawn-proxy keyrouter gone-runner reception-agent cluster-node standby-runner)

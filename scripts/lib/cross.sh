@@ -2,7 +2,8 @@
 # shellcheck disable=SC2034  # $run and $strip are scripts/package's
 # Sourced after common.sh: builds for another architecture of Debian than this machine's.
 
-# cross_to ARCH: installs a compiler, libzmq and an emulator for it, and makes cargo and dpkg's tools build for it.
+# cross_to ARCH PROBE=PACKAGE...: installs these packages with a compiler, libzmq and an emulator for it, and makes
+# cargo and dpkg's tools build for it.
 cross_to() {
     local cpu gnu
     case $1 in
@@ -14,7 +15,8 @@ cross_to() {
     export CARGO_BUILD_TARGET=$cpu-unknown-linux-gnu DEB_HOST_ARCH=$1
     dpkg --print-foreign-architectures | grep -qx "$1" || dpkg --add-architecture "$1" ||
         die "run  sudo dpkg --add-architecture $1  and try again"
-    must_have "$gnu-gcc=gcc-${gnu/_/-}" "qemu-$cpu-static=qemu-user-static" "/usr/lib/$gnu/pkgconfig/libzmq.pc=libzmq3-dev:$1"
+    must_have "${@:2}" "$gnu-gcc=gcc-${gnu/_/-}" "qemu-$cpu-static=qemu-user-static" \
+        "/usr/lib/$gnu/pkgconfig/libzmq.pc=libzmq3-dev:$1"
     if [ -z "${MUSTER_BIN:-}" ]; then
         find_cargo
         rustup target add "$CARGO_BUILD_TARGET" || die "Rust has no standard library for $CARGO_BUILD_TARGET here"

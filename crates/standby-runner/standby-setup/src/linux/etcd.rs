@@ -16,7 +16,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const LARGEST_RESPONSE: usize = 1 << 20;
 /// The first with learners, and with `/v3` in its gateway.
 const FIRST_VERSION: (u32, u32) = (3, 4);
-const FROM_ITS_MAKERS: &str = "copy the program from etcd's own release archive of 3.5 to /usr/local/bin/etcd";
+const FROM_ITS_MAKERS: &str =
+    "copy the program from etcd's own release archive of 3.5 to /usr/local/bin/etcd";
 
 pub(super) struct Gateway(pub(super) Handle);
 
@@ -28,9 +29,9 @@ fn client(url: &str, timeout: Duration) -> anyhow::Result<etcd_gateway::Etcd> {
 impl Etcd for Gateway {
     fn program(&self) -> anyhow::Result<PathBuf> {
         let mut candidates = ["/usr/local/bin/etcd", "/usr/bin/etcd"].into_iter().map(PathBuf::from);
-        let program = candidates
-            .find(|path| path.is_file())
-            .with_context(|| format!("etcd is not installed: run `apt install etcd-server`, or {FROM_ITS_MAKERS}"))?;
+        let program = candidates.find(|path| path.is_file()).with_context(|| {
+            format!("etcd is not installed: run `apt install etcd-server`, or {FROM_ITS_MAKERS}")
+        })?;
 
         // One that does not tell, as on an architecture that it does not support, gets its chance.
         let printed = Tool::new(&program.to_string_lossy()).with(["--version"]).output().unwrap_or_default();

@@ -45,22 +45,30 @@ pub(crate) struct Lab {
     pub(crate) beats: Beats,
     /// Every machine has this at `/given`.
     pub(crate) given: TempDir,
+    /// The machines have both runners from the start.
+    has_programs: bool,
 }
 
 impl Lab {
     pub(crate) async fn new(count: usize) -> Self {
         build_plain_image();
-        Self::of_image(count, IMAGE).await
+        Self::of_image(count, IMAGE, true).await
+    }
+
+    /// Machines that have nothing of ours.
+    pub(crate) async fn without_programs(count: usize) -> Self {
+        build_plain_image();
+        Self::of_image(count, IMAGE, false).await
     }
 
     /// Machines on which `dockerfile` has installed more. It begins with the image of those of [`Self::new`].
     pub(crate) async fn with_more(count: usize, image: &str, dockerfile: &str) -> Self {
         build_plain_image();
         build_image(image, dockerfile);
-        Self::of_image(count, image).await
+        Self::of_image(count, image, true).await
     }
 
-    async fn of_image(count: usize, image: &str) -> Self {
+    async fn of_image(count: usize, image: &str, has_programs: bool) -> Self {
         let given = TempDir::new();
         succeeded(Command::new("cp").arg("-rT").arg(root().join(FILES)).arg(&*given));
         succeeded(Command::new("chmod").arg("755").arg(&*given));
@@ -68,7 +76,7 @@ impl Lab {
         succeeded(Command::new("docker").args(["start", &client.container]));
         client.sh(&format!("ip link add lan type bridge && {}", client.addresses_for("lan")));
 
-        let mut lab = Self { machines: Vec::new(), client, beats: Beats::new(), given };
+        let mut lab = Self { machines: Vec::new(), client, beats: Beats::new(), given, has_programs };
         for number in 1..=count {
             let machine = lab.create_machine(number, image);
             lab.boot(&machine).await;
@@ -85,9 +93,11 @@ impl Lab {
     }
 
     fn create_machine(&self, number: usize, image: &str) -> Machine {
-        let volumes = [
+        let mut volumes = vec![
             format!("{}:/given:ro", self.given.display()),
             format!("{}:/beats", self.beats.folder().display()),
+        ];
+        let programs = [
             format!("{}:/usr/bin/standby-runner:ro", binary("standby-runner", "standby-runner").display()),
             format!("{}:/usr/bin/gone-runner:ro", binary("gone-runner", "gone-runner").display()),
             format!(
@@ -95,6 +105,9 @@ impl Lab {
                 root().join("deploy/systemd").join(TEMPLATE).display()
             ),
         ];
+        if self.has_programs {
+            volumes.extend(programs);
+        }
 
         let mut arguments: Vec<&str> = MACHINE_OPTIONS.split_whitespace().collect();
         arguments.extend(volumes.iter().flat_map(|volume| ["--volume", volume]));

@@ -4,6 +4,7 @@
 #![expect(clippy::print_stderr, reason = "a failed test shows how far it came, and what its machines logged")]
 
 mod administrator;
+mod archive;
 mod backup;
 mod faults;
 mod firewall;

@@ -53,7 +53,7 @@ pub(crate) async fn count(lab: &Lab, machine: &Machine, expected: &mut u32) {
 }
 
 /// `service` has the flags of `setup`. Only the first machine has data.
-async fn to_three_machines_and_back(lab: &Lab, service: &str, has_kills: bool) {
+pub(crate) async fn to_three_machines_and_back(lab: &Lab, service: &str, has_kills: bool) {
     let run = if has_kills { with_kills } else { without_kills };
     let [first, second, third] = &lab.machines[..] else { unreachable!() };
     lab.client.until(&redis_line(&first.ipv4(), "set count 0")).await;
@@ -97,7 +97,8 @@ async fn to_three_machines_and_back(lab: &Lab, service: &str, has_kills: bool) {
     }
     count(lab, third, &mut expected).await;
     first.sh("systemctl is-system-running --wait || true; ! pgrep redis-server");
-    lab.on_each("! ls -d /etc/standby-runner/*.toml && ! find /etc/systemd /var/lib/private | grep -e muster -e standby-runner");
+    lab.on_each("! ls -d /etc/standby-runner/*.toml | grep -v /example.toml");
+    lab.on_each("! find /etc/systemd /var/lib/private | grep -e muster -e standby-runner");
 }
 
 #[tokio::test]

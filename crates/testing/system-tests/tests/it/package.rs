@@ -164,6 +164,38 @@ fn a_package_of_one_daemon_leaves_the_others_alone() {
 }
 
 #[test]
+fn a_program_that_needs_more_than_the_manual_says_fails_the_check() {
+    let tree = TempDir::new();
+    std::os::unix::fs::symlink(root().join("scripts"), tree.join("scripts")).unwrap();
+    std::fs::create_dir_all(tree.join("docs/operations")).unwrap();
+    let complaints = |page: &str, daemon: &str| {
+        tree.write("docs/operations/system.md", page);
+        let output =
+            Command::new(tree.join("scripts/portability")).arg(binary(daemon, daemon)).output().unwrap();
+
+        let said = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.success(), said.is_empty(), "{said}");
+        said
+    };
+
+    // Programs that are linked on a later system may need its glibc.
+    let page = read("docs/operations/system.md");
+    let is_linked_on_debian_12 = read("/etc/os-release").contains("bookworm");
+    let true_page =
+        if is_linked_on_debian_12 { page.clone() } else { page.replace("glibc 2.34", "glibc 9.0") };
+    for daemon in DAEMONS {
+        assert_eq!(complaints(&true_page, daemon), "");
+    }
+
+    assert!(
+        complaints(&page.replace("glibc 2.34", "glibc 2.9"), "keyrouter")
+            .contains("keyrouter needs glibc 2.")
+    );
+    let for_another = true_page.replace("| gone-runner, cluster-node |", "| gone-runner |");
+    assert!(complaints(&for_another, "cluster-node").contains("cluster-node needs libzmq.so.5"));
+}
+
+#[test]
 fn the_example_configurations_are_good() {
     let folder = TempDir::new();
     for name in DAEMONS.iter().chain(&["credstore"]) {
