@@ -19,9 +19,9 @@ longest_wait_for_apt=1800
 is_there() {
     case $1 in
     *'|'*) is_there "${1%%|*}" || is_there "${1#*|}" ;;
-    /*) compgen -G "$1" >/dev/null ;;
     pkg-config:*) pkg-config --exists "${1#*:}" 2>/dev/null ;;
     *python3:*) "${1%%:*}" -c "import ${1#*:}" 2>/dev/null ;;
+    /*) compgen -G "$1" >/dev/null ;;
     *) has "$1" ;;
     esac
 }

@@ -130,6 +130,14 @@ fn a_package_that_apt_does_not_know_keeps_no_other_from_being_installed() {
 }
 
 #[test]
+fn only_the_packages_whose_probes_fail_are_missing() {
+    let needs = "sh=a '/bin/s?=b' python3:json=c $(command -v python3):json=d 'no-such|sh=e' \
+                 no-such=f /no/such=f python3:no_such=g pkg-config:no-such=h";
+    let printed = Checkout::new().run(&format!("source scripts/lib/common.sh; missing_packages {needs}"), 0);
+    assert_eq!(printed, "f\ng\nh\n");
+}
+
+#[test]
 fn apt_is_asked_again_until_another_has_released_its_locks() {
     let checkout = Checkout::new();
     checkout.add_program("id", "echo 0");
