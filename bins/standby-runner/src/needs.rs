@@ -90,7 +90,7 @@ pub struct Inventory {
     pub missing_directories: BTreeSet<PathBuf>,
     /// Those of the endpoints at which nothing listens.
     pub silent_endpoints: BTreeSet<Endpoint>,
-    /// `None` unless they were asked for.
+    /// `None` unless they were asked for, or if there are too many.
     pub host_names: Option<HostNames>,
 }
 

@@ -1,7 +1,7 @@
 //! Compares the names in `/etc/hosts`. The file cannot be copied, since it also has each machine's own name.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use terminal_text::word;
 
@@ -16,7 +16,15 @@ pub(super) fn are_equal(facts: &Facts<'_>) -> Vec<Flaw> {
         .answers()
         .filter_map(|(machine, inventory)| Some((machine, inventory.host_names.as_ref()?)))
         .collect();
-    let is_of_a_machine = |name: &String| tables.iter().any(|(_, table)| table.own.contains(name));
+
+    // A machine that is away cannot tell its names.
+    let has_answered = |address: &&String| tables.iter().any(|(machine, _)| machine.address == **address);
+    let absent = facts.survey.record.copies.values().filter(|address| !has_answered(address));
+    let absent: BTreeSet<IpAddr> =
+        absent.filter_map(|address| Some(address.parse::<SocketAddr>().ok()?.ip())).collect();
+    let is_of_a_machine = |name: &String, addresses: &BTreeSet<IpAddr>| {
+        tables.iter().any(|(_, table)| table.own.contains(name)) || !addresses.is_disjoint(&absent)
+    };
 
     let read =
         tables.iter().filter(|(machine, _)| machine.needs().is_some_and(|needs| needs.reads_host_names));
@@ -25,7 +33,7 @@ pub(super) fn are_equal(facts: &Facts<'_>) -> Vec<Flaw> {
         .flat_map(|(source, table)| {
             table.others.iter().map(move |(name, addresses)| (source, name, addresses))
         })
-        .filter(|(_, name, _)| !is_of_a_machine(name) && seen.insert(*name))
+        .filter(|(_, name, addresses)| !is_of_a_machine(name, addresses) && seen.insert(*name))
         .collect();
 
     let first_difference = |(machine, table): &(&Details, &HostNames)| {

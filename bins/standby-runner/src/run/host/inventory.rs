@@ -66,7 +66,7 @@ impl Stocktaker {
                 .filter(|one| !listening.contains_key(one))
                 .cloned()
                 .collect(),
-            host_names: question.host_names.then(host_names::of_this_machine),
+            host_names: question.host_names.then(host_names::of_this_machine).flatten(),
         })
     }
 }

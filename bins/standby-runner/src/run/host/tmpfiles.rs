@@ -12,6 +12,8 @@ const OWN_RULES: &str = "/etc/tmpfiles.d";
 const MOST_FILES: usize = 100;
 const LARGEST_FILE: u64 = 1 << 16;
 const TYPES_OF_DIRECTORIES: [char; 5] = ['d', 'D', 'v', 'q', 'Q'];
+const SPECIFIERS: [(&str, &str); 4] =
+    [("%t", "/run"), ("%L", "/var/log"), ("%T", "/tmp"), ("%V", "/var/tmp")];
 
 /// One whose files need not outlast the machine.
 pub(crate) struct BootDirectory {
@@ -30,7 +32,7 @@ impl BootDirectory {
         let mut all = Vec::new();
         for rule in rules.take(MOST_FILES) {
             let text = text_file::read(&rule, LARGEST_FILE).unwrap_or_default();
-            all.extend(directories_in(&text).filter_map(|path| Self::at(path, &rule)));
+            all.extend(directories_in(&text).filter_map(|path| Self::at(&path, &rule)));
         }
         all
     }
@@ -51,11 +53,14 @@ impl BootDirectory {
 }
 
 /// A rule for `/tmp` itself only says when to clean it.
-fn directories_in(rules: &str) -> impl Iterator<Item = &Path> {
+fn directories_in(rules: &str) -> impl Iterator<Item = PathBuf> {
     rules.lines().filter_map(|line| {
         let mut fields = line.split_whitespace();
         let is_directory = fields.next()?.starts_with(TYPES_OF_DIRECTORIES);
-        let path = Path::new(fields.next()?.trim_matches(['"', '\'']));
+        let name = fields.next()?.trim_matches(['"', '\'']);
+        let path = PathBuf::from(
+            SPECIFIERS.iter().fold(name.to_owned(), |name, (short, long)| name.replace(short, long)),
+        );
         (is_directory && path.parent().is_some_and(places::is_volatile)).then_some(path)
     })
 }
@@ -66,7 +71,7 @@ mod tests {
 
     #[test]
     fn only_volatile_directories_count() {
-        let rules = "# d /run/old\r\nd /run/wiki 0755 www-data\r\nD! '/var/tmp/wiki'\nf /run/flag\nd /srv/wiki\nq /tmp 1777\nd";
+        let rules = "# d /run/old\r\nd %t/wiki 0755 www-data\r\nD! '/var/tmp/wiki'\nf /run/flag\nd /srv/wiki\nq /tmp 1777\nd";
         assert!(directories_in(rules).eq(["/run/wiki", "/var/tmp/wiki"].map(Path::new)));
     }
 

@@ -124,7 +124,7 @@ impl Node {
         needs.daemons.retain(|daemon| is_open(Subject::of_daemon(daemon)));
         needs.volatile_directories.retain(|directory| {
             !coverage.settles_path(directory)
-                && !installed.created_log_directories.iter().any(|own| own.starts_with(directory))
+                && !installed.created_directories.iter().any(|own| own.starts_with(directory))
         });
         needs
     }

@@ -96,10 +96,11 @@ pub(super) fn files_read_by_systemd(unit: &Unit) -> Vec<PathBuf> {
     files
 }
 
-/// Those of a dynamic user are behind a link.
-pub(super) fn log_directories(unit: &Unit) -> Vec<PathBuf> {
+/// Those for its logs and its sockets. The logs of a dynamic user are behind a link.
+pub(super) fn created_directories(unit: &Unit) -> Vec<PathBuf> {
     let both_places = |name: String| ["/var/log", "/var/log/private"].map(|top| Path::new(top).join(&name));
-    unit.related("LogsDirectory").flat_map(both_places).collect()
+    let in_run = unit.related("RuntimeDirectory").map(|name| Path::new("/run").join(name));
+    unit.related("LogsDirectory").flat_map(both_places).chain(in_run).collect()
 }
 
 /// Also the init script from which a unit was generated, and the link that `systemctl link` has made.

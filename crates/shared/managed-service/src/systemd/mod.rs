@@ -254,7 +254,7 @@ impl Units {
     ) -> anyhow::Result<()> {
         let units = with_related(&show(&self.all)?, &RELATIONS)?;
         findings.files = units.iter().flat_map(describe::files_read_by_systemd).collect();
-        findings.created_log_directories = units.iter().flat_map(describe::log_directories).collect();
+        findings.created_directories = units.iter().flat_map(describe::created_directories).collect();
 
         // A part may be new, as after `pg_createcluster`. It gets its drop-in at the next start.
         let (known, new): (Vec<&Unit>, Vec<&Unit>) =

@@ -12,8 +12,8 @@ use crate::report::Started;
 /// All that is read of a unit.
 pub(super) const PROPERTIES: &str = "Id,LoadState,ActiveState,SubState,Job,Type,Result,ExecMainCode,ExecMainStatus,\
     MainPID,Slice,Restart,CanReload,UnitFileState,ConsistsOf,Triggers,TriggeredBy,Accept,ExecStart,User,DynamicUser,\
-    PAMName,Wants,Requires,RuntimeMaxUSec,FragmentPath,DropInPaths,SourcePath,EnvironmentFiles,LogsDirectory,NeedDaemonReload,\
-    ActiveExitTimestampMonotonic,ExecMainExitTimestampMonotonic";
+    PAMName,Wants,Requires,RuntimeMaxUSec,FragmentPath,DropInPaths,SourcePath,EnvironmentFiles,LogsDirectory,\
+    RuntimeDirectory,NeedDaemonReload,ActiveExitTimestampMonotonic,ExecMainExitTimestampMonotonic";
 /// The value of `ExecMainCode` for a process that was not killed.
 pub(super) const EXITED: &str = "1";
 

@@ -39,11 +39,11 @@ impl Installation for InstalledService {
         })
     }
 
-    /// The runner would find that out only after the service was stopped.
     fn check_platform(&self, service: &Service) -> anyhow::Result<()> {
         platform::check(service)
     }
 
+    /// The runner would find that out only after the service was stopped.
     fn check_kernel(&self, settings: &Settings) -> anyhow::Result<()> {
         let fuse = File::options().read(true).write(true).open("/dev/fuse");
         fuse.context("cannot open /dev/fuse: run `modprobe fuse`")?;
