@@ -27,7 +27,7 @@ struct Checkout(TempDir);
 impl Checkout {
     fn new() -> Self {
         let checkout = Self(TempDir::new());
-        for name in ["scripts", ".config"] {
+        for name in ["scripts", ".config", "Cargo.toml"] {
             symlink(root().join(name), checkout.0.join(name)).unwrap();
         }
 
