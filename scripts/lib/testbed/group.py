@@ -110,6 +110,13 @@ class Group:
     def switch_over(self) -> None:
         self._must("switchover", *self._secret)
 
+    def failed_checks(self) -> list[str]:
+        """The codes of those of the last `status`."""
+        return [check["code"] for check in self.said.get("checks", []) if check["result"] == "failed"]
+
+    def drill(self) -> None:
+        self._must("drill", "--yes", *self._secret)
+
     def _call(self, verb: str, *flags: str, on: Machine | None = None) -> subprocess.CompletedProcess[str]:
         command = [*(on.inside if on else []), str(self.program), verb, *self._store, *flags]
         try:

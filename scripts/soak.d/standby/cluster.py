@@ -178,6 +178,18 @@ class Cluster:
             self.run.counts["long probations waited for"] += 1
             wait(self.group.trouble, self._tend, LONGEST_PROBATION_SECONDS, every=0.15)
 
+    def drill_if_advised(self) -> None:
+        """After a start has failed, `status` fails until that machine has started the service, even if the cause is gone."""
+
+        def other_trouble() -> str | None:
+            trouble = self.group.trouble()
+            return None if self.group.failed_checks() == ["starts_succeed"] else trouble
+
+        self.wait(other_trouble, every=0.15)
+        if self.group.failed_checks():
+            self.run.counts["drills after a failed start"] += 1
+            self.group.drill()
+
     def _is_on_probation(self, machine: Machine) -> bool:
         """A standby that is slow again and again is meant to stay out for longer than the soak usually waits."""
         return any("is kept out for a while" in problem for problem in self.group.row(machine).get("problems", []))

@@ -38,6 +38,8 @@ POWER_CUT, STORE_AWAY, SECOND_FAULT = DISASTERS = ["all lose power", "the store 
 SLOW_LINK, ROLLED_BACK, ONE_STAYS_OFF = ["standby with a slow link", "rolled back, and first to start", "all lose power, one stays off"]
 CLONE, CLONE_STARTS_FIRST, ALL_FULL = ["a clone", "a clone, and first to start", "all disks full"]
 CHALLENGES = {f"status when a standby's {weakness}": weakness for weakness in WEAKNESSES}
+# The service may be started where it cannot work. After any other fault, a failed start is a broken promise.
+HINDERING_STARTS = [kind for kind, weakness in CHALLENGES.items() if weakness in ("port is taken", "disk is full")]
 CATCH_UPS = [f"{role} lost, and again as it catches up" for role in ("primary", "standby")]
 CRASHES_IN_FILL = [f"{role} crashes during a long fill" for role in ("primary", "standby")]
 POWER_CUT_IN_FILL = "all lose power during a long fill"

@@ -15,7 +15,7 @@ import disks
 import gauges
 import history
 from cluster import Cluster
-from faults import KINDS, POWER_CUTS, Fault
+from faults import HINDERING_STARTS, KINDS, POWER_CUTS, Fault
 from load import Connection, Load, Request, longest_pause, unserved, writes
 from schedule import in_series, rolling_upgrade, schedule
 from service import LEDGERS, UNSYNCED
@@ -78,6 +78,8 @@ class Soak:
         # Within a series, nothing but `status` may hold the next fault back.
         if is_last:
             self.await_writes(requests, cluster.machines)
+        if fault.kind in HINDERING_STARTS:
+            cluster.drill_if_advised()
         cluster.settle()
 
         pause = max(longest_pause(writes(requests), door, struck) for door in cluster.doors(spared or cluster.machines))
