@@ -94,6 +94,10 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
         "setup" => {
             let mut options = setup_options(config, values)?;
             let host = host()?;
+            if !values.switch(key!("ignore-platform")) {
+                standby_setup::check_platform(&host, &options.service)?;
+            }
+
             options.service = options.service.as_running()?;
             standby_setup::setup(&host, &options)
         }
@@ -154,7 +158,6 @@ fn setup_options(config: &Config, values: &Values) -> anyhow::Result<SetupOption
         is_alone,
         reachability: reachability(config, values),
         ignores_firewall: values.switch(key!("ignore-firewall")),
-        ignores_platform: values.switch(key!("ignore-platform")),
     })
 }
 

@@ -107,7 +107,7 @@ pub use reachability::Reachability;
 pub use recover::recover;
 pub use requirements::{ids_of_process, size_of};
 pub use settings::Choices;
-pub use setup::{SetupOptions, setup};
+pub use setup::{SetupOptions, check_platform, setup};
 pub use single_file::{EmptyDirectory, LARGEST_SINGLE_FILE, REPLACED_FILES, SingleFile};
 pub use terminal::{ask, byte_bar, byte_counter, spinner};
 pub use token::is_token;

@@ -45,8 +45,14 @@ pub struct SetupOptions {
     pub reachability: Reachability,
     /// Go on even if the firewall would let other clients reach the service.
     pub ignores_firewall: bool,
-    /// Go on even on a kind of machine on which a runner is not expected to work.
-    pub ignores_platform: bool,
+}
+
+/// Comes before any look at the service, which could fail on such a machine without naming the cause.
+///
+/// # Errors
+/// On a kind of machine on which a runner is not expected to work.
+pub fn check_platform(host: &Host, service: &Service) -> anyhow::Result<()> {
+    host.service.check_platform(service)
 }
 
 /// Shows the plan, asks, and prints the line with which the other machines join.
@@ -54,10 +60,6 @@ pub struct SetupOptions {
 /// # Errors
 /// What is missing or has failed. The service still runs then, and this can be repeated.
 pub fn setup(host: &Host, options: &SetupOptions) -> anyhow::Result<()> {
-    if !options.ignores_platform {
-        host.service.check_platform(&options.service)?;
-    }
-
     let name_of_service = host.service.name(&options.service)?;
     let home = Home::new(host, options.name.as_ref().unwrap_or(&name_of_service))?;
     let _only_installer = home.lock()?;

@@ -239,7 +239,6 @@ pub(super) fn setup_options(choices: &Choices) -> SetupOptions {
         is_alone: false,
         reachability: Default::default(),
         ignores_firewall: false,
-        ignores_platform: false,
     }
 }
 

@@ -61,7 +61,10 @@ fn get(url: &str) -> String {
 async fn keyrouter_names_an_owner(machine: &Machine) {
     machine.sh("sed -i 's/^#\\([^ ]\\)/\\1/' /etc/keyrouter/*.toml; systemctl enable --now keyrouter");
     machine
-        .until(&format!("{} | grep '10.0.0.[12]:6379'", get("http://127.0.0.1:8080/service/cache?key=ann")))
+        .until(&format!(
+            "{} | grep '10.0.0.[12]:6379'",
+            get("http://127.0.0.1:8080/service/cache?key=ann&min=1&max=1")
+        ))
         .await;
 }
 
