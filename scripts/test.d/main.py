@@ -143,7 +143,8 @@ class Run:
 
 def call(command: list[str], is_shortened: bool) -> int:
     """Runs a command. A signal ends the run, but only after the command has stopped its tests and servers."""
-    child = subprocess.Popen(command, stderr=subprocess.PIPE if is_shortened else None, text=True, errors="replace")
+    output, errors = (subprocess.PIPE, subprocess.STDOUT) if is_shortened else (None, None)
+    child = subprocess.Popen(command, stdout=output, stderr=errors, text=True, errors="replace")
     received: list[int] = []
 
     def on_signal(number: int, _frame: object) -> None:
@@ -154,7 +155,7 @@ def call(command: list[str], is_shortened: bool) -> int:
 
     handlers = {number: signal.signal(number, on_signal) for number in (signal.SIGINT, signal.SIGTERM)}
     # A server that a test has left behind may keep the pipe open, so its end is not waited for.
-    printer = threading.Thread(target=print_shortened, args=[child.stderr or []], daemon=True)
+    printer = threading.Thread(target=print_shortened, args=[child.stdout or []], daemon=True)
     printer.start()
     exit_code = child.wait()
     printer.join(LONGEST_WAIT_FOR_OUTPUT)

@@ -11,6 +11,7 @@ PASSED = re.compile(r" *PASS \[[^]]*\] \( *(\d+)/(\d+)\)")
 COMPILING = re.compile(r" *Compiling (\S+) v")
 # The summary at the end of the run says the same, or it is of no interest.
 ROUTINE = re.compile(r" *(Download(ing|ed) |Finished `|Nextest run ID |Summary \[|─+$)")
+OF_PASSED_DOCTESTS = re.compile(r"running \d+ tests?$|test result: ok\.|all doctests ran in |\.*$")
 
 
 def shortened(lines: Iterable[str], clock: Callable[[], float] = time.monotonic) -> Iterator[str]:
@@ -26,7 +27,7 @@ def shortened(lines: Iterable[str], clock: Callable[[], float] = time.monotonic)
             crates += 1
             progress = f"compiling crate {crates}, {compiling[1]}"
         else:
-            if not ROUTINE.match(plain):
+            if not (ROUTINE.match(plain) or OF_PASSED_DOCTESTS.match(plain)):
                 yield line
             continue
 
