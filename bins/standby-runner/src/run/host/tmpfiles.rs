@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_serves_its_owner_and_whoever_has_something_open_in_it() {
+    fn a_directory_counts_if_the_service_owns_it_or_has_a_file_open_in_it() {
         let directory = |user| BootDirectory {
             path: "/run/wiki".into(),
             rule: PathBuf::new(),
