@@ -70,11 +70,9 @@ class Cluster:
         # None may see the others go.
         for machine in machines:
             machine.freeze()
-        cut_at = time.time()
-
         for machine in machines:
             machine.reboot()
-            disks.damage(self.group.data(machine), self._safe, cut_at, self.random)
+            disks.damage(self.group.data(machine), self._safe, self.random)
 
     def wipe(self, machine: Machine) -> None:
         machine.reboot()
