@@ -22,7 +22,7 @@ fn load(text: &str) -> Result<(Vec<SpawnSpec>, Vec<String>), String> {
     let ca = testkit::Pki::new(&ca_dir).authority;
     let file = dir.path().join("agent.toml");
     let here = dir.path().display().to_string();
-    let text = text.replace("HERE", &here).replace("CA", &ca.display().to_string());
+    let text = text.replace("HERE", &here).replace("<authority>", &ca.display().to_string());
     std::fs::write(&file, text).unwrap();
     let flags = Flags { config: Some(file.display().to_string()), ..Flags::default() };
     let loaded = Loaded::load::<Specs>(&PROGRAM, Some("serve"), flags, Environment::new());
@@ -43,9 +43,9 @@ fn only_service_and_api_are_required() {
 #[test]
 fn every_setting_is_parsed() {
     let (specs, warnings) = load(
-        "[[spawn]]\nservice = 'web'\napi = 'https://h:7118'\ntoken_file = 'HERE/token'\nca_file = 'CA'\n\
+        "[[spawn]]\nservice = 'web'\napi = 'https://h:7118'\ntoken_file = 'HERE/token'\nca_file = '<authority>'\n\
          on_leave = 'delete'\ndelete_after = '5m'\nmin_instances = 1\nempty_grace = '1m'\n\
-         [[spawn]]\nservice = 'api'\napi = 'https://h:7118'\nca_file = 'CA'\n",
+         [[spawn]]\nservice = 'api'\napi = 'https://h:7118'\nca_file = '<authority>'\n",
     )
     .unwrap();
     assert_eq!(specs[0].on_leave, OnLeave::Delete { after: Duration::from_secs(300) });
