@@ -27,6 +27,15 @@ async fn machines_that_ran_it(group: &Group) -> usize {
     status["machines"].as_array().unwrap().iter().filter(|machine| machine["last_ran"].is_u64()).count()
 }
 
+async fn until_all_are_in_sync(group: &Group) {
+    testkit::eventually("all machines to be in sync", crate::harness::SOON, async || {
+        let status: Value = serde_json::from_str(&group.call("status --json").await.1).ok()?;
+        let in_sync = status["machines"].as_array()?.iter().filter(|machine| machine["in_sync"] == true);
+        (in_sync.count() == 3).then_some(())
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn a_drill_starts_the_service_everywhere_and_ends_where_it_began() {
     let group = group_with_a_picky_service().await;
@@ -66,7 +75,8 @@ async fn a_switchover_that_comes_back_fails_and_the_next_prefers_the_other_stand
     break_machine(&group, 1);
     break_machine(&group, 2);
 
-    group.says("switchover", 1, &format!("has come back to {}", group.machines[0].address)).await;
+    let to_broken = format!("switchover --to {}", group.machines[2].address);
+    group.says(&to_broken, 1, &format!("has come back to {}", group.machines[0].address)).await;
     group.failing("starts_succeed").await;
 
     mend_machine(&group, 1);
@@ -75,6 +85,9 @@ async fn a_switchover_that_comes_back_fails_and_the_next_prefers_the_other_stand
         (group.call(&to_mended).await.0 == 0).then_some(())
     })
     .await;
+
+    // The choice is among the standbys in sync, and the former primary needs a moment to become one.
+    until_all_are_in_sync(&group).await;
     group.says("switchover", 0, &format!("{} is the primary now.", group.machines[0].address)).await;
 }
 

@@ -292,6 +292,11 @@ async fn old_changes_expire_but_not_while_the_backup_is_being_read() {
     follower.restore(early).await.unwrap();
 
     drop(lock);
+    // A restore takes that lock too, so one after the other would keep the follower from tidying.
+    eventually("the follower to tidy", SOON, async || {
+        (fs::read_link(follower.path("latest")).unwrap() != latest).then_some(())
+    })
+    .await;
     eventually("the early second to expire", SOON, async || follower.restore(early).await.err()).await;
     assert_eq!(fs::read_to_string(follower.path("latest/files/a")).unwrap(), "1");
 }
