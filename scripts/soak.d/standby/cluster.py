@@ -70,9 +70,11 @@ class Cluster:
         # None may see the others go.
         for machine in machines:
             machine.freeze()
+        cut_at = time.time()
+
         for machine in machines:
             machine.reboot()
-            disks.damage(self.group.data(machine), self._safe, self.random)
+            disks.damage(self.group.data(machine), self._safe, cut_at, self.random)
 
     def wipe(self, machine: Machine) -> None:
         machine.reboot()

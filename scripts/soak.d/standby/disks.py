@@ -13,6 +13,8 @@ from pathlib import Path
 from service import UNSYNCED, WIDTH
 
 RSYNC_SAW_FILES_VANISH = 24
+# A runner syncs its whole file system this often. It rightly takes a later change to an older file for a stranger's.
+CHECKPOINT_SECONDS = 10
 
 
 def make(folder: Path, size: str) -> None:
@@ -84,11 +86,12 @@ def unsynced_files(data: Path) -> dict[Path, os.stat_result]:
     return {path: path.stat() for name in UNSYNCED for path in (data / name).glob("*")}
 
 
-def damage(data: Path, safe: dict[Path, os.stat_result], rng: random.Random) -> None:
+def damage(data: Path, safe: dict[Path, os.stat_result], cut_at: float, rng: random.Random) -> None:
     """Loses part of what was written without a sync since `safe` was noted. The mtime stays, and often the size."""
     for path, now in unsynced_files(data).items():
         kept = safe[path].st_size if path in safe and safe[path].st_ino == now.st_ino else 0
-        if kept < now.st_size:
+        is_checkpointed = now.st_ctime < cut_at - CHECKPOINT_SECONDS
+        if kept < now.st_size and not is_checkpointed:
             os.truncate(path, rng.randrange(kept, now.st_size, WIDTH))
             if rng.random() < 0.5:
                 os.truncate(path, now.st_size)
