@@ -86,9 +86,9 @@ pub struct Inventory {
     pub packages: Option<BTreeMap<String, String>>,
     /// In the order of the question: how each account differs, as the end of a sentence about it.
     pub accounts: Vec<Option<String>>,
-    /// Those of the volatile directories that it lacks.
+    /// The volatile directories that the machine lacks.
     pub missing_directories: BTreeSet<PathBuf>,
-    /// Those of the endpoints at which nothing listens.
+    /// The endpoints at which nothing listens.
     pub silent_endpoints: BTreeSet<Endpoint>,
     /// `None` unless they were asked for, or if there are too many.
     pub host_names: Option<HostNames>,

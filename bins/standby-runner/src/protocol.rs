@@ -52,7 +52,7 @@ pub enum Call {
     ForgetBackup(String),
     /// Answered with an [`Introduction`]. The description of the service follows, without frames.
     Describe,
-    /// The same for a backup of version 0.5, which takes all contents within the description.
+    /// Like `Describe`, for a backup of version 0.5, which takes all contents within the description.
     Introduce,
     /// Compressed [`Piece`]s of something that a description names follow.
     ReadContent(Content),
@@ -121,7 +121,7 @@ pub struct BackupReport {
     /// `None` until it knows which group it follows.
     pub group: Option<Id>,
     pub name: String,
-    /// That of its newest state, in milliseconds since 1970.
+    /// Time of the backup's newest state, in milliseconds since 1970.
     pub time: Option<i64>,
     pub problem: Option<String>,
     /// See [`Backup::faults`]. Version 0.5 does not send it.

@@ -26,7 +26,7 @@ pub(crate) struct Store {
     register_timeout: Duration,
     /// Only for the daemon. A command rather fails than waits.
     adapting: Option<Adapting>,
-    /// That of the last read or write.
+    /// The record's version at the last read or write.
     version: u64,
     missing: String,
 }

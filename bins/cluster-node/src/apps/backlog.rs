@@ -20,7 +20,7 @@ const PORTION_BYTES: usize = 1 << 20;
 pub struct Bounds {
     /// Maximum number of events buffered for it, and of its messages buffered for the cluster.
     pub messages: usize,
-    /// The same limit in bytes.
+    /// Maximum size in bytes of each of those two buffers.
     pub bytes: usize,
     /// How long it may read nothing while its buffer is full.
     pub stall_timeout: Duration,

@@ -36,7 +36,7 @@ pub struct Query {
 /// What a node has to say to a query.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reply {
-    /// That of the query.
+    /// The id of the query that this replies to.
     pub id: String,
     /// Why the node could not do what was asked.
     pub error: Option<String>,

@@ -61,7 +61,7 @@ pub struct Shared {
 pub struct ReloadableConfig {
     /// Access rules for lookups: a configured token or client certificate is required for reads too.
     guard: Guard,
-    /// The same for mutating routes, which never allow cross-origin requests.
+    /// Access rules for mutating routes, which never allow cross-origin requests.
     guard_of_changes: Guard,
     bounds: Bounds,
 }

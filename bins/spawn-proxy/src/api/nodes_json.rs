@@ -137,7 +137,7 @@ impl NodeView {
         Self { clone: CloneView::of(nodes, entry), sync, ..Self::of_entry(entry) }
     }
 
-    /// The same without what only the log and the state machine know.
+    /// The node's configuration, without what only the log and the state machine know.
     pub(super) fn of_entry(entry: &NodeEntry) -> Self {
         Self {
             draining: entry.draining,

@@ -265,9 +265,9 @@ pub struct DeliveryPolicy {
 pub enum Ack {
     /// The first answer of a node that is not behind.
     First,
-    /// The same, once a majority of the nodes has answered.
+    /// The majority's response, once a majority of the nodes has responded.
     Quorum,
-    /// The same, once all nodes have answered.
+    /// The majority's response, once all nodes have responded.
     All,
     /// 202 at once, without waiting for a node.
     Queued,

@@ -65,7 +65,7 @@ pub(super) struct AttemptResult {
     pub error: String,
     /// Dead letters that this write has overtaken.
     pub overtaken: SequenceList,
-    /// Those of them that this attempt turned into dead letters.
+    /// The overtaken ones that only this attempt has made dead letters.
     pub dead_letters: SequenceList,
     /// Whether this failed write becomes a dead letter at once.
     pub gives_up: bool,

@@ -44,7 +44,7 @@ pub enum AttemptOutcome {
         /// The node's `Retry-After`.
         retry_after: Option<Duration>,
     },
-    /// The same after 429, which says nothing against the write.
+    /// The write is to be sent again after a 429, which says nothing against it.
     Throttled {
         /// The node's `Retry-After`.
         retry_after: Option<Duration>,

@@ -165,7 +165,7 @@ impl LeaderClient {
         self.call_after(|| (), call, patience).await
     }
 
-    /// The same, and runs `before` just before the call is sent.
+    /// Like [`Self::call`], and runs `before` just before the call is sent.
     ///
     /// # Errors
     /// As [`call`](Self::call).

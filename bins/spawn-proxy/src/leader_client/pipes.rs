@@ -226,7 +226,7 @@ impl Pipe {
         Poll::Ready(message)
     }
 
-    /// The same, as a future.
+    /// Waits for the next message; `None` if the pipe is closed.
     pub async fn receive(&self) -> Option<Bytes> {
         std::future::poll_fn(|context| self.poll_receive(context)).await
     }

@@ -45,7 +45,7 @@ pub struct View {
 pub struct WriteSettings(Mode, Ordering);
 
 impl WriteSettings {
-    /// Those of a configuration.
+    /// The settings for writes in a configuration.
     pub fn of(config: &ReloadableConfig) -> Self {
         Self(config.mode, config.writes.ordering_rules.general)
     }

@@ -12,7 +12,7 @@ use crate::upstream::table::NodeEntry;
 
 /// Of the absent nodes that have no table and are not in the list, this many are remembered.
 const MAX_REMEMBERED: usize = 1000;
-/// The same for those that have a table, which takes far more memory.
+/// This many absent nodes with a table are remembered. A table takes far more memory than the rest.
 const MAX_KEPT_TABLES: usize = 32;
 
 fn oldest_beyond(longest_absent_first: &[NodeId], limit: usize) -> &[NodeId] {

@@ -30,8 +30,8 @@ impl Nodes {
         self.merge(&mut *self.editor.lock().await, configured, moves).await
     }
 
-    /// The same for one of several proxies, each with a configuration of its own. `before` is what that proxy stored
-    /// when it last did this. Returns the new list.
+    /// Like [`Self::load`], for one of several proxies, each with a configuration of its own. `before` is what
+    /// that proxy stored when it last did this. Returns the new list.
     ///
     /// # Errors
     /// As [`load`](Self::load).

@@ -13,7 +13,7 @@ use crate::leader_client::{Leader, LeaderClient};
 
 /// Interval between looks that no read asks for. They also keep Redis from closing the connection as idle.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
-/// The same while reads wait for a node, or requests for a leader.
+/// Interval between looks while reads wait for a node, or requests for a leader.
 const EAGER_INTERVAL: Duration = Duration::from_millis(2);
 const LEADERLESS_INTERVAL: Duration = Duration::from_millis(20);
 const RECONNECT_DELAY: Duration = Duration::from_millis(200);

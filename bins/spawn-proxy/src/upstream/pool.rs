@@ -40,8 +40,8 @@ use crate::config::tls::upstream::NodeTls;
 const MAX_IDLE: usize = 256;
 /// An idle connection is not reused after this time, because many servers close theirs after 60 s or 75 s.
 const IDLE_FOR: Duration = Duration::from_secs(50);
-/// The same for a request that cannot be sent again. If a server closed the connection just then, which some do
-/// after 2 s, nobody could tell whether it got the request.
+/// The limit of idle time for a request that cannot be sent again. If a server closed the connection just then, which
+/// some do after 2 s, nobody could tell whether it got the request.
 const IDLE_FOR_WRITES: Duration = Duration::from_secs(1);
 /// Interval for retrying when no file descriptor is free.
 const DESCRIPTOR_RETRY_INTERVAL: Duration = Duration::from_millis(20);

@@ -32,7 +32,7 @@ pub(super) const MOST_MACHINES: usize = 32;
 struct Contact {
     shared: Arc<Following>,
     name: String,
-    /// Those of the settings. They are always asked, since they may be the only way through a firewall.
+    /// The addresses in the settings. They are always asked, since they may be the only way through a firewall.
     given: Vec<String>,
     known: Mutex<Option<Known>>,
     /// What machines other than the primary have named since it last answered.

@@ -15,7 +15,7 @@ use crate::protocol::{Call, Introduction};
 
 /// Describing a service reads its whole directory tree.
 const INTRODUCTION_TIMEOUT: Duration = Duration::from_secs(300);
-/// That of version 0.5 has all single files in it.
+/// A description of version 0.5 has all single files in it.
 const LARGEST_DESCRIPTION: usize = 400 << 20;
 /// Some things change without the primary's knowledge, such as its firewall.
 const DESCRIBE_EVERY: Duration = Duration::from_secs(6 * 3600);

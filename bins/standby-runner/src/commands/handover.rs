@@ -24,7 +24,7 @@ pub(super) enum Proof {
 pub(super) struct Handover {
     /// The address of the standby that the primary has chosen.
     pub(super) successor: String,
-    /// That of the former primary.
+    /// The epoch of the former primary.
     epoch: u64,
     began: Instant,
 }

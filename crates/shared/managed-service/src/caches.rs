@@ -7,7 +7,7 @@ use std::path::Path;
 
 use rustix::fs::OFlags;
 
-/// Those of Python's PEP 3147, and of the XDG Base Directory Specification.
+/// The names in Python's PEP 3147, and in the XDG Base Directory Specification.
 const NAMES: [&str; 2] = ["__pycache__", ".cache"];
 /// As the Cache Directory Tagging Specification has them.
 const TAG: &str = "CACHEDIR.TAG";

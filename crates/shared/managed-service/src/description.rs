@@ -24,7 +24,7 @@ pub struct Description {
     pub unit_files: BTreeSet<PathBuf>,
     /// The names of all its units.
     pub units: BTreeSet<String>,
-    /// Those of its units that are active timers, sockets or paths.
+    /// The units of the service that are active timers, sockets or paths.
     pub triggers: BTreeSet<String>,
     /// The command lines, variables and other options of its units that may name paths.
     pub commands: Vec<String>,

@@ -176,7 +176,7 @@ struct RestartPolicy {
 pub(crate) struct Mount {
     #[serde(rename = "Type")]
     kind: String,
-    /// That of a volume.
+    /// The name of the volume, if it is one.
     pub(crate) name: String,
     pub(crate) destination: PathBuf,
     pub(crate) source: PathBuf,

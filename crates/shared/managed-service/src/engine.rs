@@ -121,7 +121,7 @@ pub(crate) fn volume_directory(data_root: &Path, name: &str) -> PathBuf {
     data_root.join("volumes").join(name).join("_data")
 }
 
-/// Those of these images that the engine has, by name. The caller must know that the engine responds.
+/// The named images that the engine has. The caller must know that the engine responds.
 pub(crate) fn images(docker: &Tool, names: &BTreeSet<String>) -> BTreeMap<String, Image> {
     if let Ok(all) = inspect(docker, "image", names) {
         return names.iter().cloned().zip(all).collect();
@@ -147,7 +147,7 @@ pub(crate) fn networks<'a>(
     inspect(docker, "network", names)
 }
 
-/// Those of these volumes or networks that the engine lacks.
+/// The named volumes or networks that the engine lacks.
 pub(crate) fn missing<'a>(
     docker: &Tool,
     kind: &str,

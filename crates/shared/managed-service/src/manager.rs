@@ -43,7 +43,7 @@ pub(crate) enum Progress {
     },
 }
 
-/// Those of the runner's variables that this driver has got.
+/// The runner's variables that this driver has got.
 pub(crate) fn runner_variables() -> Vec<(&'static str, String)> {
     VARIABLES.into_iter().filter_map(|name| Some((name, std::env::var(name).ok()?))).collect()
 }

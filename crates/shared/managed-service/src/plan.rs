@@ -82,7 +82,7 @@ fn read_script(path: &Path) -> Option<String> {
 pub struct Plan {
     method: Method,
     warnings: Vec<String>,
-    /// Those of the kept ports that lead into a container.
+    /// The kept ports that lead into a container.
     published_ports: Vec<u16>,
 }
 

@@ -17,7 +17,7 @@ const DOCKER_OPTIONS: [&str; 10] = [
     "--tlscert",
     "--tlskey",
 ];
-/// The same for compose.
+/// Options before the subcommand of compose that take the next word as their value.
 const COMPOSE_OPTIONS: [&str; 10] = [
     "-f",
     "--file",
@@ -30,7 +30,7 @@ const COMPOSE_OPTIONS: [&str; 10] = [
     "--progress",
     "--parallel",
 ];
-/// The same for `compose up`.
+/// Options of `compose up` that take the next word as their value.
 const UP_OPTIONS: [&str; 8] =
     ["-t", "--timeout", "--scale", "--exit-code-from", "--attach", "--no-attach", "--pull", "--wait-timeout"];
 /// Options of `systemctl start` that change neither what is started nor where.

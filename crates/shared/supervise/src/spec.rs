@@ -28,7 +28,7 @@ const MAX_KEPT_DESCRIPTORS: usize = 32;
 /// What the child's stdin, stdout or stderr is connected to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Io {
-    /// The same as this process's.
+    /// The child shares this process's stream.
     Inherit,
     /// `/dev/null`.
     Null,

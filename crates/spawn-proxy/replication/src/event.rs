@@ -180,7 +180,7 @@ pub enum Event<'a> {
     Probed {
         /// The node that was asked.
         node: &'a NodeId,
-        /// That of the effect.
+        /// The round of the effect that has asked.
         round: u64,
         /// One for each probe, in their order; `None` where the node did not respond.
         responses: Vec<Option<Seen>>,

@@ -174,7 +174,8 @@ impl Floor {
         true
     }
 
-    /// The same for a floor that [follows](Self::follow) another, where only the leader names the showing node.
+    /// Like [`Self::may_show`], for a floor that [follows](Self::follow) another. There only the leader names the
+    /// showing node.
     pub fn is_let_show(&self, node: &Arc<Role>) -> bool {
         node.sent.load(SeqCst) <= self.sequence()
             || self.showing().is_some_and(|showing| Arc::ptr_eq(&showing, node))

@@ -35,7 +35,7 @@ pub struct Probe {
     pub sequence: u64,
     /// The CRC-32C of the body that a PUT stored there, unless a later write may have changed it.
     pub(crate) content: Option<u32>,
-    /// The same of the last bodies that it had before, oldest first.
+    /// The CRC-32C of the last bodies that it had before, oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) earlier_contents: Vec<u32>,
     /// The client's other headers, in any encoding. They are never stored, because they hold its credentials.

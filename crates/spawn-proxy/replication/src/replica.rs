@@ -63,7 +63,7 @@ impl Writes {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Failure {
     pub(crate) since: Duration,
-    /// That of the last attempt; `None` if it had no response.
+    /// The status of the last attempt; `None` if it had no response.
     pub(crate) status: Option<u16>,
     /// The number of attempts without a response.
     pub(crate) unanswered: u32,

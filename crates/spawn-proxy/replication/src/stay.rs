@@ -9,7 +9,7 @@ pub(crate) enum Harm {
     RejectedWrite,
     /// The node may lack a write, or have it under another id than its client was told.
     WrongData,
-    /// The same, and a node that has the right data may return to the list.
+    /// As with `WrongData`, and a node that has the right data may return to the list.
     WrongDataBesideAbsentNode,
 }
 

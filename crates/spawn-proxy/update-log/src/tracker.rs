@@ -197,7 +197,7 @@ impl Tracker {
         self.wait_with_interim(|_| {}, decide).await
     }
 
-    /// The same, and calls `pass_on` with each interim response that arrives meanwhile.
+    /// Like [`Self::wait_for`], and calls `pass_on` with each interim response that arrives meanwhile.
     pub async fn wait_with_interim<T>(
         &self,
         pass_on: impl Fn(&AnswerHead),

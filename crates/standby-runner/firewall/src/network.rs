@@ -105,7 +105,7 @@ impl Network {
         self.own_addresses.iter().filter(move |(_, own)| own == interface).map(|(address, _)| *address)
     }
 
-    /// Those of the narrowest routes to this address.
+    /// The interfaces of the narrowest routes to this address.
     pub(crate) fn interfaces_towards(&self, address: u128) -> BTreeSet<&str> {
         let size = |route: &Route| route.addresses.end() - route.addresses.start();
         let leading_there = self.routes.iter().filter(|route| route.addresses.contains(&address));

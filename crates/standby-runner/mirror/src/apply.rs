@@ -227,7 +227,7 @@ impl Applier {
         Ok(())
     }
 
-    /// Those of the paths that are directories, with their mtimes.
+    /// The directories among these paths, with their mtimes.
     fn directories(&mut self, paths: [&RelativePath; 2]) -> io::Result<Vec<(Arc<Inode>, Time)>> {
         let mut directories = Vec::new();
         for path in paths {

@@ -25,7 +25,7 @@ pub(crate) const MOST_MISMATCHES: usize = 1000;
 /// A place at which a standby differs from the primary.
 #[derive(Clone, Debug)]
 pub struct Mismatch {
-    /// Of the file or directory.
+    /// The path of the file or directory.
     pub path: RelativePath,
     /// `None` if not its content differs, but its attributes or its existence.
     pub block: Option<u64>,

@@ -31,7 +31,7 @@ pub type Checksums = Box<dyn Iterator<Item = io::Result<Checksum>>>;
 pub struct Checksum {
     pub(crate) path: RelativePath,
     pub(crate) block: Option<u64>,
-    /// Of the block, or of the attributes. Zero for a block of zeros, which equals a hole.
+    /// The checksum of the block, or of the attributes. Zero for a block of zeros, which equals a hole.
     pub(crate) value: u128,
     /// Of what no edit can change: the type, a link's target, a device's number.
     pub(crate) shape: u128,

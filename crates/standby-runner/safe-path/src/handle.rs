@@ -34,7 +34,7 @@ impl Handle {
         Ok(names)
     }
 
-    /// Of a link, that of the link itself.
+    /// For a link, this is the metadata of the link itself.
     pub fn metadata(&self) -> io::Result<Metadata> {
         self.0.metadata()
     }

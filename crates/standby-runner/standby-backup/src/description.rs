@@ -35,7 +35,7 @@ pub struct SingleFile {
     pub mode: u32,
     /// The id of its user on the server.
     pub uid: u32,
-    /// That of its group.
+    /// The id of the file's group.
     pub gid: u32,
     /// What it is.
     pub kind: Kind,
@@ -51,7 +51,7 @@ pub enum Kind {
     Link(PathBuf),
     /// A regular file.
     File {
-        /// Of its content, in hexadecimal.
+        /// The checksum of the content, in hexadecimal.
         sha256: String,
     },
 }
@@ -75,7 +75,7 @@ impl Image {
 /// Something that a description names, and that a backup has to fetch.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Content {
-    /// That of the single file at this path.
+    /// The content of the single file at this path.
     File(PathBuf),
     /// What `docker save` writes.
     Image(Image),
@@ -103,7 +103,7 @@ impl Description {
         })
     }
 
-    /// Those of all contents that it names.
+    /// The keys of all contents that it names.
     pub(crate) fn keys(&self) -> BTreeSet<String> {
         let of_files = self.regular_files().map(|(_, key)| key.clone());
         of_files.chain(self.images.iter().map(Image::key)).collect()

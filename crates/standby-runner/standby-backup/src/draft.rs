@@ -20,7 +20,7 @@ pub struct Draft {
 }
 
 impl Draft {
-    /// Of a directory that may hold anything, but shares no file with another.
+    /// A draft in a directory that may hold anything, but shares no file with another.
     pub fn of_its_own(tree: Tree) -> Self {
         Self::new(SharedCopy::of_its_own(tree.clone()), tree)
     }

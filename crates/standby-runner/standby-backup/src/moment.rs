@@ -21,7 +21,7 @@ const NAME_FORMAT: &str = "%Y-%m-%dT%H-%M-%SZ";
 pub enum Wanted {
     /// The last one that the backup has.
     Newest,
-    /// That of this moment.
+    /// The state at this moment.
     At(i64),
     /// The first one of a day.
     FirstWithin(Range<i64>),
@@ -51,7 +51,7 @@ impl fmt::Display for StateName {
 pub struct Clock(Zoned);
 
 impl Clock {
-    /// That of this machine, or of the variable `TZ`.
+    /// The clock with this machine's time zone, or with that of the variable `TZ`.
     pub fn of_this_machine() -> Self {
         Self(timestamp(milliseconds(SystemTime::now())).to_zoned(TimeZone::system()))
     }

@@ -73,7 +73,7 @@ struct Break {
 #[derive(Debug, Default)]
 pub struct Timeline {
     copies: Vec<Copy>,
-    /// Of the states of the chronology.
+    /// Where each state of the chronology is in the files of changes.
     places: Vec<Place>,
     chronology: Chronology,
     breaks: Vec<Break>,

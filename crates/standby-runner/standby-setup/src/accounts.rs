@@ -72,7 +72,7 @@ pub(crate) enum Change {
     },
 }
 
-/// Those of a machine's accounts that matter to a plan.
+/// The accounts of a machine that matter to a plan.
 #[derive(Debug, Default)]
 pub(crate) struct Table {
     names: BTreeMap<(Kind, u32), String>,

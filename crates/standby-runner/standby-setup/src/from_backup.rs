@@ -43,7 +43,7 @@ pub struct Backup<'a> {
     pub first_port: Option<u16>,
     /// What is to differ from the machine that the backup has followed.
     pub choices: Choices,
-    /// Likewise.
+    /// How clients are to find the service, where that is to differ from before.
     pub reachability: Reachability,
     /// Go on even if the firewall would let other clients reach the service.
     pub ignores_firewall: bool,

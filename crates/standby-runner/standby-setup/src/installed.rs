@@ -56,7 +56,7 @@ impl InstalledGroup {
         description::describe(&self.home, &self.settings, machines)
     }
 
-    /// The same for a backup of version 0.5, with the contents of all single files in it.
+    /// Like [`Self::describe`], for a backup of version 0.5: with the contents of all single files in it.
     ///
     /// # Errors
     /// The same.

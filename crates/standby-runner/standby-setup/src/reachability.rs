@@ -21,7 +21,7 @@ const LATEST_REMOVAL: Duration = Duration::from_secs(2);
 pub struct Reachability {
     /// The values of `floating-address`.
     pub floating_addresses: Vec<FloatingAddress>,
-    /// That of `on-takeover`.
+    /// The command of `on-takeover`.
     pub on_takeover: Option<String>,
 }
 

@@ -25,7 +25,7 @@ pub(crate) struct Addresses {
 }
 
 impl Addresses {
-    /// Those of the first group on a machine, of the second, and so on.
+    /// The addresses of the first group on a machine, of the second, and so on.
     pub(crate) fn usual(ip: IpAddr) -> impl Iterator<Item = Self> {
         (0..MOST_GROUPS)
             .map(move |group| Self { runner: SocketAddr::new(ip, FIRST_PORT + group * PORTS_OF_A_GROUP) })
@@ -44,7 +44,7 @@ impl Addresses {
         self.runner.ip()
     }
 
-    /// Those of another machine of the group.
+    /// The addresses of another machine of the group.
     pub(crate) fn at(self, ip: IpAddr) -> Self {
         Self { runner: SocketAddr::new(ip, self.runner.port()) }
     }

@@ -147,7 +147,7 @@ pub(crate) struct Invitation {
     /// How many machines it is for.
     seats: usize,
     pub(crate) admitted: Vec<IpAddr>,
-    /// Of the admitted machines. Version 0.5 stores none.
+    /// The identities of the admitted machines. Version 0.5 stores none.
     #[serde(default)]
     identities: BTreeMap<IpAddr, Identity>,
 }

@@ -79,7 +79,7 @@ pub struct Dispute<T> {
     pub primary: Option<T>,
     /// The version that would be overwritten.
     pub target: Option<T>,
-    /// That of a standby which has every change. Also `None` if there is no such standby.
+    /// The version on a standby that has every change. Also `None` if there is no such standby.
     pub third_copy: Option<T>,
     /// The target has missed a change to this file, so it may just be behind.
     pub is_explained: bool,

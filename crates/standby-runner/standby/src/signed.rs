@@ -35,13 +35,13 @@ pub struct Accepted {
 }
 
 impl Accepted {
-    /// Those of a record that needs no proof, since it is from this machine's own disk.
+    /// The amendments in a record that needs no proof, since it is from this machine's own disk.
     pub fn of_own(record: &Record) -> Self {
         let revision = record.signature.as_ref().map_or(0, |signature| signature.revision);
         Self { revision, amendments: record.amendments.clone() }
     }
 
-    /// Those of a record from the store, if they are signed.
+    /// The amendments in a record from the store, if they are signed.
     pub fn of_stored(record: &Record, signer: &impl Signer) -> Option<Self> {
         let signature = record.signature.as_ref()?;
         let claimed = Self::of_own(record);

@@ -24,7 +24,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 pub enum ClientAddress {
     /// The client's own.
     Real,
-    /// That of a client on the service's own machine.
+    /// The address that a client on the service's own machine would have.
     Loopback,
 }
 

@@ -24,7 +24,7 @@ pub(super) struct Facts<'a> {
 pub(super) struct Counts {
     /// Those that serve clients and keep up.
     pub(super) good: usize,
-    /// Those of them that are known to have their data.
+    /// The good nodes that are known to have their data.
     pub(super) checked: usize,
     /// With the inactive ones: after a clone that has failed, its target is one of those.
     pub(super) all: usize,

@@ -251,8 +251,8 @@ async fn log_mappings(node: &Arc<Node>) -> Infallible {
     std::future::pending().await
 }
 
-/// Of all processes, since a command of `exec` can map a file too. They are known by their device, which is the same
-/// in a container.
+/// The files that any process has mapped, since a command of `exec` can map a file too. They are known by their device,
+/// which is the same in a container.
 fn mapped_files(mount: &Path) -> BTreeSet<String> {
     let Some(device) = device_in_maps(mount) else { return BTreeSet::new() };
     let is_written_here = |row: &&str| row.contains(" rw-s ") && row.contains(&device);

@@ -37,7 +37,7 @@ pub(crate) struct Recorder {
     saved: Touched,
     installed: InstalledFiles,
     versions: Versions,
-    /// Those of `touched`, as they were at the last look.
+    /// The accounts in `touched`, as they were at the last look.
     accounts: Vec<Account>,
     daemons: Vec<Daemon>,
     /// The service has reached something to which a link may have led it.

@@ -21,7 +21,7 @@ pub(crate) struct Installation {
     pub(crate) entrances: Entrances,
     pub(crate) condition: watch::Receiver<Condition>,
     pub(crate) inspections: InspectionRequests,
-    /// That of the settings, with its links resolved.
+    /// The layout in the settings, with its links resolved.
     own_layout: Layout,
     /// As `protect` has changed it.
     layout: watch::Sender<Arc<Layout>>,

@@ -16,7 +16,7 @@ pub(crate) const MOST_DESCRIPTORS: usize = 20_000;
 pub(crate) enum Processes {
     /// The descendants of a guard.
     Below(i32),
-    /// Those of units or containers.
+    /// The processes of units or containers.
     InCgroup(PathBuf),
 }
 

@@ -16,7 +16,7 @@ use crate::run::state::node::Node;
 
 const PIECE_BYTES: usize = 256 << 10;
 
-/// That of the backup which asks.
+/// The version of the backup that asks.
 #[derive(Clone, Copy)]
 pub(crate) enum Version {
     Old,

@@ -28,7 +28,7 @@ pub(crate) struct Observations {
     pub(crate) blind_spots: Vec<String>,
     /// Why the service could not start here.
     pub(crate) obstacles: Vec<String>,
-    /// Those of the service's addresses at which another program listens.
+    /// The service's addresses at which another program listens.
     pub(crate) taken_addresses: Vec<String>,
     /// The ids that own the files of units, each with its name on this machine.
     pub(crate) owners: Vec<(u32, Option<String>)>,

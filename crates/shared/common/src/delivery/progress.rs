@@ -9,7 +9,7 @@ pub struct Progress {
     pub state: DeliveryState,
     /// Attempts that were sent, or may have been sent before a crash.
     pub attempts: u32,
-    /// Of these, the failures that count towards the limit.
+    /// The failed attempts that count towards the limit.
     pub failures: u32,
     /// Status of the response to the first attempt; 0 if there was none, or if any attempt's outcome is
     /// unknown.

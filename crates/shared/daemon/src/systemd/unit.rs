@@ -105,7 +105,7 @@ SystemCallFilter=@system-service mount umount2 open_tree move_mount chroot bpf f
 SystemCallErrorNumber=EPERM
 ";
 
-/// The same for a daemon that only manages units or containers.
+/// The sandbox of a daemon that only manages units or containers.
 const MANAGER_SANDBOX: &str = "\
 # It runs as root, because it writes drop-ins, calls systemctl and docker, and kills a cgroup.
 CapabilityBoundingSet=CAP_DAC_OVERRIDE CAP_KILL

@@ -134,7 +134,7 @@ impl Deployment {
     }
 }
 
-/// Those of the kept ports that the project publishes. The others are on the host's network.
+/// The kept ports that the project publishes. The others are on the host's network.
 pub(crate) fn published_among_kept(project: &Project, options: &Options<'_>) -> anyhow::Result<Vec<u16>> {
     let locate = |path: &Path| in_copy(path, &options.mirrored, options.copy.as_deref());
     let taken = project.read_located(&locate)?.definition.take_ports(&options.kept_ports)?;

@@ -40,14 +40,14 @@ struct NeededImage {
 pub struct ImagePlan {
     /// The names of those that are to be loaded from a backup.
     pub loaded: Vec<String>,
-    /// Those of which the machine has another version, which its owner accepts.
+    /// The images of which the machine has another version, which its owner accepts.
     pub accepted: Vec<String>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct NeededNetwork {
     driver: String,
-    /// Those of `docker network create`.
+    /// Options for `docker network create`.
     options: Vec<String>,
 }
 
@@ -66,7 +66,7 @@ pub(super) struct VolumeLink {
 }
 
 impl EngineNeeds {
-    /// Those of a project that this machine could run.
+    /// The needs of a project that this machine could run.
     pub(super) fn of(
         docker: &Tool,
         definition: &Definition,

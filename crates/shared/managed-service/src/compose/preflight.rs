@@ -15,7 +15,7 @@ use crate::engine::{self, Image};
 use crate::places;
 
 impl Deployment {
-    /// Those of the project's images that this machine has. The caller must know that the engine responds.
+    /// The project's images that this machine has. The caller must know that the engine responds.
     pub(crate) fn images(&self, reading: &Reading) -> BTreeMap<String, Image> {
         engine::images(&self.project.docker, &reading.definition.all_images(&reading.name))
     }

@@ -68,7 +68,7 @@ impl<'a> References<'a> {
     }
 }
 
-/// Of a path, a list of paths, or their long forms.
+/// The paths in a value that is a path, a list of paths, or their long forms.
 fn paths(value: &Value) -> Vec<&str> {
     match value {
         Value::String(path) => vec![path],

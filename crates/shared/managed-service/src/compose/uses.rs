@@ -39,7 +39,7 @@ impl Definition {
         self.starting().map(|(name, _)| self.image_of(name, project)).collect()
     }
 
-    /// Those of them that the project builds.
+    /// The images that the project builds.
     pub(super) fn built_images(&self, project: &str) -> BTreeSet<String> {
         let built = self.starting().filter(|(_, service)| service.contains_key("build"));
         built.map(|(name, _)| self.image_of(name, project)).collect()

@@ -124,7 +124,7 @@ fn package_of_list(list: &Path) -> Option<&str> {
     list.file_name()?.to_str()?.strip_suffix(".list")?.split(':').next()
 }
 
-/// The same for both paths of a file.
+/// A form of the path that is equal for `/bin/sh` and `/usr/bin/sh`.
 fn unmerged(path: &Path) -> &[u8] {
     let whole = path.as_os_str().as_bytes();
     let below_usr = whole.strip_prefix(b"/usr");

@@ -39,7 +39,7 @@ impl std::fmt::Debug for LockUrl {
 pub struct Will {
     /// Locked for as long as this process lives, by which an executor knows that it has died.
     file: File,
-    /// The same file, without that lock.
+    /// The will's file, opened again without the lock.
     for_guards: Arc<OwnedFd>,
     /// Where `close-fences` finds it.
     path: Option<PathBuf>,

@@ -23,7 +23,7 @@ impl Group {
         }
     }
 
-    /// The same for a node whose queue was dropped because it filled the log.
+    /// What to know and to do about a node whose queue was dropped because it filled the log.
     pub fn advice_for_parked(&self, id: &NodeId) -> Vec<Advice> {
         let refill = self.find(id).and_then(|node| self.refill(&self.replicas[node]));
         Vec::from_iter(refill)

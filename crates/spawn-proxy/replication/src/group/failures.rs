@@ -16,7 +16,8 @@ use crate::stay::Harm;
 
 /// Attempts without a response after which a node gives up a write to which no node has responded.
 const MAX_UNANSWERED: u32 = 2;
-/// The same if another node has responded. Giving up then costs the node, or hides that only it has the write.
+/// Attempts without a response after which a node gives up a write to which another node has responded. Giving up then
+/// costs the node, or hides that only it has the write.
 const MAX_UNANSWERED_ALONE: u32 = 10;
 const PRECONDITION_FAILED: u16 = 412;
 /// What the client of a write gets that no node has responded to.

@@ -17,7 +17,7 @@ use crate::verdict::{self, Case, Ruling, Verdict, Vote};
 #[derive(Clone, Copy)]
 struct NewAnswer<'a> {
     node: usize,
-    /// That of its write.
+    /// The path of the write.
     path: &'a str,
 }
 
@@ -35,7 +35,7 @@ impl Step<'_> {
         self.hear(sequence, None);
     }
 
-    /// The same, with a response that has just come from this node.
+    /// Like [`Self::judge`], with a response that has just come from this node.
     pub(super) fn judge_new_answer(&mut self, sequence: u64, node: usize, path: &str) {
         self.hear(sequence, Some(NewAnswer { node, path }));
     }

@@ -176,8 +176,8 @@ impl Journal {
         written.map_err(|error| self.abandon(Failed::Write, error))
     }
 
-    /// The same, but a failure leaves the file open, and the next frame takes this one's place. `None` if no
-    /// file is open.
+    /// Like [`Self::write`], but a failure leaves the file open, and the next frame takes this one's place. `None` if
+    /// no file is open.
     pub(crate) fn try_write(&mut self, frame: &mut [u8], at_ms: u64) -> Option<io::Result<u64>> {
         let current = self.current.as_mut()?;
         let start = current.written;

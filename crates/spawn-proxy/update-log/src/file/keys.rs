@@ -69,7 +69,7 @@ impl AnswersFile {
 pub(crate) enum KeyLookup {
     /// Not remembered.
     Nothing,
-    /// The same request.
+    /// The key is remembered, and was used for the same request.
     Same(u64),
     /// Another request had this key.
     Other(u64),

@@ -178,7 +178,7 @@ impl FileLog {
         Self::open_from(disk, options, dir, Sequence::FIRST).map(|(log, _)| log)
     }
 
-    /// The same, and skips the sequences before `next` that the log lacks. Returns their number too.
+    /// Like [`Self::open_on`], and skips the sequences before `next` that the log lacks. Returns their number too.
     pub(crate) fn open_from(
         disk: Arc<dyn Disk>,
         options: FileLogOptions,

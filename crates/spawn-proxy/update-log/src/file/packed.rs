@@ -112,7 +112,7 @@ impl PackedMap {
         self.shards.iter().flat_map(|shard| shard.starts.iter().map(|start| entry(&shard.data, *start)))
     }
 
-    /// The same without a borrow. Each keeps its whole shard in memory, so copy what is to be kept.
+    /// All entries, without a borrow. Each keeps its whole shard in memory, so copy what is to be kept.
     pub(super) fn to_vec(&self) -> Vec<(Bytes, Bytes)> {
         struct Data(Arc<Shard>);
         impl AsRef<[u8]> for Data {

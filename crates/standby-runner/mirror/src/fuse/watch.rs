@@ -113,7 +113,7 @@ impl MountWatch {
         self.bare.as_ref().err()
     }
 
-    /// Those of its paths at which it is still mounted.
+    /// The paths at which it is still mounted.
     pub(super) fn listed_paths(&self) -> Vec<PathBuf> {
         let mut paths = self.paths.lock().clone();
         if let Ok(table) = mounts() {

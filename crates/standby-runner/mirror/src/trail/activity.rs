@@ -87,7 +87,8 @@ pub(super) struct Activity {
     length: usize,
     log_end: Option<End>,
     recorded: Scope,
-    /// Those of them that were really used. They stay for the next checkpoint, since they will probably be used again.
+    /// The recorded areas that were really used. They stay for the next checkpoint, since they will probably be used
+    /// again.
     used: Scope,
     used_by_directory: HashMap<RelativePath, u32>,
     waited: Duration,

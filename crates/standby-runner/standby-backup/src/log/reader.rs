@@ -55,7 +55,7 @@ pub(crate) enum Depth {
 pub(crate) enum Entry {
     /// Empty unless the reader reads the content.
     Changes(Changes),
-    /// Likewise.
+    /// Empty unless the reader reads the content.
     Description(String),
     Mark(Mark),
 }

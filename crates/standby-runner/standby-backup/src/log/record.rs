@@ -12,7 +12,7 @@ pub(super) const HEADER_BYTES: usize = MAGIC.len() + 8 * (FIELDS + 1);
 /// Before compression, and after.
 pub(super) const LARGEST_PAYLOAD: usize = 256 << 20;
 
-/// That of a skippable frame, and the length of the rest.
+/// The magic number of a skippable frame, and the length of the rest.
 const MAGIC: [u8; 8] = [0x5b, 0x2a, 0x4d, 0x18, 64, 0, 0, 0];
 /// Beside the header's own checksum.
 const FIELDS: usize = 7;

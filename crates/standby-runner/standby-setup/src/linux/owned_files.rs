@@ -25,7 +25,7 @@ pub(super) struct OwnedFiles<'a> {
     home: Option<PathBuf>,
     /// The mount points of the file systems that are searched.
     tops: Vec<PathBuf>,
-    /// Those of the others. They are not even opened, since a file server may hang.
+    /// The mount points that are not searched. They are not even opened, since a file server may hang.
     skipped: Vec<PathBuf>,
     foreign: &'a ForeignIds,
 }

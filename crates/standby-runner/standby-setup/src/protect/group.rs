@@ -96,9 +96,9 @@ pub struct Examination {
     pub resolved: Amendments,
     /// From the primary: the size of the directories.
     pub bytes: u64,
-    /// Those of the directories and files to which the service has written on this machine.
+    /// The directories and files to which the service has written on this machine.
     pub written: Vec<PathBuf>,
-    /// Those of the units that run on this machine.
+    /// The units that run on this machine.
     #[serde(default)]
     pub running_units: Vec<String>,
     /// From a standby: how its own version of each directory differs from the primary's.

@@ -66,7 +66,7 @@ pub(super) struct Machine {
     pub(super) has_floating_address: bool,
     /// Those that systemd keeps starting. They may fail each time.
     pub(super) units: BTreeSet<String>,
-    /// That of its member of etcd, while that runs.
+    /// The id of its member of etcd, while that runs.
     pub(super) seat: Option<u64>,
     pub(super) runner: Option<Runner>,
     /// Clients use a machine from the moment at which it has joined.

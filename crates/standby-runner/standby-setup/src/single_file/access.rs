@@ -73,7 +73,7 @@ impl Access {
     }
 }
 
-/// Those of a directory and of the directories above it.
+/// The owners and modes of a directory, and of the directories above it.
 pub(super) fn accesses_from(directory: &Path, owner: fn(Kind, u32) -> Owner) -> io::Result<Vec<Access>> {
     directory.ancestors().map(|above| Ok(Access::of(&Handle::directory(above)?.metadata()?, owner))).collect()
 }

@@ -35,7 +35,7 @@ pub struct SingleFile {
     pub path: PathBuf,
     content: Content,
     access: Access,
-    /// Those of the directories above it, beginning with its own, for a machine that lacks them.
+    /// The owners and modes of the directories above it, beginning with its own, for a machine that lacks them.
     parents: Vec<Access>,
 }
 

@@ -81,7 +81,7 @@ pub(super) trait Files {
     }
 }
 
-/// Those of this machine.
+/// The real files of this machine.
 pub(super) struct LocalFiles {
     remote_mounts: Vec<PathBuf>,
     unreadable: RefCell<BTreeSet<PathBuf>>,

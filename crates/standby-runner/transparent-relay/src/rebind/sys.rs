@@ -36,7 +36,7 @@ struct LoadAttributes {
     hook: u32,
 }
 
-/// The same for [`LINK_CREATE`].
+/// The beginning of `union bpf_attr` for [`LINK_CREATE`].
 #[repr(C)]
 struct LinkAttributes {
     program: RawFd,

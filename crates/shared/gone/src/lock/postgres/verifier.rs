@@ -27,7 +27,7 @@ pub(super) enum Check {
 
 #[derive(Debug)]
 pub(super) struct Verifier {
-    /// Those of the operator's file.
+    /// The certificates in the operator's file.
     own: Vec<CertificateDer<'static>>,
     roots: RootCertStore,
     check: Check,

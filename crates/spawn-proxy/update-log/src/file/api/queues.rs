@@ -18,7 +18,8 @@ impl FileLog {
         )
     }
 
-    /// The same for a log that has had nodes before. If this one is unknown, its [`arrival`](Self::arrival) says so.
+    /// Like [`Self::subscribe`], for a log that has had nodes before. If this one is unknown, its
+    /// [`arrival`](Self::arrival) says so.
     pub fn subscribe_late(&self, node: &NodeId) -> LogFuture<'_, Result<(), LogError>> {
         let node = node.clone();
         Box::pin(async move {
@@ -36,7 +37,8 @@ impl FileLog {
         Box::pin(async move { self.request(|reply| Command::Unsubscribe { node, departure, reply }).await? })
     }
 
-    /// The same for a node that is expected back. It is then [awaited](Self::is_awaited), unless it is parked.
+    /// Like [`Self::unsubscribe`], for a node that is expected back. It is then [awaited](Self::is_awaited), unless it
+    /// is parked.
     pub fn suspend(&self, node: &NodeId, discard: bool) -> LogFuture<'_, Result<u64, UnsubscribeError>> {
         let node = node.clone();
         let departure = Departure { droppable: Droppable::all_if(discard), is_awaited: true };

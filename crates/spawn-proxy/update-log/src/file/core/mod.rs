@@ -58,7 +58,7 @@ pub(crate) struct Core {
 
     /// The dead letters that have a file.
     pub(crate) dead_letters: BTreeMap<DeliveryKey, DeadLetter>,
-    /// Those of them that are being retried.
+    /// The dead letters that are being retried.
     pub(crate) retried: BTreeMap<DeliveryKey, RetriedDeadLetter>,
 
     /// For the writer: records that are applied in memory but not yet written.
@@ -110,7 +110,7 @@ impl Core {
         self.unwritten_records.push(record);
     }
 
-    /// The same for a change of notes.
+    /// Applies a change of notes at once, and queues it for the writer.
     pub(super) fn change_notes(&mut self, slot: Slot, change: NoteChange) {
         let version = self.notes.change(slot, change.clone());
         self.unwritten_records.push(Record::Note { version, slot, change });

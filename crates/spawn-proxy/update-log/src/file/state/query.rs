@@ -100,7 +100,7 @@ impl State {
         Some(self.segment(sequence)?.progress(slot, sequence))
     }
 
-    /// The same if the write is pending there.
+    /// A write's progress on a node, if the write is pending there.
     pub(crate) fn pending_progress(&self, slot: Slot, sequence: u64) -> Option<Progress> {
         self.progress(slot, sequence).filter(|progress| progress.state == DeliveryState::Pending)
     }

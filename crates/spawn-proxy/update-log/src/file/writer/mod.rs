@@ -92,7 +92,7 @@ pub(crate) struct Writer {
     records_waiting_since: Option<Instant>,
     /// After a disk error: the earliest time to write those records again.
     retry_records_at: Option<Instant>,
-    /// The same for dead letters.
+    /// After a disk error: the earliest time to write the dead letters again.
     pub(super) retry_dead_letters_at: Option<Instant>,
     /// The last trim has failed, and that was logged.
     pub(super) cannot_trim: bool,
@@ -153,7 +153,7 @@ impl Writer {
         self.store_all(std::slice::from_ref(record))
     }
 
-    /// The same for several records. They share a frame, so a crash leaves all or none.
+    /// Like [`Self::store`], for several records. They share a frame, so a crash leaves all or none.
     pub(super) fn store_all(&mut self, records: &[Record]) -> Result<(), LogError> {
         self.write_responses_first();
 
