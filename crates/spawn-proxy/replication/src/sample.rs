@@ -141,8 +141,9 @@ impl Sample {
 /// One probe from two of the same target.
 fn merge(known: Probe, new: Probe) -> Probe {
     match new.kind {
-        // A later response to the same write comes without credentials.
-        ProbeKind::Made if known.kind == ProbeKind::Made && known.sequence == new.sequence => known,
+        // The newest write counts, even if a node that lags responds to an earlier one afterwards. A later response to
+        // the same write comes without credentials.
+        ProbeKind::Made if known.kind == ProbeKind::Made && known.sequence >= new.sequence => known,
         ProbeKind::Made => Probe { earlier_contents: known.earlier_contents, ..new },
         // A read brings fresh credentials, and does not make the resource any younger.
         ProbeKind::Read => Probe { host: new.host, headers: new.headers, ..known },
@@ -158,6 +159,21 @@ fn is_at_or_below(inner: &str, outer: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_probe_of_an_earlier_write_does_not_replace_that_of_a_later_one() {
+        let put = |sequence, content| Probe {
+            content: Some(content),
+            ..Probe::new(ProbeKind::Made, "/a", sequence)
+        };
+        let mut sample = Sample::default();
+
+        sample.add(put(16, 1600), Duration::ZERO, &[]);
+        sample.add(put(15, 1500), Duration::ZERO, &[]);
+
+        let kept: Vec<_> = sample.probes.iter().map(|probe| (probe.sequence, probe.content)).collect();
+        assert_eq!(kept, [(16, Some(1600))]);
+    }
 
     #[test]
     fn a_busy_sample_keeps_every_age_what_is_pinned_and_quiet_collections() {

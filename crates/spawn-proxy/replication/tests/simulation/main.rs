@@ -231,6 +231,7 @@ fn rare_histories_that_have_found_faults_pass() {
         (633_724_917, Weather::Losses),
         (6_823_308, Weather::Losses),
         (116_201_984, Weather::Losses),
+        (416_431_347, Weather::Losses),
         (674_599_684, Weather::OneLoss),
         (329_956_469, Weather::NewNodes),
         (781_801_546, Weather::NewNodes),
