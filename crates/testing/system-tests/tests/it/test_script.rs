@@ -110,6 +110,10 @@ fn the_seed_follows_from_the_commit_and_a_soak_draws_a_fresh_one() {
     assert_eq!(seeds("COMMIT=a SEED=5"), "daemons has the seeds 5 and 5\n");
 
     checkout.add_program("cargo", "echo $SEED");
+    checkout.add_program("id", "echo 0");
+    for needed in ["mkfs.ext4", "mkfs.xfs", "mkfs.btrfs"] {
+        checkout.add_program(needed, "exit 1");
+    }
     let soak = || checkout.run("COMMIT=a scripts/soak --simulation 2>/dev/null", 0);
     assert_ne!(soak(), soak());
 }
