@@ -68,8 +68,17 @@ NEEDS_MORE = any_of(
     tests_of("system-tests", "(alerts|package|pages|recipes)::", "units::systemd_finds"),
 )
 
+# Together they compute for ten minutes. Each state machine keeps its scripts and one random test in `scripts/test`.
+LONG_SIMULATIONS = any_of(
+    "package(standby) & binary(simulation) - test(/^rules::|^the_service_outlives_the_loss/)",
+    "package(replication) & binary(simulation) - test(/^scripted::|^rare_histories|^crashes_and_refusals/)",
+    "package(standby-backup) & test(/^simulation::/)",
+    "package(update-log) & test(a_power_cut_repeats_a_bounded_number_of_writes)",
+)
+
 # Anyone could run them, but not within ten minutes.
 SLOW = any_of(
+    LONG_SIMULATIONS,
     tests_of("spawn-proxy", "copies::linearizable::", "copies::equal::times_in_answers"),
     tests_of("spawn-proxy", "(histories|order|shared_log::faults)::"),
     f"{tests_of('system-tests', '(demo|metrics|openapi|tour)::')} - {FUSE}",
