@@ -19,7 +19,7 @@ from testbed.waiting import Stuck, Trouble, wait
 
 # A file that only gives a refill something to do.
 BULK_BYTES = 4 << 20
-LONGEST_PROBATION_SECONDS = 600
+LONGEST_EXCLUSION_SECONDS = 600
 # Listens, never answers, and ends with its input.
 SQUATTER = f"import socket, sys; port = socket.create_server(('127.0.0.1', {SERVICE})); print(flush=True); sys.stdin.read()"
 
@@ -173,10 +173,10 @@ class Cluster:
         try:
             self.wait(self.group.trouble, every=0.15)
         except Stuck:
-            if not any(self._is_on_probation(machine) for machine in self.machines):
+            if not any(self._is_kept_out(machine) for machine in self.machines):
                 raise
-            self.run.counts["long probations waited for"] += 1
-            wait(self.group.trouble, self._tend, LONGEST_PROBATION_SECONDS, every=0.15)
+            self.run.counts["long exclusions waited for"] += 1
+            wait(self.group.trouble, self._tend, LONGEST_EXCLUSION_SECONDS, every=0.15)
 
     def drill_if_advised(self) -> None:
         """After a start has failed, `status` fails until that machine has started the service, even if the cause is gone."""
@@ -190,7 +190,7 @@ class Cluster:
             self.run.counts["drills after a failed start"] += 1
             self.group.drill()
 
-    def _is_on_probation(self, machine: Machine) -> bool:
+    def _is_kept_out(self, machine: Machine) -> bool:
         """A standby that is slow again and again is meant to stay out for longer than the soak usually waits."""
         return any("is kept out for a while" in problem for problem in self.group.row(machine).get("problems", []))
 

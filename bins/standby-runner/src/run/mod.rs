@@ -54,7 +54,7 @@ pub(crate) async fn run(start: &Start<Config>) -> anyhow::Result<()> {
     let Some(prepared) = lifecycle.start(prepare_with_amendments(config, own)).await else {
         return Ok(());
     };
-    let (Prepared { run, installation, peers, ports }, beginning) = prepared?;
+    let (Prepared { run, installation, peers, ports }, startup) = prepared?;
 
     let api = run.api.as_ref().map(BoundApi::new).transpose()?;
     let forwarded = Forwarded::install()?;
@@ -64,7 +64,7 @@ pub(crate) async fn run(start: &Start<Config>) -> anyhow::Result<()> {
     // Last of all that can fail, because only a clean stop gives the copy its position back.
     let copy = LocalCopy::open(config.state_dir()?)?;
     let (node, uses) =
-        Node::new(config.clone(), run, beginning, installation, keys, copy, lifecycle.drain.clone());
+        Node::new(config.clone(), run, startup, installation, keys, copy, lifecycle.drain.clone());
     if let Some(warning) = node.warning_about_clients() {
         tracing::warn!("{warning}");
     }

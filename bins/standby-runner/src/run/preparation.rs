@@ -10,7 +10,7 @@ use standby::{Accepted, Amendments};
 use tokio::net::TcpListener;
 
 use super::host::installation::{self, Installation};
-use super::state::node::Beginning;
+use super::state::node::Startup;
 use crate::config::{Config, RunConfig};
 use crate::last_record;
 use crate::port::Port;
@@ -29,7 +29,7 @@ pub(super) struct Prepared {
 pub(super) async fn prepare_with_amendments(
     config: &Config,
     own: RunConfig,
-) -> anyhow::Result<(Prepared, Beginning)> {
+) -> anyhow::Result<(Prepared, Startup)> {
     // The store has them too, so a file that cannot be read costs only a restart.
     let remembered = last_record::read(config.state_dir()?).ok().flatten();
     let is_upgraded = remembered.as_ref().is_some_and(|record| record.signature.is_none());
@@ -45,7 +45,7 @@ pub(super) async fn prepare_with_amendments(
         }
         prepared => (prepared?, None),
     };
-    Ok((prepared, Beginning { own, accepted, is_upgraded, failure }))
+    Ok((prepared, Startup { own, accepted, is_upgraded, failure }))
 }
 
 async fn prepare(config: &Config, run: RunConfig, amendments: &Amendments) -> anyhow::Result<Prepared> {

@@ -12,7 +12,7 @@ use crate::draft::Draft;
 use crate::follower::{Follower, Origin, Tip};
 use crate::log::{self, Writer};
 use crate::mark::{Mark, milliseconds};
-use crate::next_copy::{Course, Filling, NextCopy};
+use crate::next_copy::{Alignment, Filling, NextCopy};
 use crate::timeline::State;
 
 impl Follower {
@@ -23,21 +23,21 @@ impl Follower {
     pub fn catch_up(&self, origin: &Origin) -> io::Result<CatchUp<'_>> {
         self.check_is_in_place()?;
         let mut next_copy = self.next_copy.lock();
-        let course = next_copy.as_ref().map(|next| next.course);
+        let alignment = next_copy.as_ref().map(|next| next.alignment);
 
         let mut tip = self.tip.lock();
         let newest = tip.newest.clone();
         let continuable = tip.continuable_for(origin).cloned();
         tip.is_open = continuable.is_some();
-        if course != Some(Course::Refilling) {
+        if alignment != Some(Alignment::Refilling) {
             tip.drop_unmarked();
         }
         drop(tip);
 
         match &continuable {
-            Some(_) if course == Some(Course::Refilling) => {}
+            Some(_) if alignment == Some(Alignment::Refilling) => {}
             Some(state) => self.advance_for_refill(&mut next_copy, state)?,
-            None => _ = next_copy.take_if(|next| next.course != Course::Apart),
+            None => _ = next_copy.take_if(|next| next.alignment != Alignment::Apart),
         }
         if next_copy.is_none() {
             *next_copy = Some(self.archive.begin_apart(newest.as_ref().map(State::copy))?);
@@ -124,8 +124,8 @@ impl CatchUp<'_> {
         let next = self.next_copy()?;
 
         let mut apply = || {
-            if next.course != Course::Apart {
-                next.course = Course::Refilling;
+            if next.alignment != Alignment::Apart {
+                next.alignment = Alignment::Refilling;
                 let mut tip = follower.tip.lock();
                 tip.is_refilling = true;
                 tip.change(&follower.archive, encoded)?;
@@ -152,9 +152,9 @@ impl CatchUp<'_> {
     /// # Errors
     /// Those of the disk.
     pub fn finish(mut self, mark: Mark) -> io::Result<()> {
-        let finished = match self.next_copy()?.course {
-            Course::Apart => self.begin_chain(mark),
-            Course::At(_) | Course::Refilling => self.continue_chain(mark),
+        let finished = match self.next_copy()?.alignment {
+            Alignment::Apart => self.begin_chain(mark),
+            Alignment::At(_) | Alignment::Refilling => self.continue_chain(mark),
         };
         finished.inspect_err(|error| self.abandon_after(error))
     }
@@ -167,7 +167,7 @@ impl CatchUp<'_> {
 
         let next = self.next_copy()?;
         next.draft.set_position(mark.position);
-        next.course = Course::At(end);
+        next.alignment = Alignment::At(end);
         if next.filling == Filling::Hollow {
             self.follower.archive.discard(&mut self.next_copy);
         }

@@ -25,7 +25,7 @@ pub(crate) const NEXT: &str = "next-copy.partial";
 pub(crate) struct NextCopy {
     path: PathBuf,
     pub(crate) draft: Draft,
-    pub(crate) course: Course,
+    pub(crate) alignment: Alignment,
     pub(crate) filling: Filling,
     /// The copy with whose files it has begun.
     pub(crate) base: Option<Copy>,
@@ -33,7 +33,7 @@ pub(crate) struct NextCopy {
 
 /// How the next copy relates to the files of changes.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Course {
+pub(crate) enum Alignment {
     /// It has the changes up to this mark.
     At(Cursor),
     /// It has all of them, also those of a refill that has no mark yet.
@@ -178,7 +178,9 @@ impl Archive {
         filling: Filling,
     ) -> Result<NextCopy, ReplayError> {
         let (mut next, from) = match earlier {
-            Some(next @ NextCopy { course: Course::At(cursor), .. }) if cursor <= state.end => (next, cursor),
+            Some(next @ NextCopy { alignment: Alignment::At(cursor), .. }) if cursor <= state.end => {
+                (next, cursor)
+            }
             _ => {
                 (self.link_to(&state.copy, filling).map_err(ReplayError::Disk)?, state.copy.point.next_change)
             }
@@ -186,7 +188,7 @@ impl Archive {
 
         self.replay(from, state.end, |change| next.draft.replay(change))?;
         next.draft.set_position(state.mark.position);
-        next.course = Course::At(state.end);
+        next.alignment = Alignment::At(state.end);
         Ok(next)
     }
 
@@ -196,7 +198,7 @@ impl Archive {
 
         let draft = Draft::sharing(&copy.tree()?, create_files_in(&path)?)?;
         let draft = if filling == Filling::Hollow { draft.hollow() } else { draft };
-        Ok(NextCopy { path, draft, course: Course::Apart, filling, base: Some(copy.clone()) })
+        Ok(NextCopy { path, draft, alignment: Alignment::Apart, filling, base: Some(copy.clone()) })
     }
 
     /// A copy that is compared in full. The newest one spares it fetching what is equal, if that can be read.
@@ -212,7 +214,7 @@ impl Archive {
         }
 
         let draft = Draft::of_its_own(create_files_in(&path)?);
-        Ok(NextCopy { path, draft, course: Course::Apart, filling: Filling::Whole, base: None })
+        Ok(NextCopy { path, draft, alignment: Alignment::Apart, filling: Filling::Whole, base: None })
     }
 
     /// A refill would copy a damaged file before it corrects it, and the disk may be unable to read that.

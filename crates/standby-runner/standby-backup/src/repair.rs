@@ -12,7 +12,7 @@ use crate::copy::{Copy, scope_of};
 use crate::faults::Part;
 use crate::follower::Follower;
 use crate::log::Depth;
-use crate::next_copy::{Course, NextCopy};
+use crate::next_copy::{Alignment, NextCopy};
 
 impl Follower {
     /// Repairs what it can of the known damage. If the newest state still depends on a damaged part, the backup goes on
@@ -25,7 +25,7 @@ impl Follower {
     pub fn repair(&self) -> anyhow::Result<bool> {
         self.check_is_in_place()?;
         let Some(mut next_copy) = self.next_copy.try_lock() else { return Ok(false) };
-        if next_copy.as_ref().is_some_and(|next| !matches!(next.course, Course::At(_))) {
+        if next_copy.as_ref().is_some_and(|next| !matches!(next.alignment, Alignment::At(_))) {
             return Ok(false);
         }
 

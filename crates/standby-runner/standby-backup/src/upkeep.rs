@@ -12,7 +12,7 @@ use crate::checksums::{self, POINT};
 use crate::copy::Copy;
 use crate::follower::Follower;
 use crate::mark::milliseconds;
-use crate::next_copy::Course;
+use crate::next_copy::Alignment;
 use crate::retention::{Candidate, Retention, Times};
 use crate::timeline::State;
 use crate::{disk, log};
@@ -33,7 +33,8 @@ impl Follower {
     /// Those of the disk.
     pub fn make_copy(&self, retention: &Retention) -> io::Result<Option<Copy>> {
         let Some(mut next_copy) = self.next_copy.try_lock() else { return Ok(None) };
-        let is_catching_up = next_copy.as_ref().is_some_and(|next| !matches!(next.course, Course::At(_)));
+        let is_catching_up =
+            next_copy.as_ref().is_some_and(|next| !matches!(next.alignment, Alignment::At(_)));
 
         let tip = self.tip.lock();
         let newest = tip.newest.clone().filter(|_| tip.is_open && !is_catching_up);

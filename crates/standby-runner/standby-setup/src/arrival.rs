@@ -6,10 +6,10 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use standby::status::{Activity, Status};
 
-use crate::home::Home;
+use crate::first_start::LONGEST_START;
+use crate::group_files::GroupFiles;
 use crate::host::MOMENT;
 use crate::inviter::Inviter;
-use crate::probation::LONGEST_START;
 use crate::protocol::{Stage, Step};
 use crate::settings::Settings;
 use crate::terminal::{byte_bar, spinner};
@@ -20,7 +20,7 @@ const LONGEST_STANDSTILL: Duration = Duration::from_secs(90);
 const LONGEST_OBSTACLE: Duration = Duration::from_secs(15);
 
 pub(crate) struct Arrival<'a> {
-    pub(crate) home: &'a Home,
+    pub(crate) group_files: &'a GroupFiles,
     pub(crate) inviter: &'a Inviter<'a>,
     pub(crate) is_witness: bool,
     /// The machine that this one replaces, if that had another address.
@@ -30,7 +30,7 @@ pub(crate) struct Arrival<'a> {
 
 impl Arrival<'_> {
     pub(crate) fn follow(&self) -> anyhow::Result<()> {
-        let host = &self.home.host;
+        let host = &self.group_files.host;
         if !self.until_switched()? {
             host.say(
                 "This machine has joined. The group takes the service over when one more machine has run \
@@ -65,7 +65,7 @@ impl Arrival<'_> {
 
     /// False if the founder waits for another machine.
     fn until_switched(&self) -> anyhow::Result<bool> {
-        let host = &self.home.host;
+        let host = &self.group_files.host;
         let founder = self.inviter.ip();
         let progress = spinner("joining");
 
@@ -85,14 +85,14 @@ impl Arrival<'_> {
     }
 
     fn until_whole(&self) -> anyhow::Result<Status> {
-        let settings = self.home.settings()?.context("this machine has left the group")?;
-        let clock = &self.home.host.clock;
+        let settings = self.group_files.settings()?.context("this machine has left the group")?;
+        let clock = &self.group_files.host.clock;
         let progress = byte_bar("copying the data", self.data_bytes);
         let mut last_bytes = 0;
         let mut last_change = clock.elapsed();
 
         loop {
-            let status = self.home.status();
+            let status = self.group_files.status();
             let own = status.machine(self.inviter.machine);
             if let Some(refill) = own.and_then(|own| own.refill) {
                 progress.set_position(refill.sent_bytes);
@@ -122,7 +122,7 @@ impl Arrival<'_> {
                     && let Ok(Stage::Switching | Stage::Failed(_)) = self.inviter.ask(Step::Progress)
                 {
                     self.until_switched()?;
-                    return Ok(self.home.status());
+                    return Ok(self.group_files.status());
                 }
                 return Ok(status);
             }
@@ -133,16 +133,16 @@ impl Arrival<'_> {
     fn is_starting(&self, settings: &Settings, status: &Status) -> bool {
         let primary = status.machines.iter().find(|machine| machine.role == Activity::Primary);
         status.paused != Some(true)
-            && primary.is_some_and(|primary| !self.home.service_works(settings, primary))
+            && primary.is_some_and(|primary| !self.group_files.service_works(settings, primary))
     }
 
     /// True if it has changed something. The group may refuse to forget the lost machine until this one has the data.
     fn update_record(&self, status: &Status) -> anyhow::Result<bool> {
         if let Some(lost) = self.lost.and_then(|lost| status.machine(lost)) {
-            self.home.call(&["remove", &lost.address])?;
+            self.group_files.call(&["remove", &lost.address])?;
             return Ok(true);
         }
-        Ok(self.has_arrived(status) && self.home.raise_min_copies(status)?)
+        Ok(self.has_arrived(status) && self.group_files.raise_min_copies(status)?)
     }
 
     /// Whether this machine has the data, or needs none.

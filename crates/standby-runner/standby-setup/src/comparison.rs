@@ -1,6 +1,6 @@
 //! Shows the operator how a machine is about to be changed.
 
-use crate::fitting::Comparison;
+use crate::compatibility::Comparison;
 use crate::host::Host;
 use crate::single_file::REPLACED_FILES;
 

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use standby_backup::{Content, Description, Image};
 
 use crate::accounts::Kind;
-use crate::home::Home;
+use crate::group_files::GroupFiles;
 use crate::offered_files;
 use crate::requirements::Requirements;
 use crate::settings::Settings;
@@ -37,9 +37,11 @@ pub(crate) struct InstallerPart {
 }
 
 impl InstallerPart {
-    fn of(home: &Home, settings: &Settings, machines: Vec<String>) -> anyhow::Result<Self> {
-        let requirements =
-            home.host.fitting.requirements(settings, &StateDir::of(&home.host, settings).data())?;
+    fn of(group_files: &GroupFiles, settings: &Settings, machines: Vec<String>) -> anyhow::Result<Self> {
+        let requirements = group_files
+            .host
+            .compatibility
+            .requirements(settings, &StateDir::of(&group_files.host, settings).data())?;
         Ok(Self { settings: settings.text().to_owned(), requirements, files: None, machines })
     }
 
@@ -50,12 +52,12 @@ impl InstallerPart {
 }
 
 pub(crate) fn describe(
-    home: &Home,
+    group_files: &GroupFiles,
     settings: &Settings,
     machines: Vec<String>,
 ) -> anyhow::Result<Description> {
     let versions_before = version_of(settings.equal_files());
-    let part = InstallerPart::of(home, settings, machines)?;
+    let part = InstallerPart::of(group_files, settings, machines)?;
 
     let mut listed = Vec::new();
     for offered in &part.requirements.files {
@@ -78,15 +80,15 @@ pub(crate) fn describe(
 }
 
 pub(crate) fn describe_for_old_version(
-    home: &Home,
+    group_files: &GroupFiles,
     settings: &Settings,
     machines: Vec<String>,
 ) -> anyhow::Result<String> {
-    let part = InstallerPart::of(home, settings, machines)?;
+    let part = InstallerPart::of(group_files, settings, machines)?;
 
     let mut files = BTreeMap::new();
     for offered in &part.requirements.files {
-        let file = home.host.fitting.file(settings, offered.index)?;
+        let file = group_files.host.compatibility.file(settings, offered.index)?;
         ensure!(file.summary() == offered.summary, "{} has just changed", offered.summary.path.display());
         files.insert(offered.index, file);
     }
@@ -137,9 +139,9 @@ fn each_path_once(mut listed: Vec<standby_backup::SingleFile>) -> Vec<standby_ba
 }
 
 /// Differs after any change of the files from which a description is made. It reads none of them.
-pub(crate) fn version_of_sources(home: &Home, settings: &Settings) -> u64 {
+pub(crate) fn version_of_sources(group_files: &GroupFiles, settings: &Settings) -> u64 {
     let lists = LISTS_OF_MACHINE.map(PathBuf::from);
-    version_of(&[settings.equal_files(), &lists, &[home.settings_file()]].concat())
+    version_of(&[settings.equal_files(), &lists, &[group_files.settings_file()]].concat())
 }
 
 fn version_of(files: &[PathBuf]) -> u64 {

@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize};
 
 use crate::certificates::CREDENTIALS;
-use crate::home::Home;
+use crate::group_files::GroupFiles;
 use crate::host::Host;
 use crate::settings::Settings;
 use crate::store::{self, Member};
@@ -35,33 +35,37 @@ struct FormerStore {
 }
 
 /// Notes how to reach the store of these settings, before they are replaced.
-pub(crate) fn remember(home: &Home, old: &Settings, machines: &BTreeSet<IpAddr>) -> anyhow::Result<()> {
+pub(crate) fn remember(
+    group_files: &GroupFiles,
+    old: &Settings,
+    machines: &BTreeSet<IpAddr>,
+) -> anyhow::Result<()> {
     let mut number = 1;
-    while home.has(&format!("{FORMER}/{number}/{NOTE}"))? {
+    while group_files.has(&format!("{FORMER}/{number}/{NOTE}"))? {
         number += 1;
     }
 
     for name in CREDENTIALS {
-        if let Some(text) = home.read(name)? {
-            home.write(&format!("{FORMER}/{number}/{name}"), &text)?;
+        if let Some(text) = group_files.read(name)? {
+            group_files.write(&format!("{FORMER}/{number}/{name}"), &text)?;
         }
     }
     let former = FormerStore {
-        lock: Member::of(home, old).is_none().then(|| old.lock().to_owned()),
+        lock: Member::of(group_files, old).is_none().then(|| old.lock().to_owned()),
         address: old.addresses().runner,
         machines: machines.clone(),
-        until: home.host.clock.date() + LONGEST_WATCH,
+        until: group_files.host.clock.date() + LONGEST_WATCH,
     };
-    home.write_json(&format!("{FORMER}/{number}/{NOTE}"), &former)
+    group_files.write_json(&format!("{FORMER}/{number}/{NOTE}"), &former)
 }
 
-pub(crate) fn is_pending(home: &Home) -> anyhow::Result<bool> {
-    Ok(!home.disk().names(&home.file(FORMER))?.is_empty())
+pub(crate) fn is_pending(group_files: &GroupFiles) -> anyhow::Result<bool> {
+    Ok(!group_files.disk().names(&group_files.file(FORMER))?.is_empty())
 }
 
-pub(crate) fn cancel(home: &Home) -> anyhow::Result<()> {
-    home.remove_unit(&home.dismiss_unit())?;
-    home.delete(&[FORMER])
+pub(crate) fn cancel(group_files: &GroupFiles) -> anyhow::Result<()> {
+    group_files.remove_unit(&group_files.dismiss_unit())?;
+    group_files.delete(&[FORMER])
 }
 
 /// `dismiss`: returns when no former store is left to wait for.
@@ -77,30 +81,32 @@ pub fn dismiss(host: &Host, name: &str) -> anyhow::Result<()> {
 
 /// True if none is left.
 pub(crate) fn try_all(host: &Host, name: &str) -> anyhow::Result<bool> {
-    let (home, settings) = Home::existing(host, name)?;
+    let (group_files, settings) = GroupFiles::existing(host, name)?;
 
-    for number in home.disk().names(&home.file(FORMER))? {
+    for number in group_files.disk().names(&group_files.file(FORMER))? {
         let directory = format!("{FORMER}/{}", number.display());
-        if try_one(&home, &settings, &directory)? {
-            home.delete(&[&format!("{directory}/{NOTE}"), &directory])?;
+        if try_one(&group_files, &settings, &directory)? {
+            group_files.delete(&[&format!("{directory}/{NOTE}"), &directory])?;
         }
     }
-    Ok(!is_pending(&home)?)
+    Ok(!is_pending(&group_files)?)
 }
 
 /// True if there is no more to do about this store.
-fn try_one(home: &Home, settings: &Settings, directory: &str) -> anyhow::Result<bool> {
-    let host = &home.host;
-    let former: Option<FormerStore> = home.read_json(&format!("{directory}/{NOTE}"))?;
+fn try_one(group_files: &GroupFiles, settings: &Settings, directory: &str) -> anyhow::Result<bool> {
+    let host = &group_files.host;
+    let former: Option<FormerStore> = group_files.read_json(&format!("{directory}/{NOTE}"))?;
     let Some(former) = former.filter(|former| host.clock.date() < former.until) else { return Ok(true) };
 
     let lock = match former.lock {
         Some(lock) => Some(lock),
         None => {
-            let present = Member { home, addresses: settings.addresses() }.machines().unwrap_or_default();
+            let present =
+                Member { group_files, addresses: settings.addresses() }.machines().unwrap_or_default();
             let absent = former.machines.iter().filter(|ip| !present.contains(ip));
-            let urls: Vec<_> =
-                absent.map(|ip| store::url(&home.file(directory), settings.addresses().at(*ip))).collect();
+            let urls: Vec<_> = absent
+                .map(|ip| store::url(&group_files.file(directory), settings.addresses().at(*ip)))
+                .collect();
             if urls.is_empty() {
                 return Ok(true);
             }
@@ -109,6 +115,6 @@ fn try_one(home: &Home, settings: &Settings, directory: &str) -> anyhow::Result<
     };
     let Some(lock) = lock else { return Ok(false) };
 
-    let dismissed = host.runner.dismiss(&home.name, &lock, former.address, settings.addresses().ip());
+    let dismissed = host.runner.dismiss(&group_files.name, &lock, former.address, settings.addresses().ip());
     Ok(dismissed.inspect_err(|error| tracing::debug!("the former store does not work: {error:#}")).is_ok())
 }

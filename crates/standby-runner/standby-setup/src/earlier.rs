@@ -7,7 +7,7 @@ use anyhow::ensure;
 use standby::status::Activity;
 
 use crate::dismiss;
-use crate::home::Home;
+use crate::group_files::GroupFiles;
 use crate::phase::{NOTES, Phase, Role};
 use crate::place;
 use crate::protocol::{Offer, Secrets};
@@ -16,13 +16,13 @@ use crate::state_dir::StateDir;
 use crate::store::Member;
 
 pub(crate) struct Earlier<'a> {
-    home: &'a Home,
+    group_files: &'a GroupFiles,
     pub(crate) settings: Settings,
 }
 
 impl<'a> Earlier<'a> {
-    pub(crate) fn find(home: &'a Home) -> anyhow::Result<Option<Self>> {
-        Ok(home.settings()?.map(|settings| Self { home, settings }))
+    pub(crate) fn find(group_files: &'a GroupFiles) -> anyhow::Result<Option<Self>> {
+        Ok(group_files.settings()?.map(|settings| Self { group_files, settings }))
     }
 
     fn ip(&self) -> IpAddr {
@@ -30,12 +30,12 @@ impl<'a> Earlier<'a> {
     }
 
     fn state_dir(&self) -> StateDir<'_> {
-        StateDir::of(&self.home.host, &self.settings)
+        StateDir::of(&self.group_files.host, &self.settings)
     }
 
     /// Whether a command has begun to end this membership, so that the machine cannot simply go on.
     fn is_interrupted(&self) -> anyhow::Result<bool> {
-        Ok(match self.home.phase()? {
+        Ok(match self.group_files.phase()? {
             Phase::Leaving(_) | Phase::Recovering => true,
             Phase::Founding
             | Phase::Switching(_)
@@ -48,7 +48,7 @@ impl<'a> Earlier<'a> {
 
     /// Whether this machine had this address, and another machine of the group has it now.
     pub(crate) fn has_lost_address(&self, ip: IpAddr, offer: &Offer) -> bool {
-        ip == self.ip() && offer.alive.contains(&ip) && !place::has_address(&self.home.host, ip)
+        ip == self.ip() && offer.alive.contains(&ip) && !place::has_address(&self.group_files.host, ip)
     }
 
     /// Checks that it can become a membership with these settings and this role.
@@ -59,10 +59,10 @@ impl<'a> Earlier<'a> {
         replaced: Option<IpAddr>,
         offer: &Offer,
     ) -> anyhow::Result<()> {
-        let home = self.home;
-        let name = &home.name;
+        let group_files = self.group_files;
+        let name = &group_files.name;
         let ip = self.ip();
-        let own_role = home.phase()?.role();
+        let own_role = group_files.phase()?.role();
 
         let gives_up_copy = role == Role::Witness && own_role != Role::Witness;
         ensure!(
@@ -87,7 +87,7 @@ impl<'a> Earlier<'a> {
             self.is_same_group(secrets)?,
             "this machine is in another group {}, or in this one as it was before `recover`: run this with \
              `--replace {}`, which keeps its copy aside",
-            self.home.name,
+            self.group_files.name,
             self.ip()
         );
         Ok(())
@@ -96,7 +96,7 @@ impl<'a> Earlier<'a> {
     /// Other secrets mean another group of the same name, whose data must not be mixed with ours. A file may have
     /// several secrets while they are being changed.
     fn is_same_group(&self, theirs: &Secrets) -> anyhow::Result<bool> {
-        let own_secrets = self.home.disk().read(self.settings.secret_file())?.unwrap_or_default();
+        let own_secrets = self.group_files.disk().read(self.settings.secret_file())?.unwrap_or_default();
         let is_theirs = |own: &str| text_file::secret::all(&theirs.secret).any(|(_, secret)| secret == own);
         let shares_secret = text_file::secret::all(&own_secrets).any(|(_, own)| is_theirs(own));
 
@@ -106,20 +106,21 @@ impl<'a> Earlier<'a> {
 
     /// The member of etcd that this machine may have.
     fn member(&self) -> Member<'_> {
-        Member { home: self.home, addresses: self.settings.addresses() }
+        Member { group_files: self.group_files, addresses: self.settings.addresses() }
     }
 
     /// Removes what stands in the way of the new membership. A runner that can go on as it is stays, since it may be
     /// the primary. So does a member of the same store, which may be needed for the quorum.
     pub(crate) fn end(&self, new: &Settings, secrets: &Secrets, offer: &Offer) -> anyhow::Result<()> {
-        let home = self.home;
+        let group_files = self.group_files;
         let is_same_group = self.is_same_group(secrets)?;
-        let is_primary = || home.status().machine(self.ip()).is_some_and(|own| own.role == Activity::Primary);
+        let is_primary =
+            || group_files.status().machine(self.ip()).is_some_and(|own| own.role == Activity::Primary);
         ensure!(
             is_same_group || !is_primary(),
             "this machine runs the service for another group {}: check that the token is the right one, and then run \
              `standby-runner leave` first",
-            home.name
+            group_files.name
         );
 
         let can_catch_up = is_same_group && self.is_copy_usable(new, offer)?;
@@ -130,21 +131,21 @@ impl<'a> Earlier<'a> {
             self.state_dir().check_room(offer.requirements.data_bytes)?;
         }
 
-        home.remove_unit(&home.invite_unit())?;
-        home.remove_unit(&home.runner_unit())?;
+        group_files.remove_unit(&group_files.invite_unit())?;
+        group_files.remove_unit(&group_files.runner_unit())?;
         if !can_catch_up {
             self.state_dir().clear(&[])?;
         }
         if !is_same_group {
-            dismiss::cancel(home)?;
+            dismiss::cancel(group_files)?;
             self.member().remove()?;
         }
-        home.delete(&NOTES)
+        group_files.delete(&NOTES)
     }
 
     fn is_copy_usable(&self, new: &Settings, offer: &Offer) -> anyhow::Result<bool> {
         let is_clone = new.addresses().ip() != self.ip() && offer.alive.contains(&self.ip());
-        let is_readable = self.home.host.runner.copy_in(self.settings.state_dir()).is_ok();
+        let is_readable = self.group_files.host.runner.copy_in(self.settings.state_dir()).is_ok();
 
         Ok(is_readable && !is_clone && !self.is_interrupted()?)
     }

@@ -10,13 +10,13 @@ use serde::{Deserialize, Serialize};
 use standby_backup::Description;
 use terminal_text::word;
 
+use crate::compatibility::{Candidate, Comparison};
 use crate::description::InstallerPart;
-use crate::fitting::{Candidate, Comparison};
-use crate::home::{API_TOKEN, Home, SECRET};
+use crate::first_start::{self, Verdict};
+use crate::group_files::{API_TOKEN, GroupFiles, SECRET};
 use crate::host::Host;
 use crate::kept::{Kept, Locate};
 use crate::phase::{Phase, RESTORING, Role, unfinished};
-use crate::probation::{self, Verdict};
 use crate::reachability::{self, Reachability};
 use crate::settings::{Addresses, Choices, Settings};
 use crate::state_dir::StateDir;
@@ -66,41 +66,43 @@ pub fn setup_from(host: &Host, backup: &Backup<'_>) -> anyhow::Result<()> {
     let mut description = InstallerPart::within(backup.description)?;
     description.machines.extend(backup.description.reached_at.clone());
     let old = Settings::parse(&description.settings)?;
-    let home = Home::new(host, old.id())?;
-    let _only_installer = home.lock()?;
+    let group_files = GroupFiles::new(host, old.id())?;
+    let _only_installer = group_files.lock()?;
 
     if !backup.ignores_platform {
         host.service.check_platform(&old.service())?;
     }
 
-    let earlier = earlier_attempt(&home)?;
-    check_old_group_is_gone(&home, &description)?;
-    if let (Some(settings), Some(Attempt { restored: Some(time) })) = (&earlier, home.read_json(RESTORING)?) {
+    let earlier = earlier_attempt(&group_files)?;
+    check_old_group_is_gone(&group_files, &description)?;
+    if let (Some(settings), Some(Attempt { restored: Some(time) })) =
+        (&earlier, group_files.read_json(RESTORING)?)
+    {
         host.say(
             "An earlier attempt has restored the files, and those stay. To restore another time, run \
              `standby-runner leave` afterwards, and start again.",
         );
-        reachability::check_are_given_up(&home, settings)?;
-        return start_service(&home, settings, &time);
+        reachability::check_are_given_up(&group_files, settings)?;
+        return start_service(&group_files, settings, &time);
     }
 
     let kept = Kept { description: backup.description, locate: backup.locate };
     let missing_files = kept.check_files(&mut description, backup.is_partial)?;
     let images = kept.plan_images(host, &mut description, backup.accepts_images)?;
 
-    let settings = settings_for_this_machine(&home, &old, backup, earlier.as_ref())?;
+    let settings = settings_for_this_machine(&group_files, &old, backup, earlier.as_ref())?;
     let candidate = Candidate {
         settings: &settings,
-        other_groups: home.other_groups()?,
+        other_groups: group_files.other_groups()?,
         wanted: &description.requirements,
         inviter: old.addresses().ip(),
     };
 
-    let comparison = check(&home, &candidate, earlier.is_some())?;
+    let comparison = check(&group_files, &candidate, earlier.is_some())?;
     if !backup.ignores_firewall {
         access::check_is_like(host, &settings, description.requirements.admission.as_ref())?;
     }
-    show_plan(&home, &old, &settings, backup, &comparison)?;
+    show_plan(&group_files, &old, &settings, backup, &comparison)?;
     host.say_list(
         "These images are loaded from the backup, in place of any with their names:",
         &images.loaded,
@@ -111,52 +113,53 @@ pub fn setup_from(host: &Host, backup: &Backup<'_>) -> anyhow::Result<()> {
     );
     host.say_list("These files are damaged in the backup, and left out:", missing_files.iter().map(word));
     host.operator.confirm()?;
-    check_old_group_is_gone(&home, &description)?;
+    check_old_group_is_gone(&group_files, &description)?;
 
     kept.load_images(host, &images)?;
     let fetch = |index| kept.file(&description, index);
-    host.fitting.adapt(&candidate, &fetch)?.iter().for_each(|remark| host.say(remark));
-    create_group(&home, &settings, backup).context("`setup --from` is not complete, and can be run again")?;
-    start_service(&home, &settings, &backup.time_in_words)
+    host.compatibility.adapt(&candidate, &fetch)?.iter().for_each(|remark| host.say(remark));
+    create_group(&group_files, &settings, backup)
+        .context("`setup --from` is not complete, and can be run again")?;
+    start_service(&group_files, &settings, &backup.time_in_words)
 }
 
-fn start_service(home: &Home, settings: &Settings, time_in_words: &str) -> anyhow::Result<()> {
+fn start_service(group_files: &GroupFiles, settings: &Settings, time_in_words: &str) -> anyhow::Result<()> {
     let progress = spinner("starting the service");
-    home.start_runner()?;
-    home.delete(&[RESTORING])?;
+    group_files.start_runner()?;
+    group_files.delete(&[RESTORING])?;
 
-    if let Verdict::Failed(how) = probation::watch(home, settings)? {
+    if let Verdict::Failed(how) = first_start::watch(group_files, settings)? {
         bail!(
             "the files are restored, but the service does not work, because {how}: see `standby-runner status`"
         );
     }
     drop(progress);
 
-    home.host.say_lines(format!(
+    group_files.host.say_lines(format!(
         "The service runs on this machine, as it was at {time_in_words}.\n\
          It is a new group, and has no backup yet: `standby-runner token` prints the line for one."
     ));
     Ok(())
 }
 
-fn earlier_attempt(home: &Home) -> anyhow::Result<Option<Settings>> {
-    let Some(earlier) = home.settings()? else { return Ok(None) };
+fn earlier_attempt(group_files: &GroupFiles) -> anyhow::Result<Option<Settings>> {
+    let Some(earlier) = group_files.settings()? else { return Ok(None) };
 
-    match home.phase()? {
+    match group_files.phase()? {
         Phase::Restoring => Ok(Some(earlier)),
         Phase::Leaving(_) => Err(unfinished("leave")),
         Phase::Recovering => Err(unfinished("recover")),
         Phase::Founding | Phase::Switching(_) | Phase::PutBack | Phase::Member | Phase::Witness => bail!(
             "this machine is in a group {} already: to go back in time here, run `standby-runner leave` first, which \
              keeps the present data",
-            home.name
+            group_files.name
         ),
     }
 }
 
 /// Without the old secret, any listener at a runner's port may be that runner.
-fn check_old_group_is_gone(home: &Home, description: &InstallerPart) -> anyhow::Result<()> {
-    let host = &home.host;
+fn check_old_group_is_gone(group_files: &GroupFiles, description: &InstallerPart) -> anyhow::Result<()> {
+    let host = &group_files.host;
     let _progress = spinner("looking for the old machines");
     let mut machines = description.machines.iter().filter_map(|machine| machine.parse::<SocketAddr>().ok());
 
@@ -167,19 +170,19 @@ fn check_old_group_is_gone(home: &Home, description: &InstallerPart) -> anyhow::
             "{machine} still responds, and may run the service or have later data: see `standby-runner status` there; to \
              go on from the backup all the same, first run `systemctl disable --now {}` there; to only look at the files, \
              use `standby-runner restore`",
-            home.runner_unit()
+            group_files.runner_unit()
         );
     }
     Ok(())
 }
 
 fn settings_for_this_machine(
-    home: &Home,
+    group_files: &GroupFiles,
     old: &Settings,
     backup: &Backup<'_>,
     earlier: Option<&Settings>,
 ) -> anyhow::Result<Settings> {
-    let host = &home.host;
+    let host = &group_files.host;
     let old_ip = old.addresses().ip();
     let ip = match backup.address {
         Some(ip) => ip,
@@ -190,7 +193,7 @@ fn settings_for_this_machine(
 
     let addresses = match backup.first_port.or(earlier.map(|earlier| earlier.addresses().runner.port())) {
         Some(port) => Addresses::beginning_at(SocketAddr::new(ip, port))?,
-        None => place::choose_ports(home, ip)?,
+        None => place::choose_ports(group_files, ip)?,
     };
     let mut reachable = old.floating_addresses()?;
     reachable.retain(|address| host.network.check_link(*address).is_ok());
@@ -198,34 +201,38 @@ fn settings_for_this_machine(
     let mut settings = old
         .for_machine(ip)?
         .with("advertise", addresses.runner)?
-        .with("lock", home.local_lock())?
-        .with("secret-file", home.file(SECRET).display())?
-        .with("state-dir", home.default_state_dir().display())?
+        .with("lock", group_files.local_lock())?
+        .with("secret-file", group_files.file(SECRET).display())?
+        .with("state-dir", group_files.default_state_dir().display())?
         .with_floating_addresses(&reachable)?;
     if old.listeners().any(|address| address == old.addresses().api()) {
         settings = settings.with("api.address", addresses.api())?;
     }
     if old.api_token_file().is_some() {
-        settings = settings.with("api.token-file", home.file(API_TOKEN).display())?;
+        settings = settings.with("api.token-file", group_files.file(API_TOKEN).display())?;
     }
     backup.reachability.add_to(settings.with_choices(&backup.choices)?)
 }
 
-fn check(home: &Home, candidate: &Candidate<'_>, is_repeated: bool) -> anyhow::Result<Comparison> {
-    let host = &home.host;
+fn check(
+    group_files: &GroupFiles,
+    candidate: &Candidate<'_>,
+    is_repeated: bool,
+) -> anyhow::Result<Comparison> {
+    let host = &group_files.host;
     let settings = candidate.settings;
 
-    place::check_directories(home, settings)?;
+    place::check_directories(group_files, settings)?;
     place::check_tls_files(host, settings)?;
     host.service.check_kernel(settings)?;
-    reachability::check_are_free(home, settings)?;
-    let comparison = host.fitting.compare(candidate)?;
+    reachability::check_are_free(group_files, settings)?;
+    let comparison = host.compatibility.compare(candidate)?;
 
     // What the earlier attempt has copied is about to be replaced.
     if !is_repeated {
         place::check_unused(host, settings)?;
         StateDir::of(host, settings).check_room(candidate.wanted.data_bytes)?;
-        if let Some(port) = host.fitting.taken_port(settings)? {
+        if let Some(port) = host.compatibility.taken_port(settings)? {
             bail!("another program listens on port {port}, which is the service's: stop it");
         }
     }
@@ -233,13 +240,13 @@ fn check(home: &Home, candidate: &Candidate<'_>, is_repeated: bool) -> anyhow::R
 }
 
 fn show_plan(
-    home: &Home,
+    group_files: &GroupFiles,
     old: &Settings,
     settings: &Settings,
     backup: &Backup<'_>,
     comparison: &Comparison,
 ) -> anyhow::Result<()> {
-    let host = &home.host;
+    let host = &group_files.host;
     let old_ip = old.addresses().ip().to_string();
     host.say_lines(format!(
         "This machine, {}, will run {} as it was at {}.\n\
@@ -248,7 +255,7 @@ fn show_plan(
          again, the service runs twice.\n\
          If the service runs here, it is stopped first. This machine's own data is kept, and so is the backup.\n",
         settings.addresses().ip(),
-        home.name,
+        group_files.name,
         backup.time_in_words,
     ));
 
@@ -261,29 +268,29 @@ fn show_plan(
     reachability::show(host, settings)
 }
 
-fn create_group(home: &Home, settings: &Settings, backup: &Backup<'_>) -> anyhow::Result<()> {
+fn create_group(group_files: &GroupFiles, settings: &Settings, backup: &Backup<'_>) -> anyhow::Result<()> {
     let progress = spinner("restoring the files");
-    home.delete_notes_except(RESTORING)?;
-    home.write_json(RESTORING, &Attempt { restored: None })?;
+    group_files.delete_notes_except(RESTORING)?;
+    group_files.write_json(RESTORING, &Attempt { restored: None })?;
 
     // An earlier attempt may have restored another time.
-    switch::remove_unused_copy(home, settings)?;
-    home.disk().remove_durably(&home.local_store())?;
+    switch::remove_unused_copy(group_files, settings)?;
+    group_files.disk().remove_durably(&group_files.local_store())?;
 
-    home.set_role(Role::Member)?;
-    home.write_new_secret()?;
-    if settings.api_token_file() == Some(&home.file(API_TOKEN)) {
-        home.write_random(API_TOKEN)?;
+    group_files.set_role(Role::Member)?;
+    group_files.write_new_secret()?;
+    if settings.api_token_file() == Some(&group_files.file(API_TOKEN)) {
+        group_files.write_random(API_TOKEN)?;
     }
-    home.write_settings(settings)?;
-    home.disk().create_directory(&home.local_store(), 0o700)?;
-    home.disk().sync(&home.local_store())?;
+    group_files.write_settings(settings)?;
+    group_files.disk().create_directory(&group_files.local_store(), 0o700)?;
+    group_files.disk().sync(&group_files.local_store())?;
 
     let mut init = vec!["init", "--live", "--min-copies", "1"];
     init.extend(backup.arguments_of_init.iter().map(String::as_str));
-    let remarks = home.host.runner.restore(&home.settings_file(), &init)?;
+    let remarks = group_files.host.runner.restore(&group_files.settings_file(), &init)?;
     drop(progress);
-    remarks.iter().for_each(|remark| home.host.say(remark));
+    remarks.iter().for_each(|remark| group_files.host.say(remark));
 
-    home.write_json(RESTORING, &Attempt { restored: Some(backup.time_in_words.clone()) })
+    group_files.write_json(RESTORING, &Attempt { restored: Some(backup.time_in_words.clone()) })
 }

@@ -16,8 +16,8 @@ use standby::status::Status;
 use standby::{Integrity, Position, Record};
 use terminal_text::printable_lines;
 
+use crate::compatibility::Compatibility;
 use crate::disk::Disk;
-use crate::fitting::Fitting;
 use crate::protocol::Request;
 use crate::settings::Settings;
 use crate::survey::{Subject, Survey};
@@ -35,7 +35,7 @@ pub struct Host {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) systemd: Arc<dyn Systemd>,
     pub(crate) service: Arc<dyn Installation>,
-    pub(crate) fitting: Arc<dyn Fitting>,
+    pub(crate) compatibility: Arc<dyn Compatibility>,
     pub(crate) etcd: Arc<dyn Etcd>,
     pub(crate) runner: Arc<dyn Runner>,
     pub(crate) network: Arc<dyn Network>,
@@ -185,11 +185,11 @@ pub(crate) trait Network: Send + Sync {
     fn ask(&self, token: &Token, request: &Request) -> anyhow::Result<Value>;
 
     /// Serves joining machines in the background, until this process ends.
-    fn serve(&self, address: SocketAddr, desk: Arc<dyn Desk>) -> anyhow::Result<()>;
+    fn serve(&self, address: SocketAddr, server: Arc<dyn JoinServer>) -> anyhow::Result<()>;
 }
 
 /// What responds to joining machines.
-pub(crate) trait Desk: Send + Sync {
+pub(crate) trait JoinServer: Send + Sync {
     fn token(&self) -> anyhow::Result<Token>;
 
     /// `proved` is the token that the other end has shown, and `source` is where its connection comes from.

@@ -9,7 +9,7 @@ use standby_backup::{Content, Description};
 
 use crate::accounts::Account;
 use crate::description;
-use crate::home::{Home, ROLE};
+use crate::group_files::{GroupFiles, ROLE};
 use crate::host::Host;
 use crate::linux::AccountChanges;
 use crate::phase::{Phase, Role, unfinished};
@@ -23,15 +23,15 @@ const AWAITS_MACHINES: &str = "the service still runs on the first machine alone
 /// This machine's part in such a group. Its methods block.
 #[derive(Clone)]
 pub struct InstalledGroup {
-    home: Home,
+    group_files: GroupFiles,
     settings: Settings,
 }
 
 impl InstalledGroup {
     /// `None` unless the installer has made the group with this name and store, and this user can read its files.
     pub fn find(host: &Host, name: &str, lock: &str) -> Option<Self> {
-        let (home, settings) = Home::existing(host, name).ok()?;
-        (settings.lock() == lock).then_some(Self { home, settings })
+        let (group_files, settings) = GroupFiles::existing(host, name).ok()?;
+        (settings.lock() == lock).then_some(Self { group_files, settings })
     }
 
     /// Like [`Self::find`], for the runner that has its copy in this directory.
@@ -39,13 +39,13 @@ impl InstalledGroup {
     /// # Errors
     /// If the installer has made the group, and its files cannot be used.
     pub fn run_at(host: &Host, name: &str, state_dir: &Path) -> anyhow::Result<Option<Self>> {
-        if !Home::new(host, name).is_ok_and(|home| home.has(ROLE).unwrap_or(false)) {
+        if !GroupFiles::new(host, name).is_ok_and(|group_files| group_files.has(ROLE).unwrap_or(false)) {
             return Ok(None);
         }
 
-        let (home, settings) = Home::existing(host, name)?;
+        let (group_files, settings) = GroupFiles::existing(host, name)?;
         let is_ours = settings.state_dir().canonicalize().ok() == Some(state_dir.canonicalize()?);
-        Ok(is_ours.then_some(Self { home, settings }))
+        Ok(is_ours.then_some(Self { group_files, settings }))
     }
 
     /// What a backup keeps, so that [`crate::setup_from`] can run the service. `machines` are those of the record.
@@ -53,7 +53,7 @@ impl InstalledGroup {
     /// # Errors
     /// If the service cannot be inspected.
     pub fn describe(&self, machines: Vec<String>) -> anyhow::Result<Description> {
-        description::describe(&self.home, &self.settings, machines)
+        description::describe(&self.group_files, &self.settings, machines)
     }
 
     /// Like [`Self::describe`], for a backup of version 0.5: with the contents of all single files in it.
@@ -61,12 +61,12 @@ impl InstalledGroup {
     /// # Errors
     /// The same.
     pub fn describe_for_old_version(&self, machines: Vec<String>) -> anyhow::Result<String> {
-        description::describe_for_old_version(&self.home, &self.settings, machines)
+        description::describe_for_old_version(&self.group_files, &self.settings, machines)
     }
 
     /// Differs when a single file, a package, an account or the settings have changed. It costs next to nothing.
     pub fn version_of_description(&self) -> u64 {
-        description::version_of_sources(&self.home, &self.settings)
+        description::version_of_sources(&self.group_files, &self.settings)
     }
 
     /// Writes a single file or an image of the service.
@@ -82,11 +82,11 @@ impl InstalledGroup {
     /// # Errors
     /// If that cannot be done safely.
     pub fn plan_accounts(&self, wanted: &[Account]) -> anyhow::Result<AccountChanges> {
-        AccountChanges::plan(wanted, &self.settings, &self.home.other_groups()?)
+        AccountChanges::plan(wanted, &self.settings, &self.group_files.other_groups()?)
     }
 
     fn member(&self) -> Option<Member<'_>> {
-        Member::of(&self.home, &self.settings)
+        Member::of(&self.group_files, &self.settings)
     }
 
     /// Whether the group runs an etcd of its own.
@@ -104,7 +104,7 @@ impl InstalledGroup {
     /// # Errors
     /// That step.
     pub fn check_is_complete(&self, store_responds: bool) -> anyhow::Result<()> {
-        let role = match self.home.phase()? {
+        let role = match self.group_files.phase()? {
             Phase::Leaving(_) => return Err(unfinished("leave")),
             Phase::Recovering => return Err(unfinished("recover")),
             phase @ (Phase::Founding
@@ -115,11 +115,11 @@ impl InstalledGroup {
             | Phase::Witness) => phase.role(),
         };
 
-        if self.home.is_alone(&self.settings) {
+        if self.group_files.is_alone(&self.settings) {
             bail!("`setup` has not taken the service over: if it does not run now, run it again");
         }
 
-        let has_copy = StateDir::of(&self.home.host, &self.settings).has_copy()?;
+        let has_copy = StateDir::of(&self.group_files.host, &self.settings).has_copy()?;
         if store_responds && (role == Role::Founder || !has_copy) {
             bail!(AWAITS_MACHINES);
         }

@@ -11,8 +11,8 @@ use anyhow::{Context, bail, ensure};
 use parking_lot::Mutex;
 use serde_json::{Value, to_value};
 
-use crate::home::{Home, PUBLIC_ADDRESS};
-use crate::host::{Desk, Host, MOMENT};
+use crate::group_files::{GroupFiles, PUBLIC_ADDRESS};
+use crate::host::{Host, JoinServer, MOMENT};
 use crate::inviter::Inviter;
 use crate::phase::{INVITATION, JOINED, Phase, Role, Switch, unfinished};
 use crate::protocol::{Offer, Request, Secrets, Stage, Step};
@@ -34,8 +34,8 @@ const WAIT_FOR_STORE: Duration = Duration::from_secs(15);
 /// # Errors
 /// If this machine cannot let another in.
 pub fn print_token(host: &Host, name: &str, public_address: Option<IpAddr>) -> anyhow::Result<()> {
-    let (home, settings) = Home::existing(host, name)?;
-    let role = match home.phase()? {
+    let (group_files, settings) = GroupFiles::existing(host, name)?;
+    let role = match group_files.phase()? {
         phase if phase.role() == Role::Witness => {
             bail!("a witness does not know what the service needs: run this on another machine")
         }
@@ -50,11 +50,11 @@ pub fn print_token(host: &Host, name: &str, public_address: Option<IpAddr>) -> a
     };
 
     let exists = host.retry_for(WAIT_FOR_STORE, || {
-        let status = home.status();
+        let status = group_files.status();
         let exists = status.exists.with_context(|| format!("no machine can join now: {}", status.advice))?;
         let is_reachable = place::has_address(host, settings.addresses().ip());
         ensure!(
-            is_reachable && Member::of(&home, &settings).is_none_or(|member| member.works()),
+            is_reachable && Member::of(&group_files, &settings).is_none_or(|member| member.works()),
             "this machine has a new address, or its member of etcd does not work: run `standby-runner token` on another machine"
         );
         Ok(exists)
@@ -64,8 +64,8 @@ pub fn print_token(host: &Host, name: &str, public_address: Option<IpAddr>) -> a
         "the group is not complete yet: run this on the machine that ran `setup`"
     );
 
-    let line = new_token(&home, &settings, public_address)?;
-    let is_for_backup = home.is_alone(&settings) || public_address.is_some();
+    let line = new_token(&group_files, &settings, public_address)?;
+    let is_for_backup = group_files.is_alone(&settings) || public_address.is_some();
     let purpose = if is_for_backup { ", and add `--backup DIR` to it" } else { "" };
     host.say_lines(format!(
         "Run this on the new machine within an hour{purpose}. It replaces any earlier token of this machine.\n\n{line}"
@@ -78,15 +78,15 @@ pub fn print_token(host: &Host, name: &str, public_address: Option<IpAddr>) -> a
 /// # Errors
 /// If the token cannot be read or written.
 pub fn revoke_token(host: &Host, name: &str) -> anyhow::Result<()> {
-    let (home, _) = Home::existing(host, name)?;
-    let _only_writer = home.lock_invitation()?;
+    let (group_files, _) = GroupFiles::existing(host, name)?;
+    let _only_writer = group_files.lock_invitation()?;
 
-    let Some(mut invitation) = home.read_json::<Invitation>(INVITATION)? else {
+    let Some(mut invitation) = group_files.read_json::<Invitation>(INVITATION)? else {
         host.say("This machine has no token. A token is revoked on the machine that has printed it.");
         return Ok(());
     };
     invitation.revoke();
-    home.write_json(INVITATION, &invitation)?;
+    group_files.write_json(INVITATION, &invitation)?;
 
     if invitation.admitted.is_empty() {
         host.say("The token of this machine is revoked. Nobody has used it.");
@@ -101,48 +101,56 @@ pub fn revoke_token(host: &Host, name: &str) -> anyhow::Result<()> {
 
 /// Returns the line to join with, once it works.
 pub(crate) fn new_token(
-    home: &Home,
+    group_files: &GroupFiles,
     settings: &Settings,
     public_address: Option<IpAddr>,
 ) -> anyhow::Result<String> {
-    let host = &home.host;
-    let public_address = remembered(home, settings, public_address)?;
+    let host = &group_files.host;
+    let public_address = remembered(group_files, settings, public_address)?;
     let addresses = settings.addresses();
     let token = Token::new(addresses.invitations(), host.clock.date());
-    let seats =
-        if home.phase()?.role() == Role::Founder && !home.is_alone(settings) { MACHINES_TO_BEGIN } else { 1 };
+    let seats = if group_files.phase()?.role() == Role::Founder && !group_files.is_alone(settings) {
+        MACHINES_TO_BEGIN
+    } else {
+        1
+    };
 
-    let only_writer = home.lock_invitation()?;
-    home.write_json(INVITATION, &Invitation::new(token.clone(), seats))?;
+    let only_writer = group_files.lock_invitation()?;
+    group_files.write_json(INVITATION, &Invitation::new(token.clone(), seats))?;
     drop(only_writer);
 
     // It may just be ending, because its last token has expired.
     let inviter = Inviter::new(host, token.clone(), addresses.ip())?;
     let responds = || {
-        home.start_invitations()?;
+        group_files.start_invitations()?;
         inviter.ask::<Stage>(Step::Progress)
     };
-    host.retry(responds)
-        .with_context(|| format!("no machine could join: see `journalctl -u {}`", home.invite_unit()))?;
+    host.retry(responds).with_context(|| {
+        format!("no machine could join: see `journalctl -u {}`", group_files.invite_unit())
+    })?;
 
     // This machine goes on using its own address, since many a NAT does not lead back in.
     Ok(format!("standby-runner join {}", token.reached_at(public_address.unwrap_or(addresses.ip()))))
 }
 
 /// Each token of a single server is for a backup, so the address that was given last holds for later ones.
-fn remembered(home: &Home, settings: &Settings, given: Option<IpAddr>) -> anyhow::Result<Option<IpAddr>> {
+fn remembered(
+    group_files: &GroupFiles,
+    settings: &Settings,
+    given: Option<IpAddr>,
+) -> anyhow::Result<Option<IpAddr>> {
     match given {
-        _ if !home.is_alone(settings) => Ok(given),
-        Some(address) => home.write_json(PUBLIC_ADDRESS, &address).map(|()| given),
-        None => home.read_json(PUBLIC_ADDRESS),
+        _ if !group_files.is_alone(settings) => Ok(given),
+        Some(address) => group_files.write_json(PUBLIC_ADDRESS, &address).map(|()| given),
+        None => group_files.read_json(PUBLIC_ADDRESS),
     }
 }
 
 /// Waits for the switch of a group that has only this machine.
-pub(crate) fn until_switched(home: &Home) -> anyhow::Result<()> {
-    let host = &home.host;
+pub(crate) fn until_switched(group_files: &GroupFiles) -> anyhow::Result<()> {
+    let host = &group_files.host;
     let _progress = spinner("copying the service's data, and restarting it under the runner");
-    let Invitation { token, .. } = home.read_json(INVITATION)?.context("this machine has no token")?;
+    let Invitation { token, .. } = group_files.read_json(INVITATION)?.context("this machine has no token")?;
     let own_ip = token.address.ip();
     let inviter = Inviter::new(host, token, own_ip)?;
 
@@ -169,7 +177,7 @@ pub fn invite(host: &Host, name: &str) -> anyhow::Result<()> {
 }
 
 pub(crate) struct Invitations {
-    home: Home,
+    group_files: GroupFiles,
     stage: Mutex<Stage>,
     /// Held while a file is read, changed and written.
     changing: Mutex<()>,
@@ -180,19 +188,19 @@ pub(crate) struct Invitations {
 impl Invitations {
     /// Begins to respond in the background.
     pub(crate) fn open(host: &Host, name: &str) -> anyhow::Result<Arc<Self>> {
-        let (home, settings) = Home::existing(host, name)?;
-        let is_alone = home.is_alone(&settings);
-        let stage = match home.phase()?.before_leaving() {
+        let (group_files, settings) = GroupFiles::existing(host, name)?;
+        let is_alone = group_files.is_alone(&settings);
+        let stage = match group_files.phase()?.before_leaving() {
             Phase::Founding
             | Phase::Switching(Switch::CreateGroup | Switch::ReleaseService)
             | Phase::PutBack => {
-                if is_alone || are_enough(&home.joined()?) {
+                if is_alone || are_enough(&group_files.joined()?) {
                     Stage::Switching
                 } else {
                     Stage::Waiting
                 }
             }
-            Phase::Switching(Switch::Probation | Switch::PutDataBack) if is_alone => Stage::Switching,
+            Phase::Switching(Switch::FirstStart | Switch::PutDataBack) if is_alone => Stage::Switching,
             Phase::Switching(_)
             | Phase::Restoring
             | Phase::Member
@@ -201,7 +209,7 @@ impl Invitations {
             | Phase::Leaving(_) => Stage::Switched,
         };
         let invitations = Arc::new(Self {
-            home,
+            group_files,
             stage: Mutex::new(stage),
             changing: Mutex::default(),
             has_news: AtomicBool::new(true),
@@ -217,8 +225,9 @@ impl Invitations {
         if self.is_switching()? {
             return Ok(true);
         }
-        let invitation: Option<Invitation> = self.home.read_json(INVITATION)?;
-        Ok(invitation.is_some_and(|invitation| !invitation.token.has_expired(self.home.host.clock.date())))
+        let invitation: Option<Invitation> = self.group_files.read_json(INVITATION)?;
+        Ok(invitation
+            .is_some_and(|invitation| !invitation.token.has_expired(self.group_files.host.clock.date())))
     }
 
     /// Takes the founder's switch as far as it can go now.
@@ -227,13 +236,13 @@ impl Invitations {
             self.switch_if_complete()?;
         }
         if self.is_switching()? {
-            switch::try_to_finish(&self.home)?;
+            switch::try_to_finish(&self.group_files)?;
         }
         Ok(())
     }
 
     fn switch_if_complete(&self) -> anyhow::Result<()> {
-        let has_begun = match self.home.phase()? {
+        let has_begun = match self.group_files.phase()? {
             Phase::Switching(_) => true,
             Phase::Founding | Phase::PutBack => false,
             Phase::Restoring | Phase::Member | Phase::Witness | Phase::Recovering | Phase::Leaving(_) => {
@@ -242,34 +251,34 @@ impl Invitations {
         };
 
         let settings = self.settings()?;
-        let mut present = self.home.joined()?;
+        let mut present = self.group_files.joined()?;
         present.retain(|ip, _| self.responds(settings.addresses().at(*ip)));
-        if !are_enough(&present) && !has_begun && !self.home.is_alone(&settings) {
+        if !are_enough(&present) && !has_begun && !self.group_files.is_alone(&settings) {
             *self.stage.lock() = Stage::Waiting;
             return Ok(());
         }
 
         *self.stage.lock() = Stage::Switching;
-        let reached = switch::run(&self.home, &settings)?;
+        let reached = switch::run(&self.group_files, &settings)?;
         *self.stage.lock() = reached;
         Ok(())
     }
 
     fn is_switching(&self) -> anyhow::Result<bool> {
-        Ok(matches!(self.home.phase()?, Phase::Switching(_)))
+        Ok(matches!(self.group_files.phase()?, Phase::Switching(_)))
     }
 
     fn invitation(&self) -> anyhow::Result<Invitation> {
-        self.home.read_json(INVITATION)?.context("this machine has no token")
+        self.group_files.read_json(INVITATION)?.context("this machine has no token")
     }
 
     fn settings(&self) -> anyhow::Result<Settings> {
-        self.home.settings()?.context("this machine has left the group")
+        self.group_files.settings()?.context("this machine has left the group")
     }
 
     fn admit(&self, invitation: &mut Invitation, caller: &Caller) -> anyhow::Result<()> {
         invitation.admit(caller);
-        self.home.write_json(INVITATION, invitation)?;
+        self.group_files.write_json(INVITATION, invitation)?;
 
         tracing::info!(machine = %caller.machine, source = %caller.source, "a machine has used the token, and gets the group's secrets");
         Ok(())
@@ -281,46 +290,46 @@ impl Invitations {
             format!("the inviting machine has lost {what}: run `standby-runner token` on another")
         };
         let read = |file: &PathBuf| {
-            self.home.disk().read(file)?.with_context(|| missing(&file.display().to_string()))
+            self.group_files.disk().read(file)?.with_context(|| missing(&file.display().to_string()))
         };
         let authority = |member: Member<'_>| member.authority()?.with_context(|| missing("its certificates"));
 
         Ok(Secrets {
             secret: read(settings.secret_file())?,
-            authority: Member::of(&self.home, &settings).map(authority).transpose()?,
+            authority: Member::of(&self.group_files, &settings).map(authority).transpose()?,
             api_token: settings.api_token_file().map(read).transpose()?,
         })
     }
 
     fn offer(&self) -> anyhow::Result<Offer> {
-        let home = &self.home;
+        let group_files = &self.group_files;
         let settings = self.settings()?;
-        let seated = match Member::of(home, &settings) {
+        let seated = match Member::of(group_files, &settings) {
             Some(member) => member.machines()?,
             None => Vec::new(),
         };
 
-        let copies = home.status().machines;
+        let copies = group_files.status().machines;
         let known: BTreeSet<IpAddr> =
             copies.iter().filter_map(|machine| machine.ip()).chain(seated.clone()).collect();
         let alive = known.into_iter().filter(|ip| self.responds(settings.addresses().at(*ip))).collect();
 
-        let top = match home.phase()?.role() {
+        let top = match group_files.phase()?.role() {
             Role::Founder => PathBuf::from("/"),
-            Role::Member | Role::Witness => StateDir::of(&home.host, &settings).data(),
+            Role::Member | Role::Witness => StateDir::of(&group_files.host, &settings).data(),
         };
-        let requirements = home.host.fitting.requirements(&settings, &top)?;
+        let requirements = group_files.host.compatibility.requirements(&settings, &top)?;
         Ok(Offer { settings: settings.text().to_owned(), requirements, seated, alive })
     }
 
     fn note_joined(&self, machine: IpAddr, is_witness: bool) -> anyhow::Result<()> {
-        if self.home.phase()?.role() != Role::Founder {
+        if self.group_files.phase()?.role() != Role::Founder {
             return Ok(());
         }
 
-        let mut joined = self.home.joined()?;
+        let mut joined = self.group_files.joined()?;
         joined.insert(machine, is_witness);
-        self.home.write_json(JOINED, &joined)?;
+        self.group_files.write_json(JOINED, &joined)?;
 
         // Before the response, so that the last machine does not take the group for incomplete.
         let mut stage = self.stage.lock();
@@ -333,12 +342,12 @@ impl Invitations {
 
     /// Whether the runner or the store's member of a machine takes connections.
     fn responds(&self, machine: Addresses) -> bool {
-        let network = &self.home.host.network;
+        let network = &self.group_files.host.network;
         network.connects(machine.runner) || network.connects(machine.store_peers())
     }
 }
 
-impl Desk for Invitations {
+impl JoinServer for Invitations {
     fn token(&self) -> anyhow::Result<Token> {
         Ok(self.invitation()?.token)
     }
@@ -349,13 +358,13 @@ impl Desk for Invitations {
 
         let changing = self.changing.lock();
         let admits = matches!(step, Step::Admit | Step::AdmitBackup);
-        let _only_writer = admits.then(|| self.home.lock_invitation()).transpose()?;
+        let _only_writer = admits.then(|| self.group_files.lock_invitation()).transpose()?;
         let mut invitation = self.invitation()?;
         ensure!(invitation.token.has_same_secret(proved), "the token was replaced just now: use the new one");
 
         // The copy of much data can outlast the token, and the command that waits for it here needs no seat.
         if !matches!(step, Step::Progress) || machine != proved.address.ip() {
-            invitation.check(&caller, self.home.host.clock.date()).map_err(anyhow::Error::msg)?;
+            invitation.check(&caller, self.group_files.host.clock.date()).map_err(anyhow::Error::msg)?;
         }
 
         match step {
@@ -369,7 +378,7 @@ impl Desk for Invitations {
             }
             Step::AdmitBackup => {
                 ensure!(
-                    self.home.phase()?.role() != Role::Founder,
+                    self.group_files.phase()?.role() != Role::Founder,
                     "the group has not taken the service over yet: let its machines join first, or set it up with --alone"
                 );
                 self.admit(&mut invitation, &caller)?;
@@ -378,7 +387,7 @@ impl Desk for Invitations {
             Step::File { index } => {
                 ensure!(invitation.has_admitted(&caller), "{machine} has not been admitted");
                 drop(changing);
-                Ok(to_value(self.home.host.fitting.file(&self.settings()?, index)?)?)
+                Ok(to_value(self.group_files.host.compatibility.file(&self.settings()?, index)?)?)
             }
             Step::Joined { is_witness } => {
                 ensure!(invitation.has_admitted(&caller), "{machine} has not been admitted");

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Context;
 use serde::de::DeserializeOwned;
 
-use crate::home::{JOIN_KEY, random_secret};
+use crate::group_files::{JOIN_KEY, random_secret};
 use crate::host::Host;
 use crate::protocol::{NoResponse, OTHER_VERSION, Request, Step};
 use crate::token::{Proof, Token};

@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use anyhow::{Context, bail, ensure};
 
 use crate::arrival::Arrival;
+use crate::compatibility::{Candidate, Comparison};
 use crate::earlier::Earlier;
-use crate::fitting::{Candidate, Comparison};
-use crate::home::{API_TOKEN, Home, SECRET};
+use crate::group_files::{API_TOKEN, GroupFiles, SECRET};
 use crate::host::Host;
 use crate::inviter::Inviter;
 use crate::phase::{NOTES, Role};
@@ -52,13 +52,13 @@ pub fn join(host: &Host, token: &str, options: &JoinOptions) -> anyhow::Result<(
     let inviter = Inviter::new(host, token, ip)?;
     let offer: Offer = inviter.ask_patiently(Step::Describe)?;
     let mut settings = Settings::parse(&offer.settings)?.for_machine(ip)?;
-    let home = Home::new(host, settings.id())?;
-    let _only_installer = home.lock()?;
+    let group_files = GroupFiles::new(host, settings.id())?;
+    let _only_installer = group_files.lock()?;
     ensure!(
-        !home.is_alone(&settings),
+        !group_files.is_alone(&settings),
         "{} was set up for one machine: add `--backup DIR`; for a failover, run `standby-runner leave` there, and then \
          `setup` without --alone",
-        home.name
+        group_files.name
     );
 
     ensure!(
@@ -67,13 +67,14 @@ pub fn join(host: &Host, token: &str, options: &JoinOptions) -> anyhow::Result<(
          `standby-runner token`"
     );
 
-    let earlier = Earlier::find(&home)?;
+    let earlier = Earlier::find(&group_files)?;
     if let Some(earlier) = &earlier {
         settings = settings.with_choices_of(&earlier.settings.for_machine(ip)?)?;
     }
-    settings = settings.with("secret-file", home.file(SECRET).display())?.with_choices(&options.choices)?;
+    settings =
+        settings.with("secret-file", group_files.file(SECRET).display())?.with_choices(&options.choices)?;
 
-    let joining = Joining { home: &home, settings, earlier, inviter, offer, options };
+    let joining = Joining { group_files: &group_files, settings, earlier, inviter, offer, options };
     joining.check_place()?;
     let comparison = joining.check_service()?;
     joining.show_plan(&comparison);
@@ -87,7 +88,7 @@ pub fn join(host: &Host, token: &str, options: &JoinOptions) -> anyhow::Result<(
 }
 
 struct Joining<'a> {
-    home: &'a Home,
+    group_files: &'a GroupFiles,
     settings: Settings,
     earlier: Option<Earlier<'a>>,
     inviter: Inviter<'a>,
@@ -113,7 +114,7 @@ impl Joining<'_> {
     }
 
     fn state_dir(&self) -> StateDir<'_> {
-        StateDir::of(&self.home.host, &self.settings)
+        StateDir::of(&self.group_files.host, &self.settings)
     }
 
     fn data_bytes(&self) -> u64 {
@@ -122,7 +123,7 @@ impl Joining<'_> {
 
     fn arrival(&self) -> Arrival<'_> {
         Arrival {
-            home: self.home,
+            group_files: self.group_files,
             inviter: &self.inviter,
             is_witness: self.options.is_witness,
             lost: self.replaced().filter(|replaced| *replaced != self.ip()),
@@ -132,19 +133,19 @@ impl Joining<'_> {
 
     /// Checks that this machine has room in the group, and the group on this machine.
     fn check_place(&self) -> anyhow::Result<()> {
-        let Self { home, settings, offer, options, .. } = self;
+        let Self { group_files, settings, offer, options, .. } = self;
         let ip = self.ip();
 
         if let Some(earlier) = &self.earlier {
             earlier.check(settings, self.role(), self.replaced(), offer)?;
         } else {
-            place::check_unused(&home.host, settings)?;
+            place::check_unused(&group_files.host, settings)?;
             self.state_dir().check_room(self.data_bytes())?;
         }
 
-        match Member::of(home, settings) {
+        match Member::of(group_files, settings) {
             Some(member) => {
-                home.host.etcd.program()?;
+                group_files.host.etcd.program()?;
                 let is_stale = offer.seated.contains(&ip) && !member.has_data()?;
                 ensure!(
                     !is_stale || self.replaced().is_some(),
@@ -165,15 +166,15 @@ impl Joining<'_> {
     fn candidate(&self) -> anyhow::Result<Candidate<'_>> {
         Ok(Candidate {
             settings: &self.settings,
-            other_groups: self.home.other_groups()?,
+            other_groups: self.group_files.other_groups()?,
             wanted: &self.offer.requirements,
             inviter: self.inviter.ip(),
         })
     }
 
     fn check_service(&self) -> anyhow::Result<Comparison> {
-        let Self { home, settings, .. } = self;
-        let Host { service, fitting, .. } = &home.host;
+        let Self { group_files, settings, .. } = self;
+        let Host { service, compatibility, .. } = &group_files.host;
         if self.options.is_witness {
             return Ok(Comparison::default());
         }
@@ -181,31 +182,31 @@ impl Joining<'_> {
         if !self.options.ignores_platform {
             service.check_platform(&settings.service())?;
         }
-        place::check_directories(home, settings)?;
-        place::check_tls_files(&home.host, settings)?;
+        place::check_directories(group_files, settings)?;
+        place::check_tls_files(&group_files.host, settings)?;
         service.check_kernel(settings)?;
-        reachability::check_could_take(home, settings)?;
-        let comparison = fitting.compare(&self.candidate()?)?;
+        reachability::check_could_take(group_files, settings)?;
+        let comparison = compatibility.compare(&self.candidate()?)?;
 
         // The runner of an earlier membership may have the ports.
         if self.earlier.is_none()
-            && let Some(port) = fitting.taken_port(settings)?
+            && let Some(port) = compatibility.taken_port(settings)?
         {
             bail!("another program listens on port {port}, which is the service's: stop it");
         }
         if !self.options.ignores_firewall {
-            access::check_is_like(&home.host, settings, self.offer.requirements.admission.as_ref())?;
+            access::check_is_like(&group_files.host, settings, self.offer.requirements.admission.as_ref())?;
         }
         Ok(comparison)
     }
 
     fn show_plan(&self, comparison: &Comparison) {
-        let host = &self.home.host;
+        let host = &self.group_files.host;
         let place = self.options.replaced.map(|replaced| format!(", in place of the earlier {replaced}"));
         host.say(format!(
             "This machine, {}, joins the group {}{}.",
             self.ip(),
-            self.home.name,
+            self.group_files.name,
             place.as_deref().unwrap_or_default()
         ));
 
@@ -224,12 +225,12 @@ impl Joining<'_> {
     }
 
     fn install(&self) -> anyhow::Result<()> {
-        let Self { home, inviter, options, .. } = self;
+        let Self { group_files, inviter, options, .. } = self;
         let progress = spinner("joining");
         let secrets: Secrets = inviter.use_token(Step::Admit)?;
 
         match (&self.earlier, self.replaced()) {
-            (None, _) => home.delete(&NOTES)?,
+            (None, _) => group_files.delete(&NOTES)?,
             (Some(earlier), None) => earlier.check_is_same_group(&secrets)?,
             (Some(earlier), Some(_)) => earlier.end(&self.settings, &secrets, &self.offer)?,
         }
@@ -237,16 +238,16 @@ impl Joining<'_> {
         if !options.is_witness {
             progress.set_message("preparing the service");
             let fetch = |index| inviter.ask_patiently(Step::File { index });
-            let remarks = home.host.fitting.adapt(&self.candidate()?, &fetch)?;
-            progress.suspend(|| remarks.iter().for_each(|remark| home.host.say(remark)));
+            let remarks = group_files.host.compatibility.adapt(&self.candidate()?, &fetch)?;
+            progress.suspend(|| remarks.iter().for_each(|remark| group_files.host.say(remark)));
         }
 
-        home.set_role(self.role())?;
-        home.write(SECRET, &secrets.secret)?;
+        group_files.set_role(self.role())?;
+        group_files.write(SECRET, &secrets.secret)?;
         let settings = self.with_api_token(&secrets)?;
-        home.write_settings(&settings)?;
+        group_files.write_settings(&settings)?;
 
-        if let Some((member, authority)) = Member::of(home, &settings).zip(secrets.authority) {
+        if let Some((member, authority)) = Member::of(group_files, &settings).zip(secrets.authority) {
             progress.set_message("joining the store");
             member.certify(&authority)?;
             member.join(inviter.ip(), self.replaced())?;
@@ -254,20 +255,20 @@ impl Joining<'_> {
 
         if !options.is_witness {
             progress.set_message("starting the runner");
-            home.start_runner()?;
+            group_files.start_runner()?;
         }
         inviter.ask_patiently(Step::Joined { is_witness: options.is_witness })
     }
 
     /// A machine that lacks the file of the API's token gets the inviting machine's.
     fn with_api_token(&self, secrets: &Secrets) -> anyhow::Result<Settings> {
-        let Self { home, settings, .. } = self;
+        let Self { group_files, settings, .. } = self;
         match settings.api_token_file() {
-            Some(file) if !self.options.is_witness && !home.disk().exists(file)? => {
+            Some(file) if !self.options.is_witness && !group_files.disk().exists(file)? => {
                 let missing =
                     || format!("the group's API needs {}: put it there, and run this again", file.display());
-                home.write(API_TOKEN, secrets.api_token.as_ref().with_context(missing)?)?;
-                settings.with("api.token-file", home.file(API_TOKEN).display())
+                group_files.write(API_TOKEN, secrets.api_token.as_ref().with_context(missing)?)?;
+                settings.with("api.token-file", group_files.file(API_TOKEN).display())
             }
             _ => Ok(settings.clone()),
         }

@@ -69,11 +69,11 @@ impl Kept<'_> {
     ) -> anyhow::Result<ImagePlan> {
         let sound = self.description.images.iter().filter(|image| (self.locate)(&image.key()).is_ok());
         let names: Vec<&str> = sound.map(|image| image.name.as_str()).collect();
-        host.fitting.plan_images(&mut part.requirements, &names, accepts_others)
+        host.compatibility.plan_images(&mut part.requirements, &names, accepts_others)
     }
 
     pub(crate) fn load_images(&self, host: &Host, plan: &ImagePlan) -> anyhow::Result<()> {
         let mut images = self.description.images.iter().filter(|image| plan.loaded.contains(&image.name));
-        images.try_for_each(|image| host.fitting.load_image(&(self.locate)(&image.key())?))
+        images.try_for_each(|image| host.compatibility.load_image(&(self.locate)(&image.key())?))
     }
 }

@@ -10,7 +10,7 @@ use standby::status::{Activity, Status};
 use crate::departure::{
     Departure, Outcome, Step, check_quorum_without, decide, is_copy_redundant, successors,
 };
-use crate::home::{Home, ROLE, unless_damaged};
+use crate::group_files::{GroupFiles, ROLE, unless_damaged};
 use crate::host::Host;
 use crate::phase::{DEPARTURE, Phase, Switch};
 use crate::restore::{Method, Restore};
@@ -29,13 +29,13 @@ const WAY_OUT: &str = "`standby-runner leave --force` takes this machine out in 
 /// # Errors
 /// If the group needs this machine, or a step has failed. This can be repeated.
 pub fn leave(host: &Host, name: &str, is_forced: bool) -> anyhow::Result<()> {
-    if backup_machine::is_only_backup(&Home::new(host, name)?)? {
+    if backup_machine::is_only_backup(&GroupFiles::new(host, name)?)? {
         return backup_machine::leave_as_backup(host, name);
     }
 
-    let (home, settings) = Home::existing(host, name)?;
-    let _only_installer = home.lock()?;
-    let leaving = Leaving { host, home, settings };
+    let (group_files, settings) = GroupFiles::existing(host, name)?;
+    let _only_installer = group_files.lock()?;
+    let leaving = Leaving { host, group_files, settings };
 
     let departure = if is_forced { leaving.by_force()? } else { leaving.in_agreement()? };
     leaving.report(&departure)
@@ -47,7 +47,7 @@ fn with_way_out(error: anyhow::Error) -> anyhow::Error {
 
 struct Leaving<'a> {
     host: &'a Host,
-    home: Home,
+    group_files: GroupFiles,
     settings: Settings,
 }
 
@@ -57,7 +57,7 @@ impl Leaving<'_> {
     }
 
     fn member(&self) -> Option<Member<'_>> {
-        Member::of(&self.home, &self.settings)
+        Member::of(&self.group_files, &self.settings)
     }
 
     fn state_dir(&self) -> StateDir<'_> {
@@ -66,7 +66,7 @@ impl Leaving<'_> {
 
     fn restore<'a>(&'a self, aside: &'a Path) -> Restore<'a> {
         Restore {
-            disk: self.home.disk(),
+            disk: self.group_files.disk(),
             directories: self.settings.directories(),
             data: self.state_dir().data(),
             aside,
@@ -86,7 +86,7 @@ impl Leaving<'_> {
     }
 
     fn confirm(&self) -> anyhow::Result<()> {
-        if dismiss::is_pending(&self.home)? {
+        if dismiss::is_pending(&self.group_files)? {
             self.host.say(
                 "It will no longer stop the machines that `recover` has left behind. If they boot, run \
                  `standby-runner leave --force` on them before clients reach them.",
@@ -96,7 +96,7 @@ impl Leaving<'_> {
     }
 
     fn by_force(&self) -> anyhow::Result<Departure> {
-        let name = &self.home.name;
+        let name = &self.group_files.name;
         self.host.say(format!("This machine leaves {name}, without asking or telling the other machines."));
         self.host.say(match self.forced_departure()?.outcome {
             Outcome::Untouched => "Its own services are not touched.",
@@ -111,7 +111,7 @@ impl Leaving<'_> {
         self.confirm()?;
 
         // Until now, a switch could go on.
-        self.home.remove_unit(&self.home.invite_unit())?;
+        self.group_files.remove_unit(&self.group_files.invite_unit())?;
         self.depart(Departure { is_forced: true, ..self.forced_departure()? })
     }
 
@@ -123,13 +123,13 @@ impl Leaving<'_> {
             return Ok(interrupted);
         }
 
-        match self.home.phase_despite_damage()?.before_leaving() {
+        match self.group_files.phase_despite_damage()?.before_leaving() {
             // The switch may have stopped the service, and its own directories have the data.
             Phase::Switching(Switch::CreateGroup | Switch::ReleaseService) => {
                 Ok(Departure { next: Step::ReleaseService, ..self.new_departure(Outcome::Restored)? })
             }
             Phase::Founding | Phase::PutBack | Phase::Witness => self.new_departure(Outcome::Untouched),
-            Phase::Switching(Switch::Probation | Switch::AwaitCopies | Switch::PutDataBack)
+            Phase::Switching(Switch::FirstStart | Switch::AwaitCopies | Switch::PutDataBack)
             | Phase::Restoring
             | Phase::Member
             | Phase::Recovering
@@ -155,8 +155,8 @@ impl Leaving<'_> {
 
     /// A note says nothing about a machine whose runner runs: it has not begun, or someone has started that again.
     fn interrupted_departure(&self) -> anyhow::Result<Option<Departure>> {
-        let noted = self.home.read_json(DEPARTURE)?;
-        Ok(noted.filter(|_| !self.home.is_active(&self.home.runner_unit())))
+        let noted = self.group_files.read_json(DEPARTURE)?;
+        Ok(noted.filter(|_| !self.group_files.is_active(&self.group_files.runner_unit())))
     }
 
     /// Other machines may have left or joined since it was decided.
@@ -166,7 +166,7 @@ impl Leaving<'_> {
     }
 
     fn can_turn_back(&self) -> bool {
-        matches!(self.home.read_json(DEPARTURE), Ok(Some(departure)) if self.status_while_listed(&departure).is_some())
+        matches!(self.group_files.read_json(DEPARTURE), Ok(Some(departure)) if self.status_while_listed(&departure).is_some())
     }
 
     /// The group's status, if the departure has moved no data yet and the group may still count on this machine.
@@ -174,13 +174,13 @@ impl Leaving<'_> {
         if departure.next != Step::StopRunner || departure.is_forced {
             return None;
         }
-        Some(self.home.status()).filter(|status| status.machine(self.ip()).is_some())
+        Some(self.group_files.status()).filter(|status| status.machine(self.ip()).is_some())
     }
 
     /// Clients may be waiting for this machine.
     fn turn_back(&self) -> anyhow::Result<()> {
-        self.home.start_runner()?;
-        self.home.delete(&[DEPARTURE])
+        self.group_files.start_runner()?;
+        self.group_files.delete(&[DEPARTURE])
     }
 
     /// Decides, asks, and lets the group do without this machine.
@@ -203,7 +203,7 @@ impl Leaving<'_> {
         ensure!(outcome_now == outcome, "the group has changed meanwhile: run `standby-runner leave` again");
         departure.redundant.extend(is_copy_redundant(&status, self.ip()).then(|| self.state_dir().data()));
 
-        self.home.remove_unit(&self.home.invite_unit())?;
+        self.group_files.remove_unit(&self.group_files.invite_unit())?;
         self.check_no_switch()?;
         if outcome == Outcome::Retired && status.exists == Some(true) {
             self.hand_over(&status).map_err(with_way_out)?;
@@ -217,9 +217,9 @@ impl Leaving<'_> {
 
     /// A switch that has begun must go on, since it may have stopped the service.
     fn check_no_switch(&self) -> anyhow::Result<()> {
-        let phase = self.home.phase()?.before_leaving();
+        let phase = self.group_files.phase()?.before_leaving();
         if matches!(phase, Phase::Switching(Switch::CreateGroup | Switch::ReleaseService)) {
-            self.home.start_invitations()?;
+            self.group_files.start_invitations()?;
             bail!("the service is being moved under the runner: try again in a moment; {WAY_OUT}");
         }
         Ok(())
@@ -228,11 +228,11 @@ impl Leaving<'_> {
     /// Returns the outcome, and the status from which it follows.
     fn find_outcome(&self) -> anyhow::Result<(Outcome, Status)> {
         let _progress = spinner("checking that the group can do without this machine");
-        let role = self.home.phase()?.role();
+        let role = self.group_files.phase()?.role();
         let has_copy = self.state_dir().has_copy()?;
 
         self.host.retry_for(WAIT_FOR_GROUP, || {
-            let status = self.home.status();
+            let status = self.group_files.status();
             let outcome = decide(role, has_copy, &status, self.ip())?;
             if let Some(members) = status.store_members.as_ref().filter(|_| self.member().is_some()) {
                 check_quorum_without(members, self.ip())?;
@@ -242,7 +242,7 @@ impl Leaving<'_> {
     }
 
     fn show_plan(&self, outcome: Outcome, status: &Status) -> anyhow::Result<()> {
-        let name = &self.home.name;
+        let name = &self.group_files.name;
         let copy = match (self.state_dir().has_copy()?, is_copy_redundant(status, self.ip())) {
             (false, _) => "",
             (true, true) => ", and deletes its copy",
@@ -267,7 +267,7 @@ impl Leaving<'_> {
         let remaining = successors(status, self.ip()).count();
 
         if remaining > 0 && Some(remaining) < status.min_copies {
-            self.home.call(&["min-copies", &remaining.to_string()])?;
+            self.group_files.call(&["min-copies", &remaining.to_string()])?;
             self.host.say(format!(
                 "min-copies is lowered to {remaining}, since no more machines will have the data."
             ));
@@ -282,8 +282,8 @@ impl Leaving<'_> {
         let _progress = spinner("handing the service over");
         self.host.retry(|| {
             let is_primary =
-                self.home.status().machine(self.ip()).is_some_and(|own| own.role == Activity::Primary);
-            if is_primary { self.home.call(&["switchover"]) } else { Ok(()) }
+                self.group_files.status().machine(self.ip()).is_some_and(|own| own.role == Activity::Primary);
+            if is_primary { self.group_files.call(&["switchover"]) } else { Ok(()) }
         })
     }
 
@@ -293,7 +293,7 @@ impl Leaving<'_> {
         let first = departure.next;
         for step in Step::IN_ORDER.into_iter().filter(|step| *step >= first) {
             departure.next = step;
-            self.home.write_json(DEPARTURE, &departure)?;
+            self.group_files.write_json(DEPARTURE, &departure)?;
 
             let taken =
                 self.take(step, &mut departure).context("`leave` is not complete, and can be run again");
@@ -319,31 +319,34 @@ impl Leaving<'_> {
                 _ => Ok(()),
             },
             (Step::RemoveFiles, _) => {
-                dismiss::cancel(&self.home)?;
+                dismiss::cancel(&self.group_files)?;
                 self.member().map_or(Ok(()), |member| member.remove())?;
                 self.state_dir().clear(&departure.redundant)?;
-                self.home.remove(&[ROLE, DEPARTURE])
+                self.group_files.remove(&[ROLE, DEPARTURE])
             }
         }
     }
 
     fn stop_runner(&self, departure: &Departure) -> anyhow::Result<()> {
-        self.home.remove_unit(&self.home.runner_unit())?;
+        self.group_files.remove_unit(&self.group_files.runner_unit())?;
         if departure.outcome != Outcome::Retired {
             return Ok(());
         }
 
-        self.settings.directories().iter().try_for_each(|directory| self.home.disk().uncover(directory))?;
+        self.settings
+            .directories()
+            .iter()
+            .try_for_each(|directory| self.group_files.disk().uncover(directory))?;
         if departure.is_forced { Ok(()) } else { self.host.retry(|| self.leave_record()) }
     }
 
     /// This is refused for as long as the group counts on this copy.
     fn leave_record(&self) -> anyhow::Result<()> {
-        let status = self.home.status();
+        let status = self.group_files.status();
         ensure!(status.exists.is_some(), "{}", status.advice);
         let Some(own) = status.machine(self.ip()) else { return Ok(()) };
 
-        let removed = self.home.call(&["remove", &own.address]);
+        let removed = self.group_files.call(&["remove", &own.address]);
         if removed.is_err() {
             // Another machine may be leaving at the same time.
             self.lower_min_copies(&status)?;
@@ -372,7 +375,7 @@ impl Leaving<'_> {
     }
 
     fn report(&self, departure: &Departure) -> anyhow::Result<()> {
-        let name = &self.home.name;
+        let name = &self.group_files.name;
         self.host.say(match departure.outcome {
             Outcome::Untouched => format!("This machine has left {name}."),
             Outcome::Retired => {
@@ -383,7 +386,7 @@ impl Leaving<'_> {
             }
         });
 
-        if self.home.disk().exists(&departure.aside)? {
+        if self.group_files.disk().exists(&departure.aside)? {
             let aside = departure.aside.display();
             self.host.say(format!(
                 "This machine's files from before the group are in {aside}, which you can delete."

@@ -7,7 +7,7 @@
 //! | module | what it does |
 //! | --- | --- |
 //! | `setup`, `plan`, `switch` | begins a group; says what it will cover; moves the data under the runner |
-//! | `probation`, `put_back` | checks that the service works there; otherwise gives the plain one back |
+//! | `first_start`, `put_back` | checks that the service works there; otherwise gives the plain one back |
 //! | `join`, `earlier`, `arrival` | adds a machine; ends its earlier membership; waits until it has the data |
 //! | `backup_machine`, `description` | adds and removes a backup; what that keeps of the service |
 //! | `from_backup`, `kept` | runs the service from a backup; gets its single files and images from there |
@@ -21,10 +21,10 @@
 //! | `container_files` | what a container has written outside its volumes |
 //! | `single_file`, `offered_files` | copies a file that cannot be mirrored; those that `join` copies |
 //! | `phase` | how far these commands have come on this machine |
-//! | `home`, `settings`, `amended`, `units` | a group's files on one machine |
+//! | `group_files`, `settings`, `amended`, `units` | a group's files on one machine |
 //! | `store`, `certificates` | its etcd |
 //! | `runner`, `installed` | what it asks of the runner's commands; what they ask of it |
-//! | `host`, `disk`, `fitting` | the interfaces to a machine |
+//! | `host`, `disk`, `compatibility` | the interfaces to a machine |
 //! | `linux`, `terminal`, `simulation` | a real machine and its operator; simulated ones, for the tests |
 
 #![forbid(unsafe_code)]
@@ -37,15 +37,16 @@ mod aside;
 mod backup_machine;
 mod certificates;
 mod comparison;
+mod compatibility;
 mod container_files;
 mod departure;
 mod description;
 mod disk;
 mod dismiss;
 mod earlier;
-mod fitting;
+mod first_start;
 mod from_backup;
-mod home;
+mod group_files;
 mod host;
 mod installed;
 mod invite;
@@ -60,7 +61,6 @@ mod place;
 mod plan;
 #[cfg(test)]
 mod planted_links;
-mod probation;
 mod protect;
 mod protocol;
 mod put_back;

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use anyhow::{Context, anyhow};
 use serde::{Deserialize, Serialize};
 
-use crate::home::{Home, ROLE, unless_damaged};
+use crate::group_files::{GroupFiles, ROLE, unless_damaged};
 
 /// This machine's token, and who has used it.
 pub(crate) const INVITATION: &str = "invitation.json";
@@ -18,7 +18,7 @@ pub(crate) const JOINED: &str = "joined.json";
 /// Exists from the first step of a switch to the last, so that it is completed after a crash.
 pub(crate) const SWITCHING: &str = "switching.json";
 /// On the founder: exists until the service has come up under the runner.
-pub(crate) const PROBATION: &str = "probation.json";
+pub(crate) const FIRST_START: &str = "probation.json";
 /// On the founder: why the service has not, and how far it has been put back.
 pub(crate) const PUT_BACK: &str = "put-back.json";
 /// How far `leave` has come.
@@ -29,7 +29,7 @@ pub(crate) const RECOVERY: &str = "recovery.json";
 pub(crate) const RESTORING: &str = "restoring.json";
 /// The notes of commands that are under way.
 pub(crate) const NOTES: [&str; 8] =
-    [INVITATION, JOINED, SWITCHING, PROBATION, PUT_BACK, DEPARTURE, RECOVERY, RESTORING];
+    [INVITATION, JOINED, SWITCHING, FIRST_START, PUT_BACK, DEPARTURE, RECOVERY, RESTORING];
 
 /// What a machine is to its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,10 +68,10 @@ pub(crate) enum Switch {
     /// The service may be stopped, and its own directories still have the data.
     CreateGroup,
     /// The group has the data, and the service has yet to work under the runner.
-    Probation,
+    FirstStart,
     /// Responses do not wait for a second copy yet.
     AwaitCopies,
-    /// The service has failed its probation, and the group still has the data.
+    /// The service has failed at its first start under the runner, and the group still has the data.
     PutDataBack,
     /// The service's own directories have the data again.
     ReleaseService,
@@ -100,7 +100,7 @@ impl Phase {
             Self::Founding
             | Self::Switching(Switch::CreateGroup | Switch::ReleaseService)
             | Self::PutBack => Role::Founder,
-            Self::Switching(Switch::Probation | Switch::AwaitCopies | Switch::PutDataBack)
+            Self::Switching(Switch::FirstStart | Switch::AwaitCopies | Switch::PutDataBack)
             | Self::Restoring
             | Self::Member
             | Self::Recovering => Role::Member,
@@ -125,7 +125,7 @@ impl Switch {
             (true, true) => Self::ReleaseService,
             (true, false) => Self::PutDataBack,
             (false, true) => Self::CreateGroup,
-            (false, false) if notes.contains(&PROBATION) => Self::Probation,
+            (false, false) if notes.contains(&FIRST_START) => Self::FirstStart,
             (false, false) => Self::AwaitCopies,
         }
     }
@@ -136,7 +136,7 @@ pub(crate) fn unfinished(command: &str) -> anyhow::Error {
     anyhow!("`{command}` has not finished on this machine: run `standby-runner {command}` again")
 }
 
-impl Home {
+impl GroupFiles {
     pub(crate) fn phase(&self) -> anyhow::Result<Phase> {
         self.phase_with(self.stored_role()?)
     }
@@ -182,10 +182,10 @@ mod tests {
         for (role, notes, phase) in [
             (Role::Founder, &[INVITATION, JOINED][..], Phase::Founding),
             (Role::Founder, &[SWITCHING], Phase::Switching(Switch::CreateGroup)),
-            (Role::Founder, &[SWITCHING, PROBATION], Phase::Switching(Switch::CreateGroup)),
-            (Role::Member, &[SWITCHING, PROBATION], Phase::Switching(Switch::Probation)),
-            (Role::Member, &[SWITCHING, PROBATION, PUT_BACK], Phase::Switching(Switch::PutDataBack)),
-            (Role::Founder, &[SWITCHING, PROBATION, PUT_BACK], Phase::Switching(Switch::ReleaseService)),
+            (Role::Founder, &[SWITCHING, FIRST_START], Phase::Switching(Switch::CreateGroup)),
+            (Role::Member, &[SWITCHING, FIRST_START], Phase::Switching(Switch::FirstStart)),
+            (Role::Member, &[SWITCHING, FIRST_START, PUT_BACK], Phase::Switching(Switch::PutDataBack)),
+            (Role::Founder, &[SWITCHING, FIRST_START, PUT_BACK], Phase::Switching(Switch::ReleaseService)),
             (Role::Founder, &[PUT_BACK], Phase::PutBack),
         ] {
             assert_eq!(Phase::of(role, notes), phase, "{notes:?}");
@@ -200,6 +200,6 @@ mod tests {
             Phase::of(Role::Member, &[RECOVERY, DEPARTURE]),
             Phase::Leaving(Box::new(Phase::Recovering))
         );
-        assert_eq!(Phase::of(Role::Member, &[PROBATION, PUT_BACK]), Phase::Member);
+        assert_eq!(Phase::of(Role::Member, &[FIRST_START, PUT_BACK]), Phase::Member);
     }
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::{Context, bail, ensure};
 use terminal_text::word;
 
-use crate::home::Home;
+use crate::group_files::GroupFiles;
 use crate::host::Host;
 use crate::settings::{Addresses, Settings};
 use crate::state_dir::StateDir;
@@ -22,11 +22,11 @@ pub(crate) fn check_address(host: &Host, ip: IpAddr) -> anyhow::Result<()> {
 }
 
 /// The first ports that are free here, and that no other group of this machine has.
-pub(crate) fn choose_ports(home: &Home, ip: IpAddr) -> anyhow::Result<Addresses> {
-    let others = home.other_groups()?;
+pub(crate) fn choose_ports(group_files: &GroupFiles, ip: IpAddr) -> anyhow::Result<Addresses> {
+    let others = group_files.other_groups()?;
     let is_free = |candidate: &Addresses| {
         others.iter().all(|other| other.addresses().at(ip) != *candidate)
-            && candidate.all().into_iter().all(|address| home.host.network.can_listen(address))
+            && candidate.all().into_iter().all(|address| group_files.host.network.can_listen(address))
     };
     Addresses::usual(ip)
         .find(is_free)
@@ -68,10 +68,10 @@ pub(crate) fn check_is_roots(host: &Host, directory: &Path, flag: &str) -> anyho
 }
 
 /// The mounts of a primary would hide whatever lies in the service's directories.
-pub(crate) fn check_directories(home: &Home, settings: &Settings) -> anyhow::Result<()> {
+pub(crate) fn check_directories(group_files: &GroupFiles, settings: &Settings) -> anyhow::Result<()> {
     let overlap = |one: &Path, other: &Path| one.starts_with(other) || other.starts_with(one);
     let state_dir = settings.state_dir();
-    let others = home.other_groups()?;
+    let others = group_files.other_groups()?;
 
     let of_others = others.iter().flat_map(|other| other.directories().iter().chain([other.state_dir()]));
     if let Some(used) = settings.directories().iter().chain(of_others).find(|used| overlap(used, state_dir)) {

@@ -10,8 +10,8 @@ use anyhow::{Context, ensure};
 use serde::{Deserialize, Serialize};
 use standby::Integrity;
 
-use crate::home::Home;
-use crate::phase::{PROBATION, PUT_BACK, Role, SWITCHING};
+use crate::group_files::GroupFiles;
+use crate::phase::{FIRST_START, PUT_BACK, Role, SWITCHING};
 use crate::restore::{Method, Restore};
 use crate::settings::Settings;
 use crate::state_dir::StateDir;
@@ -41,22 +41,28 @@ pub(crate) struct PutBack {
 }
 
 impl PutBack {
-    pub(crate) fn new(home: &Home, settings: &Settings, reason: String) -> anyhow::Result<Self> {
-        let aside = StateDir::of(&home.host, settings).unused_sibling("before")?;
+    pub(crate) fn new(group_files: &GroupFiles, settings: &Settings, reason: String) -> anyhow::Result<Self> {
+        let aside = StateDir::of(&group_files.host, settings).unused_sibling("before")?;
         Ok(Self { reason, next: Step::TakeLatestData, aside, trouble: None })
     }
 
-    pub(crate) fn noted(home: &Home) -> anyhow::Result<Self> {
-        home.read_json(PUT_BACK)?.with_context(|| format!("{} is gone", home.file(PUT_BACK).display()))
+    pub(crate) fn noted(group_files: &GroupFiles) -> anyhow::Result<Self> {
+        group_files
+            .read_json(PUT_BACK)?
+            .with_context(|| format!("{} is gone", group_files.file(PUT_BACK).display()))
     }
 
     /// Returns what to tell the operator. After an error, it has to be called again.
-    pub(crate) fn carry_out(mut self, home: &Home, settings: &Settings) -> anyhow::Result<String> {
-        let host = &home.host;
+    pub(crate) fn carry_out(
+        mut self,
+        group_files: &GroupFiles,
+        settings: &Settings,
+    ) -> anyhow::Result<String> {
+        let host = &group_files.host;
         let state_dir = StateDir::of(host, settings);
         let aside = self.aside.clone();
         let restore = Restore {
-            disk: home.disk(),
+            disk: group_files.disk(),
             directories: settings.directories(),
             data: state_dir.data(),
             aside: &aside,
@@ -65,19 +71,19 @@ impl PutBack {
         let mut redundant = Vec::new();
 
         loop {
-            home.write_json(PUT_BACK, &self)?;
+            group_files.write_json(PUT_BACK, &self)?;
             self.next = match self.next {
                 Step::TakeLatestData => {
                     let taken =
-                        host.retry(|| restore.check().and_then(|()| take_latest_data(home, settings)));
+                        host.retry(|| restore.check().and_then(|()| take_latest_data(group_files, settings)));
                     if let Err(obstacle) = taken {
-                        return self.abandon(home, &obstacle);
+                        return self.abandon(group_files, &obstacle);
                     }
                     Step::EndGroup
                 }
                 Step::EndGroup => {
                     host.retry(|| {
-                        host.runner.end_group(&home.name, settings.lock(), settings.addresses().ip())
+                        host.runner.end_group(&group_files.name, settings.lock(), settings.addresses().ip())
                     })?;
                     Step::SetOriginalAside
                 }
@@ -91,7 +97,7 @@ impl PutBack {
                 }
                 Step::ReleaseService => {
                     // From here on, `leave` must not take this machine for one whose service stays stopped.
-                    home.set_role(Role::Founder)?;
+                    group_files.set_role(Role::Founder)?;
                     restore.discard_sources(&redundant)?;
                     self.trouble =
                         host.service.resume_alone(settings).err().map(|error| format!("{error:#}"));
@@ -99,7 +105,7 @@ impl PutBack {
                     Step::Done
                 }
                 Step::Done => {
-                    home.delete(&[PROBATION, SWITCHING])?;
+                    group_files.delete(&[FIRST_START, SWITCHING])?;
                     return Ok(self.explanation(settings));
                 }
             };
@@ -107,10 +113,10 @@ impl PutBack {
     }
 
     /// Without the latest data here, the service is safer under the runner, whatever it does there.
-    fn abandon(&self, home: &Home, obstacle: &anyhow::Error) -> anyhow::Result<String> {
-        let _ = home.start_runner();
-        let _ = home.call(&["resume"]);
-        home.delete(&[PROBATION, PUT_BACK])?;
+    fn abandon(&self, group_files: &GroupFiles, obstacle: &anyhow::Error) -> anyhow::Result<String> {
+        let _ = group_files.start_runner();
+        let _ = group_files.call(&["resume"]);
+        group_files.delete(&[FIRST_START, PUT_BACK])?;
 
         Ok(format!(
             "the service does not work under the runner, because {}, and it cannot be put back, because \
@@ -139,22 +145,23 @@ impl PutBack {
 }
 
 /// Leaves this machine with its runner stopped, and with every write on its disk. No machine can take another.
-fn take_latest_data(home: &Home, settings: &Settings) -> anyhow::Result<()> {
+fn take_latest_data(group_files: &GroupFiles, settings: &Settings) -> anyhow::Result<()> {
     // Only this machine can be the first primary. Its runner may be what does not start.
-    let has_never_run = || home.status().epoch == Some(0);
+    let has_never_run = || group_files.status().epoch == Some(0);
     if has_never_run() {
-        home.remove_unit(&home.runner_unit())?;
+        group_files.remove_unit(&group_files.runner_unit())?;
     }
 
     if !has_never_run() {
-        home.start_runner()?;
-        home.call(&["pause"])?;
-        home.call(&["switchover", "--to", &settings.addresses().runner.to_string()])?;
-        home.remove_unit(&home.runner_unit())?;
-        ensure!(home.status().paused == Some(true), "the service is no longer paused");
+        group_files.start_runner()?;
+        group_files.call(&["pause"])?;
+        group_files.call(&["switchover", "--to", &settings.addresses().runner.to_string()])?;
+        group_files.remove_unit(&group_files.runner_unit())?;
+        ensure!(group_files.status().paused == Some(true), "the service is no longer paused");
     }
 
-    let copy = home.host.runner.copy_in(settings.state_dir())?.context("this machine has lost its copy")?;
+    let copy =
+        group_files.host.runner.copy_in(settings.state_dir())?.context("this machine has lost its copy")?;
     ensure!(copy.integrity == Integrity::Intact, "this machine's copy may lack changes");
-    home.disk().sync(settings.state_dir())
+    group_files.disk().sync(settings.state_dir())
 }

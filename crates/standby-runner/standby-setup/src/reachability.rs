@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{anyhow, bail};
 use floating_address::{FloatingAddress, Presence};
 
-use crate::home::Home;
+use crate::group_files::GroupFiles;
 use crate::host::Host;
 use crate::settings::Settings;
 use crate::terminal::spinner;
@@ -39,12 +39,12 @@ impl Reachability {
 }
 
 /// For a new group.
-pub(crate) fn check_are_free(home: &Home, settings: &Settings) -> anyhow::Result<()> {
+pub(crate) fn check_are_free(group_files: &GroupFiles, settings: &Settings) -> anyhow::Result<()> {
     for address in settings.floating_addresses()? {
-        if let Some(user) = user_of(home, address, Renewed::ByStranger)? {
+        if let Some(user) = user_of(group_files, address, Renewed::ByStranger)? {
             bail!("{user} has {address}: give --floating-address a free one");
         }
-        check_link(&home.host, address)?;
+        check_link(&group_files.host, address)?;
     }
     Ok(())
 }
@@ -52,13 +52,13 @@ pub(crate) fn check_are_free(home: &Home, settings: &Settings) -> anyhow::Result
 /// For a group that goes on with this machine alone. Its own runner may still hold them.
 ///
 /// A dead link is no obstacle, since the service also works at the machine's own address.
-pub(crate) fn check_are_given_up(home: &Home, settings: &Settings) -> anyhow::Result<()> {
+pub(crate) fn check_are_given_up(group_files: &GroupFiles, settings: &Settings) -> anyhow::Result<()> {
     for address in settings.floating_addresses()? {
-        if let Some(user) = user_of(home, address, Renewed::ByOwnRunner)? {
+        if let Some(user) = user_of(group_files, address, Renewed::ByOwnRunner)? {
             bail!(
                 "{user} has the floating address {address}: take it away there, as by switching a former primary off, \
                  or change or delete `floating-address` in {}",
-                home.settings_file().display()
+                group_files.settings_file().display()
             );
         }
     }
@@ -66,15 +66,15 @@ pub(crate) fn check_are_given_up(home: &Home, settings: &Settings) -> anyhow::Re
 }
 
 /// For a machine that joins. The group's primary has them, and that may be this machine if it joins again.
-pub(crate) fn check_could_take(home: &Home, settings: &Settings) -> anyhow::Result<()> {
+pub(crate) fn check_could_take(group_files: &GroupFiles, settings: &Settings) -> anyhow::Result<()> {
     for address in settings.floating_addresses()? {
-        if let Some(user) = lasting_user_here(home, address)? {
+        if let Some(user) = lasting_user_here(group_files, address)? {
             bail!(
                 "{user} has {address}, which is the floating address of {}: give it another one",
-                home.name
+                group_files.name
             );
         }
-        check_link(&home.host, address)?;
+        check_link(&group_files.host, address)?;
     }
     Ok(())
 }
@@ -94,9 +94,13 @@ enum Renewed {
 }
 
 /// Who else has this address, here or on its subnet, as the subject of a sentence.
-fn user_of(home: &Home, address: FloatingAddress, renewed: Renewed) -> anyhow::Result<Option<String>> {
-    let host = &home.host;
-    if let Some(user) = lasting_user_here(home, address)? {
+fn user_of(
+    group_files: &GroupFiles,
+    address: FloatingAddress,
+    renewed: Renewed,
+) -> anyhow::Result<Option<String>> {
+    let host = &group_files.host;
+    if let Some(user) = lasting_user_here(group_files, address)? {
         return Ok(Some(user));
     }
     if !expires_here(host, address)? {
@@ -111,14 +115,14 @@ fn user_of(home: &Home, address: FloatingAddress, renewed: Renewed) -> anyhow::R
 }
 
 /// Another group counts even while its primary is elsewhere, or is down.
-fn lasting_user_here(home: &Home, address: FloatingAddress) -> anyhow::Result<Option<String>> {
+fn lasting_user_here(group_files: &GroupFiles, address: FloatingAddress) -> anyhow::Result<Option<String>> {
     let has_it =
         |group: &Settings| group.floating_addresses().is_ok_and(|addresses| addresses.contains(&address));
-    if let Some(group) = home.other_groups()?.into_iter().find(has_it) {
+    if let Some(group) = group_files.other_groups()?.into_iter().find(has_it) {
         return Ok(Some(format!("the group {} on this machine", group.id())));
     }
 
-    Ok(match home.host.network.presence_of(address)? {
+    Ok(match group_files.host.network.presence_of(address)? {
         Presence::Assigned(interface) => Some(format!("this machine's interface {interface}")),
         Presence::Absent | Presence::Expiring(_) => None,
     })

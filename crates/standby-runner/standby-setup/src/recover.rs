@@ -14,7 +14,7 @@ use terminal_text::word;
 
 use crate::certificates::Authority;
 use crate::departure::{Departure, Step};
-use crate::home::{Home, SECRET, unless_damaged};
+use crate::group_files::{GroupFiles, SECRET, unless_damaged};
 use crate::host::{CopyState, Host};
 use crate::phase::{DEPARTURE, Phase, RECOVERY, Role, Switch};
 use crate::settings::Settings;
@@ -33,31 +33,32 @@ const LONGEST_TAKEOVER: Duration = Duration::from_secs(120);
 /// # Errors
 /// If another machine responds, this one has no whole copy, or a step has failed. This can be repeated.
 pub fn recover(host: &Host, name: &str, address: Option<IpAddr>) -> anyhow::Result<()> {
-    let (home, old) = Home::existing(host, name)?;
-    let _only_installer = home.lock()?;
+    let (group_files, old) = GroupFiles::existing(host, name)?;
+    let _only_installer = group_files.lock()?;
 
-    let copy = usable_copy(&home, &old)?;
-    let ip = choose_address(&home, &old, address)?;
+    let copy = usable_copy(&group_files, &old)?;
+    let ip = choose_address(&group_files, &old, address)?;
     host.etcd.program()?;
-    let others = other_machines(&home, &old, ip)?;
-    check_none_responds(&home, &old, &others)?;
-    reachability::check_are_given_up(&home, &old)?;
+    let others = other_machines(&group_files, &old, ip)?;
+    check_none_responds(&group_files, &old, &others)?;
+    reachability::check_are_given_up(&group_files, &old)?;
 
     let backups = host.runner.last_record(old.state_dir())?.map(|record| record.backups).unwrap_or_default();
 
     show_copy(host, &old, copy)?;
-    show_plan(&home, &old, ip, &others);
+    show_plan(&group_files, &old, ip, &others);
     host.say_list("These backups stop following, until you give them the new secret:", backups.keys());
     let asked = host.clock.elapsed();
     host.operator.confirm()?;
     if host.clock.elapsed() > asked + STILL_FRESH {
-        check_none_responds(&home, &old, &others)?;
-        reachability::check_are_given_up(&home, &old)?;
+        check_none_responds(&group_files, &old, &others)?;
+        reachability::check_are_given_up(&group_files, &old)?;
     }
 
-    let recovered = leave_old_group(&home, &old, ip, &others).and_then(|()| found_new_group(&home, &old, ip));
+    let recovered = leave_old_group(&group_files, &old, ip, &others)
+        .and_then(|()| found_new_group(&group_files, &old, ip));
     recovered.context("`recover` is not complete, and can be run again")?;
-    until_primary(&home)?;
+    until_primary(&group_files)?;
 
     host.say_lines(format!(
         "This machine is the primary of {name}, and has its only copy.\n\
@@ -77,7 +78,7 @@ fn how_to_rejoin(backup: &str) -> String {
     format!("on {machine}: standby-runner join TOKEN --backup {}", word(directory))
 }
 
-fn check_may_recover(home: &Home, phase: Phase) -> anyhow::Result<()> {
+fn check_may_recover(group_files: &GroupFiles, phase: Phase) -> anyhow::Result<()> {
     match phase {
         Phase::Founding | Phase::Switching(Switch::CreateGroup | Switch::ReleaseService) | Phase::PutBack => {
             bail!(
@@ -86,15 +87,15 @@ fn check_may_recover(home: &Home, phase: Phase) -> anyhow::Result<()> {
             )
         }
         Phase::Leaving(begun_in) => {
-            check_may_recover(home, *begun_in)?;
-            let departure: Option<Departure> = home.read_json(DEPARTURE)?;
+            check_may_recover(group_files, *begun_in)?;
+            let departure: Option<Departure> = group_files.read_json(DEPARTURE)?;
             ensure!(
                 departure.is_none_or(|departure| departure.next == Step::StopRunner),
                 "this machine has begun to leave: finish that with `standby-runner leave`"
             );
             Ok(())
         }
-        Phase::Switching(Switch::Probation | Switch::AwaitCopies | Switch::PutDataBack)
+        Phase::Switching(Switch::FirstStart | Switch::AwaitCopies | Switch::PutDataBack)
         | Phase::Restoring
         | Phase::Member
         | Phase::Witness
@@ -102,11 +103,11 @@ fn check_may_recover(home: &Home, phase: Phase) -> anyhow::Result<()> {
     }
 }
 
-fn usable_copy(home: &Home, settings: &Settings) -> anyhow::Result<CopyState> {
-    check_may_recover(home, home.phase_despite_damage()?)?;
+fn usable_copy(group_files: &GroupFiles, settings: &Settings) -> anyhow::Result<CopyState> {
+    check_may_recover(group_files, group_files.phase_despite_damage()?)?;
 
-    let copy = home.host.runner.copy_in(settings.state_dir())?;
-    let has_files = StateDir::of(&home.host, settings).has_copy()?;
+    let copy = group_files.host.runner.copy_in(settings.state_dir())?;
+    let has_files = StateDir::of(&group_files.host, settings).has_copy()?;
     copy.filter(|copy| has_files && copy.integrity != Integrity::Partial).with_context(|| {
         format!(
             "{} has no whole copy: run `standby-runner recover` on another machine; if none is left, run \
@@ -117,9 +118,13 @@ fn usable_copy(home: &Home, settings: &Settings) -> anyhow::Result<CopyState> {
 }
 
 /// The machine stays on the network that the operator once chose, for as long as it has that address.
-fn choose_address(home: &Home, old: &Settings, wanted: Option<IpAddr>) -> anyhow::Result<IpAddr> {
-    let host = &home.host;
-    let earlier = unless_damaged(home.read_json(RECOVERY))?.flatten().unwrap_or(old.addresses().ip());
+fn choose_address(
+    group_files: &GroupFiles,
+    old: &Settings,
+    wanted: Option<IpAddr>,
+) -> anyhow::Result<IpAddr> {
+    let host = &group_files.host;
+    let earlier = unless_damaged(group_files.read_json(RECOVERY))?.flatten().unwrap_or(old.addresses().ip());
 
     let ip = match wanted {
         Some(ip) => ip,
@@ -131,12 +136,16 @@ fn choose_address(home: &Home, old: &Settings, wanted: Option<IpAddr>) -> anyhow
 }
 
 /// What this machine remembers, and what the store still tells. A member of etcd lists the others without a quorum.
-fn other_machines(home: &Home, settings: &Settings, ip: IpAddr) -> anyhow::Result<BTreeSet<IpAddr>> {
+fn other_machines(
+    group_files: &GroupFiles,
+    settings: &Settings,
+    ip: IpAddr,
+) -> anyhow::Result<BTreeSet<IpAddr>> {
     let _progress = spinner("looking for the other machines");
-    let mut machines = store::remembered_machines(home, settings)?;
-    match Member::of(home, settings) {
+    let mut machines = store::remembered_machines(group_files, settings)?;
+    match Member::of(group_files, settings) {
         Some(member) => machines.extend(member.machines().unwrap_or_default()),
-        None => machines.extend(home.status().machines.iter().filter_map(|machine| machine.ip())),
+        None => machines.extend(group_files.status().machines.iter().filter_map(|machine| machine.ip())),
     }
 
     machines.remove(&settings.addresses().ip());
@@ -144,12 +153,16 @@ fn other_machines(home: &Home, settings: &Settings, ip: IpAddr) -> anyhow::Resul
     Ok(machines)
 }
 
-fn check_none_responds(home: &Home, settings: &Settings, others: &BTreeSet<IpAddr>) -> anyhow::Result<()> {
-    let host = &home.host;
+fn check_none_responds(
+    group_files: &GroupFiles,
+    settings: &Settings,
+    others: &BTreeSet<IpAddr>,
+) -> anyhow::Result<()> {
+    let host = &group_files.host;
     let _progress = spinner("asking the other machines");
     let responds = |ip: &&IpAddr| {
         let address = settings.addresses().at(**ip).runner;
-        let is_runner = host.runner.responds(&home.name, settings.secret_file(), address);
+        let is_runner = host.runner.responds(&group_files.name, settings.secret_file(), address);
         // Without the secret, any listener may be a runner.
         is_runner.unwrap_or_else(|_| host.network.connects(address))
     };
@@ -160,7 +173,7 @@ fn check_none_responds(home: &Home, settings: &Settings, others: &BTreeSet<IpAdd
              rejoin it, run `standby-runner join TOKEN --replace {}`; to go on from this machine's copy instead, first \
              run `systemctl stop {}` on the other machines",
             settings.addresses().ip(),
-            home.runner_unit()
+            group_files.runner_unit()
         );
     }
     Ok(())
@@ -201,8 +214,8 @@ fn last_role(record: &Record, address: &str) -> String {
     format!("When it last reached the store, in epoch {}, this machine was {role}.", record.epoch)
 }
 
-fn show_plan(home: &Home, old: &Settings, ip: IpAddr, others: &BTreeSet<IpAddr>) {
-    let host = &home.host;
+fn show_plan(group_files: &GroupFiles, old: &Settings, ip: IpAddr, others: &BTreeSet<IpAddr>) {
+    let host = &group_files.host;
     host.say_list(
         "No runner responds on these machines, which are or once were in the group. Make sure that they are off, and \
          not merely cut off:",
@@ -212,60 +225,65 @@ fn show_plan(home: &Home, old: &Settings, ip: IpAddr, others: &BTreeSet<IpAddr>)
         "This machine, {ip}, becomes the only one of {}, with a new etcd and new secrets.\n\
          The service goes on from this copy, without any changes that only other machines have.\n\
          If those return, or have been running all along, this machine stops their runners.\n",
-        home.name
+        group_files.name
     ));
 
-    if Member::of(home, old).is_none() {
+    if Member::of(group_files, old).is_none() {
         host.say("The group no longer uses your own store then. If that works, `standby-runner status` shows how to keep it.\n");
     }
 }
 
-fn leave_old_group(home: &Home, old: &Settings, ip: IpAddr, others: &BTreeSet<IpAddr>) -> anyhow::Result<()> {
+fn leave_old_group(
+    group_files: &GroupFiles,
+    old: &Settings,
+    ip: IpAddr,
+    others: &BTreeSet<IpAddr>,
+) -> anyhow::Result<()> {
     let _progress = spinner("stopping the runner");
-    home.remove_unit(&home.invite_unit())?;
-    home.remove_unit(&home.dismiss_unit())?;
-    home.remove_unit(&home.runner_unit())?;
+    group_files.remove_unit(&group_files.invite_unit())?;
+    group_files.remove_unit(&group_files.dismiss_unit())?;
+    group_files.remove_unit(&group_files.runner_unit())?;
 
     // An earlier attempt may have replaced the certificates already.
-    if home.phase_despite_damage()?.before_leaving() != Phase::Recovering {
-        dismiss::remember(home, old, others)?;
+    if group_files.phase_despite_damage()?.before_leaving() != Phase::Recovering {
+        dismiss::remember(group_files, old, others)?;
     }
-    home.write_json(RECOVERY, &ip)?;
-    home.delete_notes_except(RECOVERY)
+    group_files.write_json(RECOVERY, &ip)?;
+    group_files.delete_notes_except(RECOVERY)
 }
 
-fn found_new_group(home: &Home, old: &Settings, ip: IpAddr) -> anyhow::Result<()> {
+fn found_new_group(group_files: &GroupFiles, old: &Settings, ip: IpAddr) -> anyhow::Result<()> {
     let _progress = spinner("creating a new store");
     let addresses = old.addresses().at(ip);
-    let member = Member { home, addresses };
+    let member = Member { group_files, addresses };
     member.remove()?;
 
     let settings = old
         .for_machine(ip)?
-        .with("lock", store::lock_url(home, addresses))?
-        .with("secret-file", home.file(SECRET).display())?;
-    home.set_role(Role::Member)?;
-    home.write_new_secret()?;
-    home.write_settings(&settings)?;
+        .with("lock", store::lock_url(group_files, addresses))?
+        .with("secret-file", group_files.file(SECRET).display())?;
+    group_files.set_role(Role::Member)?;
+    group_files.write_new_secret()?;
+    group_files.write_settings(&settings)?;
 
     member.forget_certificates()?;
     member.certify(&Authority::generate()?)?;
     member.found()?;
 
-    home.call(&["promote", "--accept-loss"])?;
-    home.call(&["min-copies", "1"])?;
-    home.start_dismissals()?;
-    home.start_runner()?;
-    home.delete(&[RECOVERY])
+    group_files.call(&["promote", "--accept-loss"])?;
+    group_files.call(&["min-copies", "1"])?;
+    group_files.start_dismissals()?;
+    group_files.start_runner()?;
+    group_files.delete(&[RECOVERY])
 }
 
-fn until_primary(home: &Home) -> anyhow::Result<()> {
+fn until_primary(group_files: &GroupFiles) -> anyhow::Result<()> {
     let _progress = spinner("starting the service");
-    home.host.retry_for(LONGEST_TAKEOVER, || {
+    group_files.host.retry_for(LONGEST_TAKEOVER, || {
         ensure!(
-            home.status().primary.is_some(),
+            group_files.status().primary.is_some(),
             "the group is recovered, but this machine does not lead yet: see `journalctl -u {}`",
-            home.runner_unit()
+            group_files.runner_unit()
         );
         Ok(())
     })

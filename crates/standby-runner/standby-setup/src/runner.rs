@@ -2,10 +2,10 @@
 
 use standby::status::{Row, Status};
 
-use crate::home::Home;
+use crate::group_files::GroupFiles;
 use crate::settings::Settings;
 
-impl Home {
+impl GroupFiles {
     /// Runs a subcommand on this group.
     pub(crate) fn call(&self, words: &[&str]) -> anyhow::Result<()> {
         self.host.runner.call(&self.settings_file(), words)

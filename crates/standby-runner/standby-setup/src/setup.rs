@@ -8,7 +8,7 @@ use managed_service::Service;
 use terminal_text::word;
 
 use crate::certificates::Authority;
-use crate::home::{Home, SECRET};
+use crate::group_files::{GroupFiles, SECRET};
 use crate::host::Host;
 use crate::invite::{new_token, until_switched};
 use crate::phase::{NOTES, Phase, Role, Switch, unfinished};
@@ -61,16 +61,16 @@ pub fn check_platform(host: &Host, service: &Service) -> anyhow::Result<()> {
 /// What is missing or has failed. The service still runs then, and this can be repeated.
 pub fn setup(host: &Host, options: &SetupOptions) -> anyhow::Result<()> {
     let name_of_service = host.service.name(&options.service)?;
-    let home = Home::new(host, options.name.as_ref().unwrap_or(&name_of_service))?;
-    let _only_installer = home.lock()?;
+    let group_files = GroupFiles::new(host, options.name.as_ref().unwrap_or(&name_of_service))?;
+    let _only_installer = group_files.lock()?;
 
-    let earlier = earlier_attempt(&home, &options.service)?;
-    let addresses = choose_addresses(&home, options, earlier.as_ref().map(Settings::addresses))?;
+    let earlier = earlier_attempt(&group_files, &options.service)?;
+    let addresses = choose_addresses(&group_files, options, earlier.as_ref().map(Settings::addresses))?;
     let survey = host.service.survey(&Subject {
         service: &options.service,
         chosen: &options.directories,
         ignored: &options.ignored,
-        reserved: reserved_directories(&home, options)?,
+        reserved: reserved_directories(&group_files, options)?,
         own_ip: addresses.ip(),
         ask: &|question| host.operator.ask(question),
     })?;
@@ -79,13 +79,17 @@ pub fn setup(host: &Host, options: &SetupOptions) -> anyhow::Result<()> {
         Service::Units(named) => Service::Units([&named[..], &survey.further_units].concat()),
         project => project.clone(),
     };
-    let placeholder = [placeholder_directory(&home)];
+    let placeholder = [placeholder_directory(&group_files)];
     let draft = Draft {
-        id: &home.name,
-        secret_file: home.file(SECRET),
-        state_dir: home.default_state_dir(),
+        id: &group_files.name,
+        secret_file: group_files.file(SECRET),
+        state_dir: group_files.default_state_dir(),
         addresses,
-        lock: if options.is_alone { home.local_lock() } else { store::lock_url(&home, addresses) },
+        lock: if options.is_alone {
+            group_files.local_lock()
+        } else {
+            store::lock_url(&group_files, addresses)
+        },
         service: &service,
         directories: if survey.directories.is_empty() { &placeholder } else { &survey.directories },
         ports: &survey.ports,
@@ -95,19 +99,19 @@ pub fn setup(host: &Host, options: &SetupOptions) -> anyhow::Result<()> {
     };
     let settings = options.reachability.add_to(draft.into_settings()?.with_choices(&options.choices)?)?;
 
-    check(&home, &settings, earlier.as_ref(), &survey)?;
+    check(&group_files, &settings, earlier.as_ref(), &survey)?;
     if !options.ignores_firewall {
         access::check_stays_the_same(host, &settings)?;
     }
-    show_plan(&home, &settings, &survey)?;
+    show_plan(&group_files, &settings, &survey)?;
     host.operator.confirm()?;
 
     if earlier.is_none() {
-        home.delete(&NOTES)?;
+        group_files.delete(&NOTES)?;
     }
-    let line = install(&home, &settings, options.public_address)?;
+    let line = install(&group_files, &settings, options.public_address)?;
     if options.is_alone {
-        return switch_alone(&home, &line);
+        return switch_alone(&group_files, &line);
     }
 
     host.say(
@@ -119,37 +123,37 @@ pub fn setup(host: &Host, options: &SetupOptions) -> anyhow::Result<()> {
 }
 
 /// The unit that serves the token makes the switch, so that goes on if this command is interrupted.
-fn switch_alone(home: &Home, line: &str) -> anyhow::Result<()> {
-    if let Err(failure) = until_switched(home) {
+fn switch_alone(group_files: &GroupFiles, line: &str) -> anyhow::Result<()> {
+    if let Err(failure) = until_switched(group_files) {
         // It would try again at the next boot.
-        if !matches!(home.phase()?, Phase::Switching(_)) {
-            home.remove_unit(&home.invite_unit())?;
+        if !matches!(group_files.phase()?, Phase::Switching(_)) {
+            group_files.remove_unit(&group_files.invite_unit())?;
         }
         return Err(failure);
     }
 
-    home.host.say_lines(
+    group_files.host.say_lines(
         "The service runs under the runner now. There is no automatic failover, and no backup yet.\n\
          To get one, run this on another machine within an hour, and add `--backup DIR` to it:\n",
     );
-    home.host.say(line);
+    group_files.host.say(line);
     Ok(())
 }
 
 /// What the service's directories must stay clear of.
-fn reserved_directories(home: &Home, options: &SetupOptions) -> anyhow::Result<Vec<PathBuf>> {
+fn reserved_directories(group_files: &GroupFiles, options: &SetupOptions) -> anyhow::Result<Vec<PathBuf>> {
     let chosen = options.choices.iter().find(|(key, _)| *key == "state-dir");
-    let mut reserved = vec![chosen.map_or(home.default_state_dir(), |(_, path)| path.into())];
+    let mut reserved = vec![chosen.map_or(group_files.default_state_dir(), |(_, path)| path.into())];
 
-    for other in home.other_groups()? {
+    for other in group_files.other_groups()? {
         reserved.extend(other.directories().iter().chain([other.state_dir()]).cloned());
     }
     Ok(reserved)
 }
 
 /// A group needs a directory, so a service without data gets an empty one.
-fn placeholder_directory(home: &Home) -> PathBuf {
-    home.default_state_dir().with_added_extension("empty")
+fn placeholder_directory(group_files: &GroupFiles) -> PathBuf {
+    group_files.default_state_dir().with_added_extension("empty")
 }
 
 /// Whether these are the settings for this service, to which `setup` may have added units.
@@ -161,10 +165,10 @@ fn is_for(settings: &Settings, service: &Service) -> bool {
 }
 
 /// The settings of a `setup` that was interrupted, or whose token has expired.
-fn earlier_attempt(home: &Home, service: &Service) -> anyhow::Result<Option<Settings>> {
-    let Some(earlier) = home.settings()? else { return Ok(None) };
+fn earlier_attempt(group_files: &GroupFiles, service: &Service) -> anyhow::Result<Option<Settings>> {
+    let Some(earlier) = group_files.settings()? else { return Ok(None) };
 
-    match home.phase()? {
+    match group_files.phase()? {
         Phase::Founding if is_for(&earlier, service) => Ok(Some(earlier)),
         Phase::Leaving(_) => Err(unfinished("leave")),
         Phase::Recovering => Err(unfinished("recover")),
@@ -173,42 +177,42 @@ fn earlier_attempt(home: &Home, service: &Service) -> anyhow::Result<Option<Sett
         ),
         Phase::Founding | Phase::Switching(_) | Phase::Restoring | Phase::Member | Phase::Witness => bail!(
             "this machine is in a group {} already: see `standby-runner status`, or choose another --id",
-            home.name
+            group_files.name
         ),
     }
 }
 
 fn choose_addresses(
-    home: &Home,
+    group_files: &GroupFiles,
     options: &SetupOptions,
     earlier: Option<Addresses>,
 ) -> anyhow::Result<Addresses> {
-    let earlier_ip = earlier.map(Addresses::ip).filter(|ip| place::has_address(&home.host, *ip));
+    let earlier_ip = earlier.map(Addresses::ip).filter(|ip| place::has_address(&group_files.host, *ip));
     let ip = match options.address.or(earlier_ip) {
         Some(ip) => ip,
-        None => home.host.network.address_towards(None)?,
+        None => group_files.host.network.address_towards(None)?,
     };
     ensure!(
-        !options.is_alone || place::has_address(&home.host, ip),
+        !options.is_alone || place::has_address(&group_files.host, ip),
         "this machine does not have the address {ip}: correct --address; if a NAT leads from it to this machine, give it \
          as --public-address instead"
     );
-    place::check_address(&home.host, ip)?;
+    place::check_address(&group_files.host, ip)?;
 
     match options.first_port.or(earlier.map(|earlier| earlier.runner.port())) {
         Some(port) => Addresses::beginning_at(SocketAddr::new(ip, port)),
-        None => place::choose_ports(home, ip),
+        None => place::choose_ports(group_files, ip),
     }
 }
 
 fn check(
-    home: &Home,
+    group_files: &GroupFiles,
     settings: &Settings,
     earlier: Option<&Settings>,
     survey: &Survey,
 ) -> anyhow::Result<()> {
-    let host = &home.host;
-    place::check_directories(home, settings)?;
+    let host = &group_files.host;
+    place::check_directories(group_files, settings)?;
 
     match earlier {
         None => place::check_unused(host, settings)?,
@@ -216,30 +220,30 @@ fn check(
         Some(earlier) => ensure!(
             earlier.text() == settings.text(),
             "{} has other settings from an earlier `setup`: run `standby-runner token` to go on with those, or `standby-runner leave` to start again",
-            home.name
+            group_files.name
         ),
     }
 
     host.service.check_kernel(settings)?;
-    reachability::check_are_free(home, settings)?;
+    reachability::check_are_free(group_files, settings)?;
     StateDir::of(host, settings).check_room(survey.bytes)?;
-    if Member::of(home, settings).is_some() {
+    if Member::of(group_files, settings).is_some() {
         host.etcd.program()?;
     }
     Ok(())
 }
 
-fn show_plan(home: &Home, settings: &Settings, survey: &Survey) -> anyhow::Result<()> {
-    let host = &home.host;
+fn show_plan(group_files: &GroupFiles, settings: &Settings, survey: &Survey) -> anyhow::Result<()> {
+    let host = &group_files.host;
     let addresses = settings.addresses();
-    host.say(format!("The group {} is created on this machine, {}.\n", home.name, addresses.ip()));
+    host.say(format!("The group {} is created on this machine, {}.\n", group_files.name, addresses.ip()));
 
-    plan::paragraphs(survey, settings, home.is_alone(settings))
+    plan::paragraphs(survey, settings, group_files.is_alone(settings))
         .into_iter()
         .for_each(|paragraph| host.say_lines(paragraph));
     reachability::show(host, settings)?;
 
-    if home.is_alone(settings) {
+    if group_files.is_alone(settings) {
         host.say_lines(format!(
             "This machine keeps the service's files in {}.\n\
              A backup reaches it at TCP ports {} and {}.\n\
@@ -251,8 +255,11 @@ fn show_plan(home: &Home, settings: &Settings, survey: &Survey) -> anyhow::Resul
         return Ok(());
     }
 
-    let store =
-        if Member::of(home, settings).is_some() { ", where each also runs a member of etcd" } else { "" };
+    let store = if Member::of(group_files, settings).is_some() {
+        ", where each also runs a member of etcd"
+    } else {
+        ""
+    };
     host.say_lines(format!(
         "Each machine keeps its copy in {}.\nThe machines reach each other at TCP ports {}{store}.\nWhen \
          the last machine has joined, the service is restarted once. Its original files stay where they \
@@ -264,40 +271,44 @@ fn show_plan(home: &Home, settings: &Settings, survey: &Survey) -> anyhow::Resul
     Ok(())
 }
 
-fn install(home: &Home, settings: &Settings, public_address: Option<IpAddr>) -> anyhow::Result<String> {
+fn install(
+    group_files: &GroupFiles,
+    settings: &Settings,
+    public_address: Option<IpAddr>,
+) -> anyhow::Result<String> {
     let _progress = spinner("setting up");
 
     // The role and the settings come first, because `leave` needs them to undo the rest.
-    home.set_role(Role::Founder)?;
-    home.write_settings(settings)?;
-    if *settings.secret_file() == home.file(SECRET) && !home.has(SECRET)? {
-        home.write_new_secret()?;
+    group_files.set_role(Role::Founder)?;
+    group_files.write_settings(settings)?;
+    if *settings.secret_file() == group_files.file(SECRET) && !group_files.has(SECRET)? {
+        group_files.write_new_secret()?;
     }
 
-    let placeholder = placeholder_directory(home);
+    let placeholder = placeholder_directory(group_files);
     if settings.directories().contains(&placeholder) {
-        home.disk().create_directory(&placeholder, 0o700)?;
-        home.disk().sync(&placeholder)?;
+        group_files.disk().create_directory(&placeholder, 0o700)?;
+        group_files.disk().sync(&placeholder)?;
     }
 
-    if let Some(member) = Member::of(home, settings) {
+    if let Some(member) = Member::of(group_files, settings) {
         member.certify(&member.authority()?.map_or_else(Authority::generate, Ok)?)?;
         member.found()?;
     }
-    if home.is_alone(settings) {
-        home.disk().create_directory(&home.local_store(), 0o700)?;
-        home.disk().sync(&home.local_store())?;
+    if group_files.is_alone(settings) {
+        group_files.disk().create_directory(&group_files.local_store(), 0o700)?;
+        group_files.disk().sync(&group_files.local_store())?;
         // That of an earlier attempt has given the switch up.
-        home.remove_unit(&home.invite_unit())?;
+        group_files.remove_unit(&group_files.invite_unit())?;
     }
-    home.call(&["run", "--check-config"])?;
+    group_files.call(&["run", "--check-config"])?;
 
-    let status = home.status();
+    let status = group_files.status();
     ensure!(status.exists.is_some(), "cannot use the store: {}", status.advice);
     ensure!(
         status.exists == Some(false),
         "the store has a group {} already: run `standby-runner leave`, and choose another --id",
-        home.name
+        group_files.name
     );
-    new_token(home, settings, public_address)
+    new_token(group_files, settings, public_address)
 }

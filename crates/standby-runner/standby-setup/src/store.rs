@@ -9,7 +9,7 @@ use anyhow::{Context, ensure};
 use etcd_gateway::Seat;
 
 use crate::certificates::{AUTHORITY, AUTHORITY_KEY, Authority, CERTIFICATE, CREDENTIALS, KEY, usable_key};
-use crate::home::{Home, unless_damaged};
+use crate::group_files::{GroupFiles, unless_damaged};
 use crate::host::Etcd;
 use crate::settings::{Addresses, Settings};
 use crate::units::STORE_ENVIRONMENT;
@@ -18,8 +18,8 @@ use crate::units::STORE_ENVIRONMENT;
 const ABANDONED_AFTER: Duration = Duration::from_secs(30);
 
 /// The value of `lock`. Each runner talks to its own machine's member, so no settings change when members do.
-pub(crate) fn lock_url(home: &Home, addresses: Addresses) -> String {
-    url(&home.directory(), addresses.at(Ipv4Addr::LOCALHOST.into()))
+pub(crate) fn lock_url(group_files: &GroupFiles, addresses: Addresses) -> String {
+    url(&group_files.directory(), addresses.at(Ipv4Addr::LOCALHOST.into()))
 }
 
 /// Leads to one machine's member, with the certificates in this directory.
@@ -30,16 +30,19 @@ pub(crate) fn url(directory: &Path, machine: Addresses) -> String {
 
 /// The other machines that this one knows of without a store. Some may have left since. A witness has no runner, and
 /// a runner of version 0.4 notes nothing, so this adds the machines that were there at `setup` or `join`.
-pub(crate) fn remembered_machines(home: &Home, settings: &Settings) -> anyhow::Result<BTreeSet<IpAddr>> {
-    let environment = home.read(STORE_ENVIRONMENT)?.unwrap_or_default();
+pub(crate) fn remembered_machines(
+    group_files: &GroupFiles,
+    settings: &Settings,
+) -> anyhow::Result<BTreeSet<IpAddr>> {
+    let environment = group_files.read(STORE_ENVIRONMENT)?.unwrap_or_default();
     let first_cluster = environment.lines().filter_map(|line| line.strip_prefix("ETCD_INITIAL_CLUSTER="));
     let entries = first_cluster.flat_map(|cluster| cluster.split(','));
 
     let mut machines: BTreeSet<IpAddr> =
         entries.filter_map(|entry| ip_in(entry.split_once('=')?.1)).collect();
-    machines.extend(unless_damaged(home.joined())?.unwrap_or_default().into_keys());
+    machines.extend(unless_damaged(group_files.joined())?.unwrap_or_default().into_keys());
 
-    let record = home.host.runner.last_record(settings.state_dir())?;
+    let record = group_files.host.runner.last_record(settings.state_dir())?;
     let addresses = record.iter().flat_map(|record| record.copies.values());
     machines.extend(addresses.filter_map(|address| Some(address.parse::<SocketAddr>().ok()?.ip())));
 
@@ -61,23 +64,23 @@ fn seat_of(seats: &[Seat], ip: IpAddr) -> Option<&Seat> {
 
 /// This machine's member.
 pub(crate) struct Member<'a> {
-    pub(crate) home: &'a Home,
+    pub(crate) group_files: &'a GroupFiles,
     pub(crate) addresses: Addresses,
 }
 
 impl<'a> Member<'a> {
     /// `None` if the group has a store that `--lock` has named.
-    pub(crate) fn of(home: &'a Home, settings: &Settings) -> Option<Self> {
+    pub(crate) fn of(group_files: &'a GroupFiles, settings: &Settings) -> Option<Self> {
         let addresses = settings.addresses();
-        (settings.lock() == lock_url(home, addresses)).then_some(Self { home, addresses })
+        (settings.lock() == lock_url(group_files, addresses)).then_some(Self { group_files, addresses })
     }
 
     fn etcd(&self) -> &dyn Etcd {
-        &*self.home.host.etcd
+        &*self.group_files.host.etcd
     }
 
     fn url_of(&self, ip: IpAddr) -> String {
-        url(&self.home.directory(), self.addresses.at(ip))
+        url(&self.group_files.directory(), self.addresses.at(ip))
     }
 
     fn first_working(&self, machines: impl IntoIterator<Item = IpAddr>) -> anyhow::Result<String> {
@@ -96,16 +99,16 @@ impl<'a> Member<'a> {
     /// The URL of a member that works: this one, or else another.
     pub(crate) fn entrance(&self, settings: &Settings) -> anyhow::Result<String> {
         let own = self.first_working([Ipv4Addr::LOCALHOST.into()]);
-        own.or_else(|_| self.first_working(remembered_machines(self.home, settings)?))
+        own.or_else(|_| self.first_working(remembered_machines(self.group_files, settings)?))
     }
 
     pub(crate) fn has_data(&self) -> anyhow::Result<bool> {
-        self.home.disk().exists(&self.home.store_directories()[0].join("member/wal"))
+        self.group_files.disk().exists(&self.group_files.store_directories()[0].join("member/wal"))
     }
 
     /// The machines whose members have ever started, as this member knows them.
     pub(crate) fn machines(&self) -> anyhow::Result<Vec<IpAddr>> {
-        self.machines_at(&lock_url(self.home, self.addresses))
+        self.machines_at(&lock_url(self.group_files, self.addresses))
     }
 
     pub(crate) fn other_seats(&self, settings: &Settings) -> anyhow::Result<Vec<IpAddr>> {
@@ -125,23 +128,23 @@ impl<'a> Member<'a> {
 
     /// `None` until [`Self::certify`] has finished.
     pub(crate) fn authority(&self) -> anyhow::Result<Option<Authority>> {
-        let files = self.home.read(AUTHORITY)?.zip(self.home.read(AUTHORITY_KEY)?);
+        let files = self.group_files.read(AUTHORITY)?.zip(self.group_files.read(AUTHORITY_KEY)?);
         Ok(files.map(|(certificate, key)| Authority { certificate, key }))
     }
 
     /// Stores the authority on this machine, with a certificate for the machine's address.
     pub(crate) fn certify(&self, authority: &Authority) -> anyhow::Result<()> {
-        let home = self.home;
-        let key = usable_key(home.read(KEY)?)?;
+        let group_files = self.group_files;
+        let key = usable_key(group_files.read(KEY)?)?;
 
-        home.write(KEY, &key)?;
-        home.write(CERTIFICATE, &authority.sign(self.addresses.ip(), &key)?)?;
-        home.write(AUTHORITY_KEY, &authority.key)?;
-        home.write(AUTHORITY, &authority.certificate)
+        group_files.write(KEY, &key)?;
+        group_files.write(CERTIFICATE, &authority.sign(self.addresses.ip(), &key)?)?;
+        group_files.write(AUTHORITY_KEY, &authority.key)?;
+        group_files.write(AUTHORITY, &authority.certificate)
     }
 
     pub(crate) fn forget_certificates(&self) -> anyhow::Result<()> {
-        self.home.delete(&[AUTHORITY, AUTHORITY_KEY, CERTIFICATE, KEY])
+        self.group_files.delete(&[AUTHORITY, AUTHORITY_KEY, CERTIFICATE, KEY])
     }
 
     /// Starts the first member.
@@ -175,8 +178,8 @@ impl<'a> Member<'a> {
                 .context("another machine has removed this machine's member of etcd: run this again"),
         };
         let ports = self.addresses.port_range();
-        let unit = self.home.store_unit();
-        self.home.host.retry(promote).with_context(|| {
+        let unit = self.group_files.store_unit();
+        self.group_files.host.retry(promote).with_context(|| {
             format!(
                 "this machine's member of etcd does not catch up: open TCP ports {ports} between the machines, or see \
                  `journalctl -u {unit}`"
@@ -188,7 +191,7 @@ impl<'a> Member<'a> {
 
     /// Returns all seats, once ours is among them.
     fn take_seat(&self, url: &str) -> anyhow::Result<Vec<Seat>> {
-        let host = &self.home.host;
+        let host = &self.group_files.host;
         let patient_until = host.clock.elapsed() + ABANDONED_AFTER;
         let mut is_cleared = false;
 
@@ -245,7 +248,7 @@ impl<'a> Member<'a> {
             self.etcd().remove_seat(&url, seat.id)
         };
 
-        let removed = self.home.host.retry(attempt);
+        let removed = self.group_files.host.retry(attempt);
         removed.with_context(|| {
             format!("cannot take {ip} out of etcd, which needs its other members for that")
         })?;
@@ -254,11 +257,14 @@ impl<'a> Member<'a> {
 
     /// Stops the member, and deletes its data.
     pub(crate) fn remove(&self) -> anyhow::Result<()> {
-        let home = self.home;
+        let group_files = self.group_files;
         // A member without a seat would wait for its former leader until systemd's timeout.
-        home.kill_unit(&home.store_unit());
-        home.remove_unit(&home.store_unit())?;
-        home.store_directories().iter().try_for_each(|directory| home.disk().remove_durably(directory))
+        group_files.kill_unit(&group_files.store_unit());
+        group_files.remove_unit(&group_files.store_unit())?;
+        group_files
+            .store_directories()
+            .iter()
+            .try_for_each(|directory| group_files.disk().remove_durably(directory))
     }
 
     fn own_entry(&self) -> String {
@@ -266,12 +272,12 @@ impl<'a> Member<'a> {
     }
 
     fn start(&self, state: &str, cluster: &[String]) -> anyhow::Result<()> {
-        self.home.write(STORE_ENVIRONMENT, &self.environment(state, &cluster.join(",")))?;
-        self.home.start_store(&self.etcd().program()?)
+        self.group_files.write(STORE_ENVIRONMENT, &self.environment(state, &cluster.join(",")))?;
+        self.group_files.start_store(&self.etcd().program()?)
     }
 
     fn environment(&self, state: &str, cluster: &str) -> String {
-        let credentials = Path::new("/run/credentials").join(self.home.store_unit());
+        let credentials = Path::new("/run/credentials").join(self.group_files.store_unit());
         let [ca, cert, key] = CREDENTIALS.map(|name| credentials.join(name).display().to_string());
         let peers = peer_url(self.addresses);
         let clients = self.addresses.store_clients();
@@ -301,13 +307,17 @@ impl<'a> Member<'a> {
              # The lease's renewals would fill it.\n\
              ETCD_AUTO_COMPACTION_RETENTION=1h\n",
             name = self.addresses.ip(),
-            data = self.home.store_directories()[1].display(),
+            data = self.group_files.store_directories()[1].display(),
         )
     }
 
     fn until_working(&self) -> anyhow::Result<()> {
-        self.home.host.retry(|| {
-            ensure!(self.works(), "etcd does not work: see `journalctl -u {}`", self.home.store_unit());
+        self.group_files.host.retry(|| {
+            ensure!(
+                self.works(),
+                "etcd does not work: see `journalctl -u {}`",
+                self.group_files.store_unit()
+            );
             Ok(())
         })
     }

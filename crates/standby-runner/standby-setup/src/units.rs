@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 
 use crate::certificates::CREDENTIALS;
-use crate::home::{BACKUP_SETTINGS, Home};
+use crate::group_files::{BACKUP_SETTINGS, GroupFiles};
 
 const DIRECTORY: &str = "/etc/systemd/system";
 /// The variables of the store's member, among the group's files.
@@ -28,7 +28,7 @@ fn quoted(path: &Path) -> String {
     )
 }
 
-impl Home {
+impl GroupFiles {
     pub(crate) fn runner_unit(&self) -> String {
         format!("standby-runner@{}.service", self.name)
     }

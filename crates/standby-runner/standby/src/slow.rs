@@ -7,11 +7,11 @@ use common::Backoff;
 /// A standby may be this much later than the others, as one in another data centre is.
 const TOLERANCE: Duration = Duration::from_millis(100);
 /// It is slow once clients have waited this long for it alone. That is above the silence after which a standby is
-/// given up, so one that has only crashed is not put on probation.
+/// given up, so one that has only crashed is not kept out.
 const MOST_DELAY: Duration = Duration::from_millis(1500);
 /// Of the time that passes, this share is forgiven, so that rare delays never add up.
 const FORGIVEN_SHARE: u32 = 10;
-const PROBATION: Backoff = Backoff::new(Duration::from_secs(15), Duration::from_secs(600));
+const EXCLUSION: Backoff = Backoff::new(Duration::from_secs(15), Duration::from_secs(600));
 
 /// How long the gate waits for one standby alone. It follows one change at a time.
 #[derive(Debug, Default)]
@@ -80,18 +80,18 @@ impl Lateness {
 
 /// The time for which a slow standby is kept out. It doubles unless the standby has done well for long.
 #[derive(Debug)]
-pub(crate) struct Probation {
+pub(crate) struct Exclusion {
     backoff: Backoff,
     pub(crate) until: Duration,
 }
 
-impl Default for Probation {
+impl Default for Exclusion {
     fn default() -> Self {
-        Self { backoff: PROBATION, until: Duration::ZERO }
+        Self { backoff: EXCLUSION, until: Duration::ZERO }
     }
 }
 
-impl Probation {
+impl Exclusion {
     pub(crate) fn begin(&mut self, now: Duration) {
         self.until = now + self.backoff.after(now.saturating_sub(self.until), 1.0);
     }

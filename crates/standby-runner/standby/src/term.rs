@@ -10,7 +10,7 @@ use crate::copy::{Integrity, Local};
 use crate::record::{Id, Record};
 use crate::repair::{Effort, Risk, risk_for_member};
 use crate::ring::Position;
-use crate::slow::{Lateness, Probation};
+use crate::slow::{Exclusion, Lateness};
 
 /// A standby that says nothing for this long is given up.
 pub const SILENCE: Duration = Duration::from_secs(1);
@@ -85,9 +85,9 @@ pub(crate) struct Term {
     /// The members of every set that the store has, or may yet get from a write with an unknown result.
     pub(crate) recorded: BTreeSet<Id>,
     /// The standbys that were dropped as slow.
-    probations: BTreeMap<Id, Probation>,
+    exclusions: BTreeMap<Id, Exclusion>,
     /// The copies for which a refill was interrupted, and whose own has not succeeded since.
-    interrupters: BTreeMap<Id, Probation>,
+    interrupters: BTreeMap<Id, Exclusion>,
     /// The copy that was refilled last, and until when.
     last_refill: Option<(Id, Duration)>,
 }
@@ -104,7 +104,7 @@ impl Term {
             start: None,
             shown: None,
             recorded: record.in_sync.clone(),
-            probations: BTreeMap::new(),
+            exclusions: BTreeMap::new(),
             interrupters: BTreeMap::new(),
             last_refill: None,
         }
@@ -241,12 +241,12 @@ impl Term {
         let remaining = 1 + self.gated().filter(|(other, _)| is_other_member(other)).count();
         if remaining >= min_copies {
             self.links.remove(&id);
-            self.probations.entry(copy).or_default().begin(now);
+            self.exclusions.entry(copy).or_default().begin(now);
         }
     }
 
-    pub(crate) fn is_on_probation(&self, copy: Id, now: Duration) -> bool {
-        self.probations.get(&copy).is_some_and(|probation| now < probation.until)
+    pub(crate) fn is_kept_out(&self, copy: Id, now: Duration) -> bool {
+        self.exclusions.get(&copy).is_some_and(|exclusion| now < exclusion.until)
     }
 
     /// Rule 2: takes the tail of each member that is ahead, so that a failover needs no refill.
@@ -317,9 +317,9 @@ impl Term {
         let Some((&longer, _)) = self.links.iter().find(|(_, link)| is_longer(link)) else { return };
 
         // A short refill that fails again and again must not keep the long one from ending.
-        let probation = self.interrupters.entry(next.hello.copy).or_default();
-        if now >= probation.until {
-            probation.begin(now);
+        let exclusion = self.interrupters.entry(next.hello.copy).or_default();
+        if now >= exclusion.until {
+            exclusion.begin(now);
             self.links.remove(&longer);
         }
     }

@@ -9,7 +9,7 @@ impl Node {
     pub(crate) fn accept_amendments(&self, record: &Record) {
         // Version 0.5 signs nothing, and may have recorded more while this machine was away. So the first record after
         // the upgrade is believed, as that version would have believed it.
-        let is_first_after_upgrade = self.beginning.is_upgraded && self.record().is_none();
+        let is_first_after_upgrade = self.startup.is_upgraded && self.record().is_none();
 
         let mut accepted = self.accepted.lock();
         if is_first_after_upgrade && record.signature.is_none() {

@@ -3,11 +3,11 @@
 
 mod accepted;
 pub(super) mod backups;
-mod beginning;
 pub(super) mod board;
 mod details;
 pub(super) mod link;
 pub(super) mod node;
 pub(super) mod starts;
+mod startup;
 pub(super) mod term;
 pub(super) mod traffic;

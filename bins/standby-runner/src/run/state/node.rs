@@ -55,7 +55,7 @@ pub(crate) struct Counters {
 }
 
 /// What a runner has started with.
-pub(crate) struct Beginning {
+pub(crate) struct Startup {
     /// This machine's own settings.
     pub(crate) own: RunConfig,
     /// Those that its state directory remembered.
@@ -70,7 +70,7 @@ pub(crate) struct Node {
     pub(crate) config: Config,
     /// With the ports and units that `protect` had added when the runner started.
     pub(crate) run: RunConfig,
-    pub(crate) beginning: Beginning,
+    pub(crate) startup: Startup,
     pub(super) accepted: Mutex<Accepted>,
     pub(crate) installation: Installation,
     pub(crate) health: watch::Sender<HealthConfig>,
@@ -118,7 +118,7 @@ impl Node {
     pub(crate) fn new(
         config: Config,
         run: RunConfig,
-        beginning: Beginning,
+        startup: Startup,
         installation: Installation,
         keys: Keys,
         copy: LocalCopy,
@@ -134,14 +134,14 @@ impl Node {
         let node = Self {
             machine: Mutex::new(machine),
             starts: StartLog::load(copy.path()),
-            accepted: Mutex::new(beginning.accepted.clone()),
+            accepted: Mutex::new(startup.accepted.clone()),
             health: watch::Sender::new(run.health.clone()),
             tuning: watch::Sender::new(run.tuning),
             declared: watch::Sender::new(run.declared.clone()),
             open_files: runner::command::raise_open_files(),
             config,
             run,
-            beginning,
+            startup,
             installation,
             keys,
             copy,
@@ -344,9 +344,9 @@ impl Node {
 
     /// The ports and units are those with which the runner has started, whatever the record says by now.
     pub(crate) fn amendments_in_force(&self) -> Amendments {
-        let Amendments { ports, units, .. } = self.beginning.accepted.amendments.clone();
+        let Amendments { ports, units, .. } = self.startup.accepted.amendments.clone();
         let tried = Amendments { ports, units, ..Amendments::default() };
-        let applied = if self.beginning.failure.is_none() { tried } else { Amendments::default() };
+        let applied = if self.startup.failure.is_none() { tried } else { Amendments::default() };
         Amendments { directories: self.amendments().directories, ..applied }
     }
 

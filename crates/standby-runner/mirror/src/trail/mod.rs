@@ -126,13 +126,13 @@ impl OwnChanges {
 /// The trail of one copy. The default one keeps nothing.
 #[derive(Default)]
 pub struct Trail {
-    home: Option<Home>,
+    storage: Option<Storage>,
     state: Mutex<State>,
     /// Held during a checkpoint.
     checkpointing: Mutex<()>,
 }
 
-struct Home {
+struct Storage {
     directory: PathBuf,
     tree: Tree,
     /// The file systems of the trail and of the data. A failed sync is reported once to each descriptor, so these
@@ -165,11 +165,14 @@ impl Trail {
             created => created?,
         }
 
-        let home = Home::new(directory, data)?;
-        let (open, own_changes) = home.recover(ending).ok().unzip();
+        let storage = Storage::new(directory, data)?;
+        let (open, own_changes) = storage.recover(ending).ok().unzip();
         let has_failed = open.is_none();
-        let trail =
-            Self { home: Some(home), state: State { open, ..State::default() }.into(), ..Self::default() };
+        let trail = Self {
+            storage: Some(storage),
+            state: State { open, ..State::default() }.into(),
+            ..Self::default()
+        };
         if has_failed {
             trail.forget()?;
             trail.checkpoint()?;
@@ -221,11 +224,11 @@ impl Trail {
     /// A full disk costs a copy its trail. The new one must not wait for the next regular checkpoint: after a power cut
     /// in between, nothing would explain the writes that were lost, and they would be taken for damage.
     fn reopen_if_room(&self) -> io::Result<()> {
-        let Some(home) = &self.home else { return Ok(()) };
+        let Some(storage) = &self.storage else { return Ok(()) };
 
         let mut state = self.state.lock();
         let is_due = state.open.is_none() && state.is_on_course && !state.has_tried_to_reopen;
-        if !is_due || !home.tree.has_room() {
+        if !is_due || !storage.tree.has_room() {
             return Ok(());
         }
         state.has_tried_to_reopen = true;
@@ -277,13 +280,13 @@ impl Trail {
     }
 
     fn take_checkpoint(&self, keep: fn(&mut Activity) -> Scope) -> io::Result<()> {
-        let Some(home) = &self.home else { return Ok(()) };
+        let Some(storage) = &self.storage else { return Ok(()) };
         let _alone = self.checkpointing.lock();
-        self.try_checkpoint(home, keep).or_else(|_| self.delete(&mut self.state.lock()))
+        self.try_checkpoint(storage, keep).or_else(|_| self.delete(&mut self.state.lock()))
     }
 
     /// Changes go on meanwhile: the state is not locked while the disk is waited for.
-    fn try_checkpoint(&self, home: &Home, keep: fn(&mut Activity) -> Scope) -> io::Result<()> {
+    fn try_checkpoint(&self, storage: &Storage, keep: fn(&mut Activity) -> Scope) -> io::Result<()> {
         let state = self.state.lock();
         let deletions = state.deletions;
         let is_needed = match &state.open {
@@ -292,11 +295,11 @@ impl Trail {
         };
         let is_new = state.open.is_none();
         drop(state);
-        if !is_needed || is_new && !home.tree.has_room() {
+        if !is_needed || is_new && !storage.tree.has_room() {
             return Ok(());
         }
 
-        let blank = Blank::create(&home.directory)?;
+        let blank = Blank::create(&storage.directory)?;
         let newest = blank.number;
 
         let mut state = self.state.lock();
@@ -305,7 +308,7 @@ impl Trail {
         }
         let (log, kept) = match state.open.take() {
             Some((log, mut activity)) => (log, keep(&mut activity)),
-            None => (Log::create(&home.directory, home.most_bytes)?, Scope::default()),
+            None => (Log::create(&storage.directory, storage.most_bytes)?, Scope::default()),
         };
         // If this fails, no change may slip by before the files are deleted.
         state.is_stale = true;
@@ -315,8 +318,8 @@ impl Trail {
         drop(state);
 
         if !is_new {
-            home.disks.iter().try_for_each(rustix::fs::syncfs)?;
-            activity::series(&home.directory).remove(|number| number < newest)?;
+            storage.disks.iter().try_for_each(rustix::fs::syncfs)?;
+            activity::series(&storage.directory).remove(|number| number < newest)?;
         }
         Ok(())
     }
@@ -328,14 +331,14 @@ impl Trail {
     }
 
     fn delete(&self, state: &mut State) -> io::Result<()> {
-        let Some(home) = &self.home else { return Ok(()) };
+        let Some(storage) = &self.storage else { return Ok(()) };
         state.open = None;
         state.span = None;
         state.deletions += 1;
 
-        let deleted = home.delete();
+        let deleted = storage.delete();
         state.is_stale = deleted.is_err();
-        let shown = home.directory.display();
+        let shown = storage.directory.display();
         deleted.map_err(|error| io::Error::new(error.kind(), format!("cannot empty {shown}: {error}")))
     }
 }
@@ -365,7 +368,7 @@ impl State {
     }
 }
 
-impl Home {
+impl Storage {
     fn new(directory: &Path, data: &Path) -> io::Result<Self> {
         let tree = Tree::open(directory)?;
         let space = tree.space()?;

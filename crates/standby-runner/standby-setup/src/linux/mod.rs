@@ -2,10 +2,10 @@
 
 mod accounts;
 mod compare;
+mod compatibility;
 mod disk;
 mod etcd;
 mod firewall;
-mod fitting;
 mod foreign_ids;
 mod lock_file;
 mod network;
@@ -23,7 +23,7 @@ use managed_service::Tool;
 use tokio::runtime::Handle;
 
 use crate::host::{Clock, Host, Operator, Runner, Systemd};
-use crate::{home, terminal};
+use crate::{group_files, terminal};
 pub use accounts::AccountChanges;
 pub(crate) use disk::LocalDisk;
 pub use uncovered::MOUNT_PREFIX;
@@ -35,7 +35,7 @@ pub fn this_machine(runner: Arc<dyn Runner>, runtime: &Handle, is_confirmed: boo
         disk: Arc::new(LocalDisk),
         systemd: Arc::new(Systemctl),
         service: Arc::new(service::InstalledService),
-        fitting: Arc::new(fitting::ThisMachine),
+        compatibility: Arc::new(compatibility::ThisMachine),
         etcd: Arc::new(etcd::Gateway(runtime.clone())),
         runner,
         network: Arc::new(network::Tcp::new(runtime.clone())),
@@ -49,7 +49,7 @@ pub fn this_machine(runner: Arc<dyn Runner>, runtime: &Handle, is_confirmed: boo
 /// # Errors
 /// If that place cannot be read.
 pub fn groups_on_this_machine() -> anyhow::Result<Vec<(String, PathBuf)>> {
-    home::groups(&LocalDisk)
+    group_files::groups(&LocalDisk)
 }
 
 /// The id and the file of settings of each backup that this machine has joined as.
@@ -57,7 +57,7 @@ pub fn groups_on_this_machine() -> anyhow::Result<Vec<(String, PathBuf)>> {
 /// # Errors
 /// As for [`groups_on_this_machine`].
 pub fn backups_on_this_machine() -> anyhow::Result<Vec<(String, PathBuf)>> {
-    home::backups(&LocalDisk)
+    group_files::backups(&LocalDisk)
 }
 
 struct Systemctl;

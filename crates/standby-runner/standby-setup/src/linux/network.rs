@@ -18,7 +18,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
-use crate::host::{Desk, MOMENT, Network};
+use crate::host::{JoinServer, MOMENT, Network};
 use crate::protocol::{NoResponse, OTHER_VERSION, Request};
 use crate::settings::Settings;
 use crate::single_file::LARGEST_SINGLE_FILE;
@@ -99,10 +99,10 @@ impl Network for Tcp {
         self.runtime.block_on(ask(token, &self.keys.of(token)?, request))
     }
 
-    fn serve(&self, address: SocketAddr, desk: Arc<dyn Desk>) -> anyhow::Result<()> {
+    fn serve(&self, address: SocketAddr, server: Arc<dyn JoinServer>) -> anyhow::Result<()> {
         let listener = self.runtime.block_on(TcpListener::bind(address));
         self.runtime
-            .spawn(accept_all(listener.with_context(|| format!("cannot listen on {address}"))?, desk));
+            .spawn(accept_all(listener.with_context(|| format!("cannot listen on {address}"))?, server));
         Ok(())
     }
 }
@@ -139,7 +139,7 @@ fn explain(token: &Token, error: ConnectError) -> anyhow::Error {
     }
 }
 
-async fn accept_all(listener: TcpListener, desk: Arc<dyn Desk>) {
+async fn accept_all(listener: TcpListener, server: Arc<dyn JoinServer>) {
     let connections = Arc::new(Semaphore::new(MOST_CONNECTIONS));
     let keys = Arc::new(LastKeys::default());
 
@@ -149,7 +149,7 @@ async fn accept_all(listener: TcpListener, desk: Arc<dyn Desk>) {
             continue;
         };
 
-        let served = respond(socket, keys.clone(), desk.clone());
+        let served = respond(socket, keys.clone(), server.clone());
         tokio::spawn(async move {
             if let Err(error) = served.await {
                 tracing::debug!(%from, %error, "a connection has failed");
@@ -159,15 +159,15 @@ async fn accept_all(listener: TcpListener, desk: Arc<dyn Desk>) {
     }
 }
 
-async fn respond(socket: TcpStream, keys: Arc<LastKeys>, desk: Arc<dyn Desk>) -> anyhow::Result<()> {
+async fn respond(socket: TcpStream, keys: Arc<LastKeys>, server: Arc<dyn JoinServer>) -> anyhow::Result<()> {
     // The command `token` may have replaced it since the last connection.
-    let token = desk.token()?;
+    let token = server.token()?;
     let keys = keys.of(&token)?;
     let source = socket.peer_addr()?.ip();
     let mut stream = timeout(HANDSHAKE_TIMEOUT, keys.accept(socket)).await??;
     let request = timeout(HANDSHAKE_TIMEOUT, receive(&mut stream, LONGEST_REQUEST)).await??;
 
-    let response = threads::blocking(move || desk.respond(&token, source, &request)).await;
+    let response = threads::blocking(move || server.respond(&token, source, &request)).await;
     timeout(RESPONSE_TIMEOUT, send(&mut stream, &response.map_err(|error| format!("{error:#}")))).await?
 }
 

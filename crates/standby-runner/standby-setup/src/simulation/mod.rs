@@ -9,15 +9,15 @@
 //! | `world` | the machines, and what systemd, etcd and the runners do on their own |
 //! | `client` | the writes after each step, and the checks of the data |
 //! | `trial` | one run: its mishap, and the calls that the installer makes |
-//! | `on_disk`, `on_fitting`, `on_group`, `on_machine`, `on_runner`, `on_store` | the installer's interfaces |
+//! | `on_disk`, `on_compatibility`, `on_group`, `on_machine`, `on_runner`, `on_store` | the installer's interfaces |
 //! | `lab` | the operator |
 //! | `stories`, `one_server`, `protecting`, `upgrade` | the tests |
 
 mod client;
 mod files;
 mod lab;
+mod on_compatibility;
 mod on_disk;
-mod on_fitting;
 mod on_group;
 mod on_machine;
 mod on_runner;

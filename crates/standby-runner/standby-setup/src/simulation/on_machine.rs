@@ -15,7 +15,7 @@ use super::files::Node;
 use super::trial::{Process, run_process};
 use super::world::{DIRECTORIES, DISMISS, ENABLED, FENCE, GROUP, INVITE, RUNNER, SERVICE, World};
 use crate::dismiss;
-use crate::host::{Clock, Desk, Host, Installation, Network, Operator, Systemd};
+use crate::host::{Clock, Host, Installation, JoinServer, Network, Operator, Systemd};
 use crate::invite::Invitations;
 use crate::protocol::{NoResponse, Request};
 use crate::settings::Settings;
@@ -33,7 +33,7 @@ impl Process {
             disk: process.clone(),
             systemd: process.clone(),
             service: process.clone(),
-            fitting: process.clone(),
+            compatibility: process.clone(),
             etcd: process.clone(),
             runner: process.clone(),
             network: process.clone(),
@@ -233,7 +233,7 @@ impl Network for Process {
         response
     }
 
-    fn serve(&self, address: SocketAddr, _desk: Arc<dyn Desk>) -> anyhow::Result<()> {
+    fn serve(&self, address: SocketAddr, _server: Arc<dyn JoinServer>) -> anyhow::Result<()> {
         ensure!(self.can_listen(address));
         Ok(())
     }

@@ -7,7 +7,7 @@ use standby_backup::Description;
 use super::files::Node;
 use super::lab::{Lab, MISHAPS, setup_options};
 use super::world::{BACKUP, DIRECTORIES, GROUP, SETTINGS_FILE, STATE_DIR, World};
-use crate::home::JOIN_KEY;
+use crate::group_files::JOIN_KEY;
 use crate::host::Host;
 use crate::settings::Choices;
 use crate::token::Token;

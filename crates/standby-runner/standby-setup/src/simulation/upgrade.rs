@@ -7,7 +7,7 @@ use super::lab::{Lab, MISHAPS};
 use super::world::{
     DATA, DIRECTORIES, ENABLED, GROUP, HOME, RUNNER, SETTINGS_FILE, STATE_DIR, STORE, World, content,
 };
-use crate::home::Home;
+use crate::group_files::GroupFiles;
 use crate::phase::INVITATION;
 use crate::requirements::walk;
 use crate::token::Invitation;
@@ -42,8 +42,8 @@ fn machine_of_0_4_0() -> Lab {
 #[test]
 fn its_group_takes_new_machines_and_ends() {
     let lab = machine_of_0_4_0();
-    let home = Home::new(&lab.host(0), GROUP).unwrap();
-    let invitation: Invitation = home.read_json(INVITATION).unwrap().unwrap();
+    let group_files = GroupFiles::new(&lab.host(0), GROUP).unwrap();
+    let invitation: Invitation = group_files.read_json(INVITATION).unwrap().unwrap();
     assert_eq!(invitation.admitted.len(), 2);
 
     // The samples have no database of etcd, so the record is made anew.

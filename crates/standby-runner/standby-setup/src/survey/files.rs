@@ -8,12 +8,14 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use managed_service::Tool;
+use md5::{Digest as _, Md5};
 
 use crate::regular_file;
 
 /// A larger file is data or a program, and has no settings.
 const LARGEST_TEXT: u64 = 1 << 20;
+/// A larger file counts as changed since its package has installed it.
+const LARGEST_SHIPPED_SETTINGS: u64 = 64 << 20;
 const MOST_ENTRIES_OF_A_DIRECTORY: usize = 200_000;
 const MOST_PENDING_DIRECTORIES: usize = 500_000;
 /// Their files are on other hosts, or in a program that may not respond.
@@ -142,8 +144,8 @@ impl Files for LocalFiles {
     }
 
     fn md5(&self, file: &Path) -> Option<String> {
-        let printed = Tool::new("md5sum").with(["--", file.to_str()?]).output().ok()?;
-        printed.split_whitespace().next().map(str::to_owned)
+        let content = regular_file::read(file, LARGEST_SHIPPED_SETTINGS).ok()?;
+        Some(Md5::digest(content).iter().map(|byte| format!("{byte:02x}")).collect())
     }
 
     fn is_remote(&self, path: &Path) -> bool {

@@ -21,7 +21,7 @@ pub(super) struct Neighbour {
 }
 
 /// What is known of the service, to compare a neighbour with.
-pub(super) struct Kin<'a> {
+pub(super) struct ServiceFacts<'a> {
     pub(super) machine: &'a Machine<'a>,
     pub(super) families: &'a BTreeSet<Family>,
     pub(super) users: &'a [&'a User],
@@ -57,7 +57,7 @@ impl Neighbour {
     }
 }
 
-impl Kin<'_> {
+impl ServiceFacts<'_> {
     fn families_of(&self, neighbour: &Neighbour) -> BTreeSet<Family> {
         self.machine.packages.families_of_units(&neighbour.usage.description.unit_files)
     }

@@ -8,7 +8,7 @@ use managed_service::places::is_volatile;
 use super::leads::{self, Lead, Source};
 use super::machine::Machine;
 use super::mentions::paths_in;
-use super::neighbours::{Kin, Neighbour, Tie};
+use super::neighbours::{Neighbour, ServiceFacts, Tie};
 use super::search::{Findings, Search};
 use super::usage::Usage;
 use super::users::User;
@@ -49,9 +49,9 @@ impl Inquiry<'_> {
         let Self { machine, usage, .. } = *self;
         let families = machine.packages.families_of_units(&usage.description.unit_files);
         let users = self.users_of(usage);
-        let kin = Kin { machine, families: &families, users: &users };
+        let facts = ServiceFacts { machine, families: &families, users: &users };
 
-        let mut search = Search::new(machine, self.ask, self.written_by_strangers(&kin));
+        let mut search = Search::new(machine, self.ask, self.written_by_strangers(&facts));
         search.findings.declined.extend(self.ignored.iter().cloned());
         self.chosen.iter().for_each(|directory| search.mirror(directory, &Source::Chosen));
         self.follow_daemon(&mut search, usage);
@@ -67,13 +67,14 @@ impl Inquiry<'_> {
 
         // A unit that moves brings directories, which may lead to further units.
         let mut unrelated: Vec<&Neighbour> = self.neighbours.iter().collect();
-        while let Some((index, tie)) = first_tie(&kin, &unrelated, &search.findings) {
+        while let Some((index, tie)) = first_tie(&facts, &unrelated, &search.findings) {
             self.take_neighbour(unrelated.remove(index), tie, &mut search, &mut belongings);
             search.settle_doubts();
         }
 
-        unrelated
-            .retain(|other| other.is_store() && !kin.is_of_base_system(other) && other.unit != UNIT_OF_STORE);
+        unrelated.retain(|other| {
+            other.is_store() && !facts.is_of_base_system(other) && other.unit != UNIT_OF_STORE
+        });
         belongings.other_stores = unrelated.iter().map(|other| other.unit.clone()).collect();
 
         belongings.cron_jobs = cron::jobs(machine, &families, &users, &search.findings.directories());
@@ -90,9 +91,9 @@ impl Inquiry<'_> {
         self.machine.users.iter().filter(is_its_own).filter(|user| user.tells_files_apart()).collect()
     }
 
-    fn written_by_strangers(&self, kin: &Kin<'_>) -> BTreeMap<PathBuf, String> {
+    fn written_by_strangers(&self, facts: &ServiceFacts<'_>) -> BTreeMap<PathBuf, String> {
         let mut written = BTreeMap::new();
-        for stranger in self.neighbours.iter().filter(|other| !other.is_job() && !kin.may_move(other)) {
+        for stranger in self.neighbours.iter().filter(|other| !other.is_job() && !facts.may_move(other)) {
             written.extend(stranger.usage.written.iter().map(|file| (file.clone(), stranger.unit.clone())));
         }
         written
@@ -164,16 +165,20 @@ impl Inquiry<'_> {
     }
 }
 
-fn first_tie(kin: &Kin<'_>, neighbours: &[&Neighbour], findings: &Findings) -> Option<(usize, Tie)> {
+fn first_tie(
+    facts: &ServiceFacts<'_>,
+    neighbours: &[&Neighbour],
+    findings: &Findings,
+) -> Option<(usize, Tie)> {
     let directories = findings.directories();
     let in_places_of_sockets =
         paths_in(&findings.settings).into_iter().filter(|mention| is_volatile(&mention.path));
-    let named = in_places_of_sockets.map(|mention| kin.machine.resolve(&mention.path).path).collect();
+    let named = in_places_of_sockets.map(|mention| facts.machine.resolve(&mention.path).path).collect();
 
     neighbours
         .iter()
         .enumerate()
-        .find_map(|(index, neighbour)| Some((index, kin.tie(neighbour, &directories, &named)?)))
+        .find_map(|(index, neighbour)| Some((index, facts.tie(neighbour, &directories, &named)?)))
 }
 
 /// The program of each command, and its first argument, which may be a script.

@@ -163,7 +163,7 @@ impl Machine {
             return Err("another machine has the same --advertise: give each its own address");
         }
         // A slow copy is better than none, and than one that the gate still waits for.
-        if term.is_on_probation(hello.copy, self.now) && has_quorum && !term.recorded.contains(&hello.copy) {
+        if term.is_kept_out(hello.copy, self.now) && has_quorum && !term.recorded.contains(&hello.copy) {
             return Err(
                 "this machine made clients wait, and is kept out for a while: check its disk and its network",
             );

@@ -160,11 +160,11 @@ fn the_good_version_survives_any_faults_that_spare_the_disks() {
         let damaged = world.any_machine();
         world.file(damaged).block = Block::Rotten;
         world.storm(&Fault::ALL[2..]);
-        world.expect("three copies again", 90 + crate::LONGEST_PROBATION, World::is_whole);
+        world.expect("three copies again", 90 + crate::LONGEST_EXCLUSION, World::is_whole);
 
-        // A slow standby that was let back in for the quorum is still on probation when it connects again.
+        // A slow standby that was let back in for the quorum is still kept out when it connects again.
         world.compare_copies();
-        world.settle_within(60 + crate::LONGEST_PROBATION);
+        world.settle_within(60 + crate::LONGEST_EXCLUSION);
     });
 }
 

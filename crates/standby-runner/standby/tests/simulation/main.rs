@@ -24,7 +24,7 @@ use faults::Fault;
 use world::{EXPIRY, World};
 
 /// In seconds. A standby that was slow again and again is kept out this long.
-const LONGEST_PROBATION: u64 = 600;
+const LONGEST_EXCLUSION: u64 = 600;
 
 fn histories(run: impl Fn(&mut World)) {
     let seeds = testkit::seeds(500);
@@ -52,8 +52,8 @@ fn the_service_outlives_the_loss_of_any_one_machine() {
             // A standby that made clients wait is kept out for 15 s, and for twice as long each further time.
             // A deaf one does so too, because its heartbeats still arrive.
             let holds_the_gate = matches!(fault, Fault::Slow | Fault::DiskHangs | Fault::Deaf);
-            let probation = if holds_the_gate { 15 << earlier_faults } else { 0 };
-            world.expect("three copies again", 60 + probation, World::is_whole);
+            let exclusion = if holds_the_gate { 15 << earlier_faults } else { 0 };
+            world.expect("three copies again", 60 + exclusion, World::is_whole);
         }
         assert_eq!(world.resumptions, 0);
         world.require(world.hosts.iter().all(|host| host.disk.rescued.is_empty()), "nothing to be rescued");
@@ -96,7 +96,7 @@ fn after_a_power_cut_on_all_the_synced_changes_are_served() {
 fn any_faults_that_spare_the_disks_heal_without_a_person() {
     histories(|world| {
         world.storm(&Fault::ALL[2..]);
-        world.expect("three copies again", 90 + LONGEST_PROBATION, World::is_whole);
+        world.expect("three copies again", 90 + LONGEST_EXCLUSION, World::is_whole);
         assert_eq!(world.resumptions, 0);
         world.require(world.hosts.iter().all(|host| host.disk.rescued.is_empty()), "nothing to be rescued");
     });

@@ -4,7 +4,7 @@ use standby::{RAN_WELL, Record};
 
 use crate::faults::Fault;
 use crate::world::World;
-use crate::{LONGEST_PROBATION, histories};
+use crate::{LONGEST_EXCLUSION, histories};
 
 impl World {
     pub(crate) fn start_service(&mut self, at: usize, may_start: bool) {
@@ -114,7 +114,7 @@ fn a_pause_outlasts_restarts_and_failovers() {
         world.storm(&Fault::ALL[2..]);
         world.expect(
             "mounted and mirrored files",
-            90 + LONGEST_PROBATION,
+            90 + LONGEST_EXCLUSION,
             World::has_mount_and_two_successors,
         );
         world.require(world.record.paused && world.writes == writes, "the pause to hold");

@@ -5,14 +5,14 @@ use standby::{Gate, Keeps};
 use crate::faults::Fault;
 use crate::rules::{EPOCH, attach, primary, step};
 use crate::world::{EXPIRY, World};
-use crate::{LONGEST_PROBATION, histories};
+use crate::{LONGEST_EXCLUSION, histories};
 
 #[test]
 fn no_synced_write_is_lost_and_no_former_primary_responds() {
     histories(|world| {
         world.keeps = Keeps::Synced;
         world.storm(&Fault::ALL[2..]);
-        world.expect("three copies again", 90 + LONGEST_PROBATION, World::is_whole);
+        world.expect("three copies again", 90 + LONGEST_EXCLUSION, World::is_whole);
         world.storm(&Fault::ALL);
     });
 }

@@ -2,7 +2,7 @@
 
 use crate::faults::Fault;
 use crate::world::{EXPIRY, World};
-use crate::{LONGEST_PROBATION, histories};
+use crate::{LONGEST_EXCLUSION, histories};
 
 /// The primary first.
 fn by_role(world: &mut World) -> [usize; 3] {
@@ -74,7 +74,7 @@ fn lost_uplinks_among_other_faults_lose_nothing_and_need_no_person() {
 
     histories(|world| {
         world.storm(&faults);
-        world.expect("three copies again", 90 + LONGEST_PROBATION, World::is_whole);
+        world.expect("three copies again", 90 + LONGEST_EXCLUSION, World::is_whole);
         assert_eq!(world.resumptions, 0);
     });
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use standby::status::{Activity, Status};
 
-use crate::home::Home;
+use crate::group_files::GroupFiles;
 use crate::host::MOMENT;
 use crate::settings::Settings;
 
@@ -15,7 +15,7 @@ const STEADY: Duration = Duration::from_secs(3);
 /// Each primary has an epoch, and gives the service two attempts. This is one for each of three machines.
 const MOST_EPOCHS: usize = 3;
 /// Some failures pass, and three machines can fail within a second.
-const SHORTEST_PROBATION: Duration = Duration::from_secs(20);
+const SHORTEST_WATCH: Duration = Duration::from_secs(20);
 const LONGEST_WITHOUT_PRIMARY: Duration = Duration::from_secs(60);
 const LONGEST_WITHOUT_ALL_PORTS: Duration = Duration::from_secs(120);
 /// A little more than the runner gives a service to start.
@@ -40,15 +40,15 @@ pub(crate) enum Verdict {
 
 /// What has been seen of the service so far. No I/O.
 #[derive(Default)]
-struct Course {
+struct Observations {
     /// The last condition and epoch, and since when they have lasted.
     last: Option<(Condition, u64, Duration)>,
     /// They rise by any amount, so only their number tells how often the primary has changed.
     epochs: BTreeSet<u64>,
 }
 
-impl Course {
-    /// `now` counts from the start of the probation. An error says how the service has failed.
+impl Observations {
+    /// `now` counts from the beginning of the watch. An error says how the service has failed.
     fn observe(
         &mut self,
         condition: Condition,
@@ -61,7 +61,7 @@ impl Course {
         self.epochs.extend((epoch > 0).then_some(epoch));
 
         let keeps_failing =
-            self.epochs.len() > MOST_EPOCHS && now >= SHORTEST_PROBATION || now > 2 * LONGEST_START;
+            self.epochs.len() > MOST_EPOCHS && now >= SHORTEST_WATCH || now > 2 * LONGEST_START;
         let after = |limit: Duration, verdict| (now - since >= limit).then_some(verdict);
         match condition {
             Condition::Works => after(STEADY, Ok(())),
@@ -76,15 +76,15 @@ impl Course {
 }
 
 /// Waits for the verdict. It fails if the store does not respond, which says nothing about the service.
-pub(crate) fn watch(home: &Home, settings: &Settings) -> anyhow::Result<Verdict> {
-    let clock = &home.host.clock;
+pub(crate) fn watch(group_files: &GroupFiles, settings: &Settings) -> anyhow::Result<Verdict> {
+    let clock = &group_files.host.clock;
     let began = clock.elapsed();
     let mut last_response = began;
-    let mut course = Course::default();
-    let mut problem = format!("see `journalctl -u {}`", home.runner_unit());
+    let mut observations = Observations::default();
+    let mut problem = format!("see `journalctl -u {}`", group_files.runner_unit());
 
     loop {
-        let status = home.status();
+        let status = group_files.status();
         // An operator who has paused it is at work on it.
         if status.paused == Some(true) {
             return Ok(Verdict::Passed);
@@ -93,7 +93,11 @@ pub(crate) fn watch(home: &Home, settings: &Settings) -> anyhow::Result<Verdict>
 
         if let Some(epoch) = status.epoch {
             last_response = clock.elapsed();
-            match course.observe(condition(home, settings, &status), epoch, last_response - began) {
+            match observations.observe(
+                condition(group_files, settings, &status),
+                epoch,
+                last_response - began,
+            ) {
                 Some(Ok(())) => return Ok(Verdict::Passed),
                 Some(Err(how)) => return Ok(Verdict::Failed(format!("{how} ({problem})"))),
                 None => {}
@@ -106,15 +110,15 @@ pub(crate) fn watch(home: &Home, settings: &Settings) -> anyhow::Result<Verdict>
     }
 }
 
-fn condition(home: &Home, settings: &Settings, status: &Status) -> Condition {
+fn condition(group_files: &GroupFiles, settings: &Settings, status: &Status) -> Condition {
     let Some(primary) = status.machines.iter().find(|machine| machine.role == Activity::Primary) else {
         return Condition::NoPrimary;
     };
     let is_here = primary.ip() == Some(settings.addresses().ip());
 
-    if !home.service_works(settings, primary) {
+    if !group_files.service_works(settings, primary) {
         Condition::Starting
-    } else if is_here && !home.host.service.has_all_ports(settings).unwrap_or(true) {
+    } else if is_here && !group_files.host.service.has_all_ports(settings).unwrap_or(true) {
         Condition::LacksPorts
     } else {
         Condition::Works
@@ -134,8 +138,9 @@ mod tests {
 
     /// Each look is an epoch and a time in seconds. Returns whether the service has passed at the last.
     fn passes(condition: Condition, looks: &[(u64, u64)]) -> Option<bool> {
-        let mut course = Course::default();
-        let observe = |&(epoch, seconds)| course.observe(condition, epoch, Duration::from_secs(seconds));
+        let mut observations = Observations::default();
+        let observe =
+            |&(epoch, seconds)| observations.observe(condition, epoch, Duration::from_secs(seconds));
         let verdicts: Vec<_> = looks.iter().map(observe).collect();
         verdicts.last()?.map(|verdict| verdict.is_ok())
     }

@@ -7,7 +7,7 @@ use managed_service::{ImagePlan, Service, Tool, sockets};
 
 use super::accounts::Corrections;
 use super::firewall;
-use crate::fitting::{Candidate, Comparison, Fitting};
+use crate::compatibility::{Candidate, Comparison, Compatibility};
 use crate::offered_files::{self, OfferedFile};
 use crate::requirements::Requirements;
 use crate::settings::Settings;
@@ -15,7 +15,7 @@ use crate::single_file::{REPLACED_FILES, SingleFile};
 
 pub(super) struct ThisMachine;
 
-impl Fitting for ThisMachine {
+impl Compatibility for ThisMachine {
     fn requirements(&self, settings: &Settings, top: &Path) -> anyhow::Result<Requirements> {
         // `setup` has refused such a firewall unless its owner has accepted that, and it must not keep machines out.
         let admission = firewall::admission(settings).inspect_err(|error| {

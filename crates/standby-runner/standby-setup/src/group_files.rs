@@ -59,12 +59,12 @@ pub(crate) fn random_secret() -> String {
 
 /// One group on this machine.
 #[derive(Clone)]
-pub(crate) struct Home {
+pub(crate) struct GroupFiles {
     pub(crate) host: Host,
     pub(crate) name: String,
 }
 
-impl Home {
+impl GroupFiles {
     pub(crate) fn new(host: &Host, name: &str) -> anyhow::Result<Self> {
         let is_plain =
             name.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c)) && !name.starts_with('-');
@@ -77,9 +77,11 @@ impl Home {
 
     /// A group that `setup` or `join` has made.
     pub(crate) fn existing(host: &Host, name: &str) -> anyhow::Result<(Self, Settings)> {
-        let home = Self::new(host, name)?;
-        let Some(settings) = home.settings()? else { bail!("this machine is not in the group {name}") };
-        Ok((home, settings))
+        let group_files = Self::new(host, name)?;
+        let Some(settings) = group_files.settings()? else {
+            bail!("this machine is not in the group {name}")
+        };
+        Ok((group_files, settings))
     }
 
     pub(crate) fn disk(&self) -> &dyn Disk {

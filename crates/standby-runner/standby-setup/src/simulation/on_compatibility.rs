@@ -6,12 +6,12 @@ use anyhow::bail;
 use managed_service::ImagePlan;
 
 use super::trial::Process;
-use crate::fitting::{Candidate, Comparison, Fitting};
+use crate::compatibility::{Candidate, Comparison, Compatibility};
 use crate::requirements::Requirements;
 use crate::settings::Settings;
 use crate::single_file::SingleFile;
 
-impl Fitting for Process {
+impl Compatibility for Process {
     fn requirements(&self, _settings: &Settings, _top: &Path) -> anyhow::Result<Requirements> {
         Ok(Requirements::default())
     }

@@ -1,6 +1,6 @@
 //! Whether a runner has started with the ports and units that `protect` has added.
 
-use super::node::{Beginning, Node};
+use super::node::{Node, Startup};
 
 impl Node {
     pub(crate) fn awaits_restart(&self) -> bool {
@@ -9,7 +9,7 @@ impl Node {
 
     /// Why this runner has started without the ports and units that the group has now.
     pub(crate) fn amendments_failure(&self) -> Option<&String> {
-        let Beginning { own, accepted: tried, failure, .. } = &self.beginning;
+        let Startup { own, accepted: tried, failure, .. } = &self.startup;
         let has_tried_these =
             own.amended(&self.amendments()).has_same_ports_and_service(&own.amended(&tried.amendments));
         failure.as_ref().filter(|_| has_tried_these)
@@ -17,13 +17,13 @@ impl Node {
 
     /// Whether a start would try other ports or units than the last one did.
     fn would_start_differently(&self) -> bool {
-        let wanted = self.beginning.own.amended(&self.amendments());
+        let wanted = self.startup.own.amended(&self.amendments());
         !wanted.has_same_ports_and_service(&self.run) && self.amendments_failure().is_none()
     }
 
     /// Why this runner has other ports or units than the group wants, and what to do.
     pub(crate) fn unapplied_amendments(&self) -> Option<String> {
-        if self.beginning.own.amended(&self.amendments()).has_same_ports_and_service(&self.run) {
+        if self.startup.own.amended(&self.amendments()).has_same_ports_and_service(&self.run) {
             return None;
         }
 

@@ -9,7 +9,7 @@ use crate::requirements::Requirements;
 use crate::settings::Settings;
 use crate::single_file::SingleFile;
 
-pub(crate) trait Fitting: Send + Sync {
+pub(crate) trait Compatibility: Send + Sync {
     /// `top` is the directory below which this machine has the service's data.
     fn requirements(&self, settings: &Settings, top: &Path) -> anyhow::Result<Requirements>;
 
