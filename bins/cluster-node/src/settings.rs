@@ -15,6 +15,7 @@ pub static PROGRAM: Program = Program {
                (umask 077; cluster-node keygen > n1.key)\n\
                cluster-node keygen --public-of n1.key",
     settings: SETTINGS,
+    main_flags: &["name", "listen", "secret-file", "peer", "tag", "expect", "on-change", "app", "api"],
     shared: &[LISTENER_SETTINGS],
     subcommands: &[MEMBERS, QUERY, DOCTOR, KEYGEN],
     api: Api::Address { address: "api.address", certificates: &["tls.cert"] },

@@ -12,6 +12,7 @@ pub static PROGRAM: Program = Program {
                keyrouter diff services.toml services.toml.new\n\
                keyrouter diff services.toml services.toml.new --keys keys.txt",
     settings: SETTINGS,
+    main_flags: &["services", "algorithm", "watch", "hold-empty", "address", "api-token-file"],
     shared: &[LISTENER_SETTINGS],
     subcommands: &[LOOKUP, DIFF, CONFIRM_EMPTY],
     api: Api::Address { address: "address", certificates: &["tls.cert"] },

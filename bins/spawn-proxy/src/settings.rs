@@ -25,6 +25,23 @@ pub static PROGRAM: Program = Program {
                spawn-proxy node replace 10.0.0.3:8080 --with 10.0.0.1:8080\n\
                spawn-proxy passwd alice >> users.toml",
     settings: SETTINGS,
+    main_flags: &[
+        "node",
+        "profile",
+        "mode",
+        "host",
+        "port",
+        "api-port",
+        "api-token-file",
+        "data-dir",
+        "log",
+        "round-robin",
+        "timeout",
+        "check-url",
+        "ordering",
+        "clone-command",
+        "heal",
+    ],
     subcommands: &[
         commands::STATUS,
         commands::REPLACE,

@@ -4,7 +4,7 @@ mod backup;
 mod commands;
 mod installer;
 
-use daemon::settings::{Api, Argument, Kind, Program, Setting, Subcommand, Unit, Uses};
+use daemon::settings::{Api, Argument, Kind, Program, Setting, Subcommand, Task, Unit, Uses};
 use runner::{command, health, lease, service};
 
 /// The command line of standby-runner.
@@ -16,6 +16,26 @@ pub static PROGRAM: Program = Program {
                standby-runner join TOKEN --backup /var/backups/wiki\n\
                standby-runner restore --at '10 minutes ago' --into /srv/before",
     settings: SETTINGS,
+    main_flags: &[
+        "id",
+        "lock",
+        "secret-file",
+        "state-dir",
+        "advertise",
+        "dir",
+        "mount",
+        "unit",
+        "compose",
+        "user",
+        "port",
+        "floating-address",
+        "check-cmd",
+        "check-url",
+        "machine",
+        "keep-changes",
+        "keep-days",
+        "from",
+    ],
     shared: &[runner::api::SETTINGS],
     subcommands: &[
         installer::SETUP,
@@ -43,6 +63,7 @@ pub static PROGRAM: Program = Program {
         commands::MIN_COPIES,
         commands::PROMOTE,
     ],
+    tasks: TASKS,
     subcommand_required: true,
     find_config: Some(crate::group_file::find),
     api: Api::Address { address: "api.address", certificates: &["tls.cert"] },
@@ -72,6 +93,29 @@ pub static PROGRAM: Program = Program {
         env!("CARGO_PKG_VERSION"),
     )
 };
+
+const TASKS: &[Task] = &[
+    Task { heading: "Commands to set a group up", commands: &["setup", "join", "token", "leave"] },
+    Task { heading: "Commands to check it", commands: &["status", "drill", "verify"] },
+    Task {
+        heading: "Commands for the service",
+        commands: &["switchover", "pause", "resume", "exec", "reload"],
+    },
+    Task {
+        heading: "Commands to change the group",
+        commands: &["protect", "ignore", "min-copies", "remove"],
+    },
+    Task {
+        heading: "Commands for backups and disasters",
+        commands: &["backup", "restore", "recover", "promote"],
+    },
+    Task { heading: "Commands for a group without `setup`", commands: &["init", "run", "service"] },
+    Task {
+        heading: "Commands of every daemon",
+        commands: &["healthcheck", "reference", "completions", "man"],
+    },
+    Task { heading: "Commands that only the runner's units use", commands: &["invite", "dismiss"] },
+];
 
 const GROUP: &str = "Group";
 const MACHINE: &str = "This machine";
@@ -329,8 +373,5 @@ const RUN: Subcommand = Subcommand {
         .default("16MiB"),
     ],
     arguments: &[Argument::command("command", "The command that runs the service, with its arguments")],
-    ..subcommand(
-        "run",
-        "Run the daemon: keep a copy, accept clients, and run the service while this machine is the primary",
-    )
+    ..subcommand("run", "Run the daemon, which keeps a copy and runs the service while it is the primary")
 };

@@ -33,10 +33,7 @@ pub(super) const INIT: Subcommand = Subcommand {
         COMPOSE,
         COMPOSE_WITH,
     ],
-    ..subcommand(
-        "init",
-        "Create a group by hand, without `setup`; run it once, on the machine that has the data",
-    )
+    ..subcommand("init", "Create a group by hand; run it once, on the machine that has the data")
 };
 
 pub(super) const STATUS: Subcommand = Subcommand {
@@ -44,10 +41,7 @@ pub(super) const STATUS: Subcommand = Subcommand {
         option("json", Kind::Switch, "Print JSON"),
         option("watch", Kind::Switch, "Keep running, and print the status again whenever it changes"),
     ],
-    ..subcommand(
-        "status",
-        "Show the group's state; exit with 0 only if the service works and any one machine can be lost",
-    )
+    ..subcommand("status", "Show the group's state; exit with 0 only if any one machine can be lost now")
 };
 
 /// Its flag may also be that of a setting of `run`, whose key and variable must not count here.
@@ -105,10 +99,7 @@ pub(super) const PROTECT: Subcommand = Subcommand {
         UNDO,
         YES,
     ],
-    ..subcommand(
-        "protect",
-        "Carry what `status` has found to the other machines, or add a directory, file, port or unit to the service",
-    )
+    ..subcommand("protect", "Carry a change to the other machines, or add a directory, file, port or unit")
 };
 
 pub(super) const IGNORE: Subcommand = Subcommand {
@@ -135,10 +126,8 @@ pub(super) const DRILL: Subcommand = Subcommand {
     ..subcommand("drill", "Run the service on each standby in turn, to prove that every machine can start it")
 };
 
-pub(super) const PAUSE: Subcommand = subcommand(
-    "pause",
-    "Stop the service, but keep its files mounted and mirrored, so that `exec` can work on them",
-);
+pub(super) const PAUSE: Subcommand =
+    subcommand("pause", "Stop the service, but keep its files mounted and mirrored for `exec`");
 
 pub(super) const RESUME: Subcommand = subcommand("resume", "Start the service again after a pause");
 
@@ -156,11 +145,7 @@ pub(super) const EXEC: Subcommand = Subcommand {
         "job",
         "The command to run, such as a migration or a cron job, with its arguments",
     )],
-    ..subcommand(
-        "exec",
-        "Run a command on this machine, which must be the primary, and wait until the standbys have its \
-         changes",
-    )
+    ..subcommand("exec", "Run a command here on the primary, and wait until the standbys have its changes")
 };
 
 pub(super) const RELOAD: Subcommand = Subcommand {
@@ -183,10 +168,7 @@ pub(super) const REMOVE: Subcommand = Subcommand {
         "address",
         "The machine's address or the backup's name, as `status` shows it",
     )],
-    ..subcommand(
-        "remove",
-        "Remove a lost machine from the group and from its etcd, or remove a backup from the group",
-    )
+    ..subcommand("remove", "Remove a lost machine from the group and from its etcd, or remove a backup")
 };
 
 pub(super) const MIN_COPIES: Subcommand = Subcommand {
@@ -204,6 +186,6 @@ pub(super) const PROMOTE: Subcommand = Subcommand {
     )],
     ..subcommand(
         "promote",
-        "Force this machine to become the primary, when no machine can or the store has lost the group",
+        "Force this machine to be the primary, if none can or the store has lost the group",
     )
 };

@@ -84,7 +84,7 @@ pub(super) const SETUP: Subcommand = Subcommand {
     ],
     ..subcommand(
         "setup",
-        "Create a group for a service that runs on this machine, and print the `join` command for the others",
+        "Create a group for a service that runs here, and print the `join` command",
     )
 };
 
@@ -156,32 +156,22 @@ pub(super) const LEAVE: Subcommand = Subcommand {
     ],
     ..subcommand(
         "leave",
-        "Take this machine out of its group. The last machine to leave runs the service on its own again",
+        "Take this machine out of its group; the last one runs the service on its own again",
     )
 };
 
 pub(super) const INVITE: Subcommand = Subcommand {
     uses: USES_INSTALLED_GROUP,
-    ..subcommand(
-        "invite",
-        "Admit the machines that join. You do not run this: `setup` and `token` start it as a unit",
-    )
+    ..subcommand("invite", "Admit the machines that join, on behalf of `setup` and `token`")
 };
 
 pub(super) const RECOVER: Subcommand = Subcommand {
     uses: USES_INSTALLED_GROUP,
     settings: &[ADDRESS.default_note("its address in the group, if the machine still has it"), YES],
-    ..subcommand(
-        "recover",
-        "Rebuild the group on this machine alone, from its copy, with a new store and new secrets",
-    )
+    ..subcommand("recover", "Rebuild the group from this machine's copy, with a new store and new secrets")
 };
 
 pub(super) const DISMISS: Subcommand = Subcommand {
     uses: USES_INSTALLED_GROUP,
-    ..subcommand(
-        "dismiss",
-        "Stop the runners of the former group if they return. You do not run this: `recover` starts it as a \
-         unit",
-    )
+    ..subcommand("dismiss", "Stop the runners of the former group if they return, on behalf of `recover`")
 };

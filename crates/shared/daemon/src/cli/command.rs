@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
+use super::help::{VARIABLE_NOTE, shaped_for};
 use super::unused::{Callee, UnusedFlags};
 use super::{Action, Arguments, Call, service};
 use crate::settings::{Flags, Kind, Program, Setting, Subcommand, Treatment, nearest};
@@ -37,6 +38,7 @@ pub(super) fn completed(program: &'static Program) -> Command {
 
 fn tree(program: &'static Program, purpose: Purpose) -> Command {
     debug_assert_eq!(unknown_flag_in_uses(program), None, "a subcommand names a flag that the program lacks");
+    debug_assert_eq!(unknown_main_flag(program), None, "the program lacks one of its main flags");
 
     let program_args = args_for(program, None, purpose);
     let unit_args = args_for(program, program.unit.subcommand, purpose);
@@ -114,9 +116,8 @@ fn plain_subcommands() -> [Command; 5] {
         Command::new("man").about("Print the manual page"),
         Command::new("reference").about("Print the table of all settings"),
         Command::new("routes").about("Print the routes of the API").hide(true),
-        Command::new("healthcheck").about(
-            "Ask the running daemon whether it is ready (/readyz); exit with 0 if so, otherwise with 1",
-        ),
+        Command::new("healthcheck")
+            .about("Exit with 0 if the running daemon is ready (/readyz), and otherwise with 1"),
     ]
 }
 
@@ -124,6 +125,11 @@ fn unknown_flag_in_uses(program: &Program) -> Option<&'static str> {
     let settings = program.settings_for(None);
     let mut named = program.subcommands.iter().flat_map(|known| known.uses.named_flags());
     named.find(|flag| !settings.iter().any(|setting| setting.flag == Some(flag)))
+}
+
+fn unknown_main_flag(program: &Program) -> Option<&'static str> {
+    let is_known = |flag: &&str| program.file_settings().any(|setting| setting.flag == Some(flag));
+    program.main_flags.iter().copied().find(|flag| !is_known(flag))
 }
 
 /// The program-wide flags, with those of a subcommand.
@@ -170,7 +176,7 @@ fn setting_arg(program: &Program, setting: &'static Setting) -> Option<Arg> {
     if let Some(default) = setting.default_note.or(setting.default) {
         help.push_str(&format!(" [default: {default}]"));
     }
-    help.push_str(&format!(" [env: {}]", setting.env_name(program.name)));
+    help.push_str(&format!("{VARIABLE_NOTE}{}]", setting.env_name(program.name)));
     let mut arg = Arg::new(setting.key)
         .long(flag)
         .help(help)
@@ -200,7 +206,7 @@ fn config_args(program: &Program) -> [Arg; 3] {
         Arg::new("config")
             .long("config")
             .value_name("FILE")
-            .help(format!("Configuration file, TOML or JSON [env: {}]", program.config_env()))
+            .help(format!("Configuration file, TOML or JSON{VARIABLE_NOTE}{}]", program.config_env()))
             .help_heading(COMMON_HEADING)
             .overrides_with("config"),
         switch("check-config", "Check the configuration, print every problem, and exit")
@@ -218,7 +224,7 @@ fn help_and_version_args(program: &Program) -> [Arg; 2] {
             .display_order(LAST_IN_HELP)
             .short('h')
             .long("help")
-            .help("Print help")
+            .help("Print the main flags (-h), or all flags with their variables (--help)")
             .action(ArgAction::Help)
             .global(true)
             .help_heading(COMMON_HEADING),
@@ -262,7 +268,7 @@ pub fn parse(
     arguments: impl IntoIterator<Item = OsString>,
 ) -> Result<Call, clap::Error> {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
-    let mut tree = command(program);
+    let mut tree = shaped_for(&arguments, program, command(program));
     let matches = tree.try_get_matches_from_mut(&arguments).map_err(|error| {
         tree.build();
         with_hint(error, &tree, &arguments)

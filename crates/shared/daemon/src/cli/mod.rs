@@ -4,6 +4,7 @@ mod command;
 mod embedded;
 mod entry;
 mod healthcheck;
+mod help;
 mod running;
 mod service;
 mod unused;

@@ -37,7 +37,7 @@ pub use place::Place;
 pub(crate) use print::changed_at_start;
 pub use print::{print_config, reference_table};
 pub use problems::{Problem, Problems};
-pub use program::{Api, Argument, FindConfig, Program, Subcommand, Unit};
+pub use program::{Api, Argument, FindConfig, Program, Subcommand, Task, Unit};
 pub(crate) use protections::lost_protections;
 pub use setting::{BareUnit, Kind, Setting};
 pub use size::{SizeError, format_size, parse_size};

@@ -29,12 +29,16 @@ pub struct Program {
     pub settings: &'static [Setting],
     /// Tables that it shares with other programs.
     pub shared: &'static [&'static [Setting]],
+    /// The flags of the settings that most users need, without dashes. `-h` shows no other settings.
+    pub main_flags: &'static [&'static str],
     /// Settings files by name. The one that the setting `profile` names lies below the user's settings.
     pub profiles: &'static [(&'static str, &'static str)],
     /// Subcommands in addition to the common ones.
     pub subcommands: &'static [Subcommand],
     /// The first words of the subcommands that have two, each with one sentence for the help.
     pub subcommand_groups: &'static [(&'static str, &'static str)],
+    /// The headings under which the help lists all subcommands, in order. Without any, it has one list.
+    pub tasks: &'static [Task],
     /// Whether running the program without a subcommand is an error.
     pub subcommand_required: bool,
     /// The settings that locate the admin routes, for `healthcheck`.
@@ -64,9 +68,11 @@ impl Program {
             examples: "",
             settings: &[],
             shared: &[],
+            main_flags: &[],
             profiles: &[],
             subcommands: &[],
             subcommand_groups: &[],
+            tasks: &[],
             subcommand_required: false,
             api: Api::None,
             routes: &[],
@@ -176,6 +182,15 @@ impl Subcommand {
     pub(crate) fn last_word(&self) -> &'static str {
         self.name.split_once(' ').map_or(self.name, |(_, word)| word)
     }
+}
+
+/// Subcommands that the help lists together.
+#[derive(Debug, Clone, Copy)]
+pub struct Task {
+    /// What they are for, such as `Commands for backups`.
+    pub heading: &'static str,
+    /// Their names, of which there is at least one.
+    pub commands: &'static [&'static str],
 }
 
 /// A positional argument of a subcommand.

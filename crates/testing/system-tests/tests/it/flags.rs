@@ -28,11 +28,14 @@ fn listed_flags(help: &str) -> BTreeSet<&str> {
 /// The subcommands that can follow `words`, each with all its words.
 fn subcommands(daemon: &str, words: &str) -> Vec<String> {
     let help = stdout(daemon, &format!("{words} --help"));
-    let Some((_, list)) = help.split_once("\nCommands:\n") else { return vec![words.trim().to_owned()] };
+    let lists = help.split("\n\n").filter(|section| section.starts_with("Commands"));
+    let entries = lists.flat_map(|list| list.lines().skip(1)).filter(|line| !line.starts_with("   "));
+    let names: Vec<&str> = entries.filter_map(|line| line.split_whitespace().next()).collect();
 
-    let entries = list.lines().take_while(|line| !line.is_empty()).filter(|line| !line.starts_with("   "));
-    let names = entries.filter_map(|line| line.split_whitespace().next());
-    names.flat_map(|name| subcommands(daemon, &format!("{words} {name}"))).collect()
+    if names.is_empty() {
+        return vec![words.trim().to_owned()];
+    }
+    names.iter().flat_map(|name| subcommands(daemon, &format!("{words} {name}"))).collect()
 }
 
 /// A word for each required argument. `completions` takes no other than a shell.
@@ -73,6 +76,39 @@ fn a_subcommand_lists_a_flag_or_says_that_it_does_not_use_it() {
             assert!(unlisted.is_subset(&named), "{daemon} {words} {flags}: {said}");
         }
     }
+}
+
+#[test]
+fn the_short_help_fits_on_two_screens_and_the_long_one_has_the_rest() {
+    const TWO_SCREENS: usize = 80;
+
+    for daemon in DAEMONS {
+        for words in subcommands(daemon, "").into_iter().chain([String::new()]) {
+            let short = stdout(daemon, &format!("{words} -h"));
+            assert!(short.lines().count() <= TWO_SCREENS, "{daemon} {words}:\n{short}");
+            assert!(short.contains("--help") && !short.contains("[env:"), "{daemon} {words}:\n{short}");
+
+            let long = stdout(daemon, &format!("{words} --help"));
+            assert!(listed_flags(&short).is_subset(&listed_flags(&long)), "{daemon} {words}");
+        }
+    }
+
+    let of_setup = stdout("standby-runner", "setup -h");
+    assert!(listed_flags(&of_setup).is_superset(&["--unit", "--alone"].into()), "{of_setup}");
+}
+
+#[test]
+fn the_commands_of_standby_runner_stand_under_their_tasks_with_the_internal_ones_last() {
+    for flag in ["-h", "--help"] {
+        let help = stdout("standby-runner", flag);
+        assert!(help.contains("\n\nCommands to check it:\n  status "), "{help}");
+    }
+
+    let commands = subcommands("standby-runner", "");
+    assert!(
+        commands.len() > 25 && commands.ends_with(&["invite", "dismiss"].map(String::from)),
+        "{commands:?}"
+    );
 }
 
 #[test]
