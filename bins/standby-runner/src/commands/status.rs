@@ -156,10 +156,18 @@ async fn look(
             lines.push(members.summary());
             lines.extend(way_back_into_store(&status).filter(|_| has_own_store));
         }
-        lines.push(status.advice.clone());
+        lines.push(last_line(&status));
         lines
     };
     (lines, if status.can_lose_machine { Ok(()) } else { Err(daemon::Failure::silent(1).into()) })
+}
+
+/// The code of a failing check leads to its entry in the manual.
+fn last_line(status: &Status) -> String {
+    match status.checks.iter().find(|check| check.result == Outcome::Failed) {
+        Some(check) => format!("{} [{}]", status.advice, check.code),
+        None => status.advice.clone(),
+    }
 }
 
 /// The first failure is the advice, which comes last.

@@ -58,6 +58,16 @@ async fn a_failed_start_fails_status_until_that_machine_has_started_the_service(
 
     group.says("drill", 1, &format!("{broken}  FAILED: the service exited with code 3")).await;
     assert!(group.failing("starts_succeed").await.contains(&broken));
+    testkit::eventually("the last line to name the check", crate::harness::SOON, async || {
+        group
+            .call("status")
+            .await
+            .1
+            .trim_end()
+            .ends_with("`standby-runner drill`. [starts_succeed]")
+            .then_some(())
+    })
+    .await;
 
     // Neither the repair nor a restart of the runner proves anything.
     mend_machine(&group, 2);

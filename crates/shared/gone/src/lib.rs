@@ -14,7 +14,7 @@
 //! Each store but the directory is a cargo feature: `redis`, `consul`, `etcd`, `postgres` and `kubernetes`. So is
 //! `messages`, which [`node`] and [`message`] need, and which links libzmq. All are on by default.
 //!
-//! `docs/design/lease.md` lists the guarantees and their limits.
+//! `docs/promises/gone-runner.md` lists the guarantees and their limits.
 
 #![forbid(unsafe_code)]
 #![cfg_attr(

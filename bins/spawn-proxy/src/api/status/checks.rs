@@ -1,6 +1,6 @@
 //! The checks of `/status`. Together they answer "can I lose a machine now?". No I/O.
 //!
-//! A check is one function, one row of [`RULES`], and an entry with its code in `docs/troubleshooting.md`.
+//! A check is one function, one row of [`RULES`], and an entry with its code in `docs/troubleshooting/spawn-proxy.md`.
 
 use crate::config::Ack;
 use crate::status_report::{Check, HAS_LEADER, Outcome, Part};

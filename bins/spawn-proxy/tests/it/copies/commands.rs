@@ -300,7 +300,8 @@ async fn status_names_its_checks_in_text_and_in_json() {
 #[tokio::test]
 async fn every_check_has_an_entry_in_troubleshooting() {
     let page =
-        fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/troubleshooting.md")).unwrap();
+        fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/troubleshooting/spawn-proxy.md"))
+            .unwrap();
     let site = Site::without_clone_command(Flags::new(), three(false)).await;
 
     let status = site.status_json().await;
@@ -308,7 +309,7 @@ async fn every_check_has_an_entry_in_troubleshooting() {
     assert!(checks.len() > 10, "{status}");
 
     for check in checks {
-        let heading = format!("\n#### `{}`\n", check["code"].as_str().unwrap());
-        assert!(page.contains(&heading), "docs/troubleshooting.md lacks {heading}");
+        let heading = format!("\n### `{}`\n", check["code"].as_str().unwrap());
+        assert!(page.contains(&heading), "docs/troubleshooting/spawn-proxy.md lacks {heading}");
     }
 }

@@ -1,6 +1,7 @@
 //! The checks of `status`. Together they answer "can I lose a machine now?", and if not, say what to do. No I/O.
 //!
-//! A check is one function and one row of [`CHECKS`]. Its code also labels the metric `check_failed`.
+//! A check is one function, one row of [`CHECKS`], and an entry with its code in
+//! `docs/troubleshooting/standby-runner.md`. The code also labels the metric `check_failed`.
 
 mod agreement;
 mod backups;

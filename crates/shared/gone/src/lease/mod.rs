@@ -22,7 +22,7 @@
 //! For example, with an expiry of 30 s, A sends a renewal at 0 s and is then cut off. Its child is dead by 29.65 s.
 //! B receives the renewed record at 0.1 s, and may take over at 30.1 s.
 //!
-//! `docs/design/lease.md` lists the faults that this argument does not cover, such as a frozen host.
+//! `docs/promises/gone-runner.md` lists the faults that this argument does not cover, such as a frozen host.
 
 // The state machine.
 mod events;

@@ -10,7 +10,7 @@
 //! | [`inquiry`] | asking the holder whether its job runs |
 //! | [`compat`] | sending to a legacy node |
 //!
-//! `docs/design/cluster.md` lists the guarantees and their limits.
+//! `docs/promises/gone-runner.md` lists the guarantees and their limits.
 
 pub mod acks;
 pub mod bson;

@@ -204,7 +204,7 @@ async fn why_a_server_refuses_is_repeated() {
     assert!(error.contains("not Redis: it sent \"HTTP/1.1 400"), "{error}");
 }
 
-/// Uses the access rights listed in docs/reference/gone-runner.md.
+/// Uses the access rights listed in docs/reference/lease-stores.md.
 #[tokio::test]
 async fn a_user_with_the_rights_of_the_docs_can_do_all() {
     let server = RedisServer::start().await;

@@ -1,13 +1,11 @@
-//! Every message that the troubleshooting page quotes is in the product's sources.
+//! Every message that the troubleshooting pages quote is in the product's sources.
 //!
-//! The page quotes one message on each line of its `text` blocks. Words in capitals and `...` stand for the parts
+//! A page quotes one message on each line of its `text` blocks. Words in capitals and `...` stand for the parts
 //! that vary or are left out. Each fixed fragment between them must occur in the sources.
 
 use std::path::Path;
 
 use system_tests::{blocks, files, read};
-
-const PAGE: &str = "docs/troubleshooting.md";
 
 /// Directories whose strings no daemon prints.
 const NOT_THE_PRODUCT: [&str; 3] = ["bins/demo", "crates/testing/system-tests", "crates/testing/testkit"];
@@ -92,11 +90,14 @@ fn mismatch(quotation: &str, sources: &str) -> Option<String> {
 #[test]
 fn quoted_messages_are_in_the_sources() {
     let sources = product_sources();
-    let quoted = quotations(&read(PAGE));
-    assert!(quoted.len() > 100, "only {} quotations were found in {PAGE}", quoted.len());
+    let mut pages = files("docs/troubleshooting", ".md");
+    pages.push("docs/troubleshooting.md".into());
+
+    let quoted: Vec<String> = pages.iter().flat_map(|page| quotations(&read(page))).collect();
+    assert!(quoted.len() > 100, "only {} quotations were found in {pages:?}", quoted.len());
 
     let problems: Vec<String> = quoted.iter().filter_map(|line| mismatch(line, &sources)).collect();
-    assert!(problems.is_empty(), "{PAGE} misquotes these messages:\n{}", problems.join("\n"));
+    assert!(problems.is_empty(), "the pages misquote these messages:\n{}", problems.join("\n"));
 }
 
 #[test]

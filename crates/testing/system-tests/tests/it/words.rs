@@ -27,13 +27,20 @@ fn settings(text: &str) -> BTreeSet<[String; 3]> {
     text.lines().filter_map(setting).collect()
 }
 
+/// The pages with a daemon's commands and settings.
+fn reference_of(name: &str) -> String {
+    let commands =
+        if name == "standby-runner" { read("docs/reference/standby-commands.md") } else { String::new() };
+    commands + &read(format!("docs/reference/{name}.md"))
+}
+
 /// This covers the flags of subcommands, which are in no settings table.
 #[test]
 fn the_reference_has_every_flag() {
     let common = read("docs/reference/daemon.md");
     let mut missing = BTreeSet::new();
     for name in DAEMONS {
-        let pages = common.clone() + &read(format!("docs/reference/{name}.md"));
+        let pages = common.clone() + &reference_of(name);
         let told: BTreeSet<&str> = flags(&pages).collect();
         let own = printed(name, &["completions", "bash"]);
         let own: BTreeSet<&str> = flags(&own).collect();
@@ -47,7 +54,7 @@ fn the_reference_has_every_flag() {
 fn the_reference_has_the_settings_of_the_programs_and_no_others() {
     for name in DAEMONS {
         let table = printed(name, &["reference"]);
-        let page = read(format!("docs/reference/{name}.md"));
+        let page = reference_of(name);
         let rows = |text: &str| -> BTreeSet<String> {
             text.lines().filter(|line| setting(line).is_some()).map(str::to_owned).collect()
         };
@@ -57,6 +64,37 @@ fn the_reference_has_the_settings_of_the_programs_and_no_others() {
         let made_up: Vec<_> = told.difference(&own).collect();
         assert!(missing.is_empty(), "docs/reference/{name}.md lacks\n{missing:#?}");
         assert!(made_up.is_empty(), "docs/reference/{name}.md has what {name} has not:\n{made_up:#?}");
+    }
+}
+
+/// From the heading of a command up to the next heading of its level or above.
+fn section_of<'a>(page: &'a str, command: &str) -> Vec<&'a str> {
+    let level = |line: &str| {
+        line.split_once(' ').filter(|(marks, _)| marks.starts_with("##")).map(|(marks, _)| marks.len())
+    };
+    let is_heading = |line: &&str| level(line).is_some() && line.trim_matches(['#', ' ', '`']) == command;
+
+    let mut lines = page.lines().skip_while(|line| !is_heading(line));
+    let own_level = lines.next().and_then(level).unwrap_or_else(|| panic!("{command} has no section"));
+    lines.take_while(|line| level(line).is_none_or(|level| level > own_level)).collect()
+}
+
+#[test]
+fn the_section_of_a_command_has_the_rows_of_its_own_flags() {
+    for name in DAEMONS {
+        let page = reference_of(name);
+        let tables = printed(name, &["reference"]);
+
+        for table in tables.split("### Options of `").skip(1) {
+            let command = table.split(['`', ' ']).next().unwrap();
+            let section = section_of(&page, command);
+
+            let mut rows = table.lines().filter(|line| setting(line).is_some());
+            assert!(
+                rows.all(|row| section.contains(&row)),
+                "the section of `{name} {command}` lacks rows of `{table}"
+            );
+        }
     }
 }
 
@@ -105,11 +143,10 @@ fn is_route(all: &BTreeSet<(String, String)>, method: &str, path: &str) -> bool 
 
 /// The user-facing pages, which exclude the design docs.
 fn pages() -> Vec<PathBuf> {
-    let folders = ["docs/guide", "docs/operations", "docs/reference"];
+    let folders =
+        ["docs/guide", "docs/operations", "docs/promises", "docs/reference", "docs/troubleshooting"];
     let mut pages: Vec<PathBuf> = folders.iter().flat_map(|folder| files(folder, ".md")).collect();
-    pages.extend(
-        ["README.md", "docs/promises.md", "docs/failover.md", "docs/troubleshooting.md"].map(PathBuf::from),
-    );
+    pages.extend(["README.md", "docs/promises.md", "docs/troubleshooting.md"].map(PathBuf::from));
     pages
 }
 
@@ -201,11 +238,10 @@ fn what_pages_name_exists() {
 
 #[test]
 fn the_tests_that_the_promises_name_exist() {
-    let page = read("docs/promises.md");
-    let cells =
-        page.lines().filter_map(|row| row.strip_suffix("` |")?.rsplit_once('`')).map(|(_, test)| test);
-    let tests: Vec<&str> = cells.filter(|test| !test.starts_with("scripts/")).collect();
-    assert!(tests.len() > 15, "{tests:?}");
+    let page: String = files("docs/promises", ".md").iter().map(read).collect();
+    let is_test = |code: &&str| code.ends_with("::") || code.matches('_').count() > 3;
+    let tests: Vec<&str> = code(&page).filter(is_test).collect();
+    assert!(tests.len() > 50, "{tests:?}");
     for test in tests {
         let declaration =
             test.strip_suffix("::").map_or_else(|| format!("fn {test}("), |name| format!("mod {name};"));

@@ -118,6 +118,14 @@ fn the_reference_has_every_code() {
 }
 
 #[test]
+fn troubleshooting_has_an_entry_for_every_code() {
+    let page = include_str!("../../../../../../docs/troubleshooting/standby-runner.md");
+    for code in CHECKS.iter().map(|(code, ..)| *code).chain([HAS_PRIMARY]) {
+        assert!(page.contains(&format!("\n### `{code}`\n")), "{code}");
+    }
+}
+
+#[test]
 fn no_finding_vouches_for_what_another_has_refuted() {
     let change = |all: &mut [Details; 3]| {
         service(&mut all[0]).state = ServiceState::Stopped;

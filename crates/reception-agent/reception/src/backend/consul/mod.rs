@@ -1,5 +1,5 @@
 //! Consul backend: instances are agent services, lists come from the health API, and elections use session
-//! locks. See `docs/design/reception.md` for the guarantees.
+//! locks. See `docs/reference/reception-agent-stores.md` for the limits.
 //!
 //! | what | where |
 //! | --- | --- |

@@ -1,4 +1,4 @@
-//! etcd backend: records are keys attached to leases. See `docs/design/reception.md` for the guarantees.
+//! etcd backend: records are keys attached to leases. See `docs/reference/reception-agent-stores.md` for the limits.
 //!
 //! | key | value |
 //! | --- | --- |

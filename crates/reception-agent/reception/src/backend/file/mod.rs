@@ -2,7 +2,7 @@
 //!
 //! `DIR/PREFIX/NAME/SEQUENCE-ID.json` is the record, locked (`flock`) while any copy of its owner's
 //! descriptor is open. After an update, `.SEQUENCE-ID.json` beside it holds the new values. See
-//! `docs/design/reception.md` for the guarantees.
+//! `docs/reference/reception-agent-stores.md` for the limits.
 
 mod locked_record;
 mod presence;

@@ -91,7 +91,7 @@ fn a_source_that_keeps_its_data_is_copied_in_the_second_attempt() {
 }
 
 /// This guards an exception in the checks, `Facts::restored_unheard`, and no rule of the proxy. The history does lose
-/// a row, as `docs/promises.md` allows when the only source left has had an unseen loss.
+/// a row, as `docs/promises/spawn-proxy.md` allows when the only source left has had an unseen loss.
 #[test]
 fn the_checks_excuse_a_backup_of_a_damaged_node_that_passes_every_probe() {
     let mut cluster = Cluster::new(2, with_healing(), Weather::UnseenLosses);
