@@ -11,6 +11,7 @@ cross_to() {
     amd64) cpu=x86_64 ;;
     *) die "packages are for arm64 and amd64, not $1" ;;
     esac
+    has dpkg || die "building for $1 needs Debian's cross compiler: build on Debian, or on a machine with that processor"
     gnu=$cpu-linux-gnu
     export CARGO_BUILD_TARGET=$cpu-unknown-linux-gnu DEB_HOST_ARCH=$1
     dpkg --print-foreign-architectures | grep -qx "$1" || dpkg --add-architecture "$1" ||
