@@ -12,7 +12,7 @@ use anyhow::{Context, bail};
 use daemon::state_dir::StateDir;
 use mirror::{Change, Journal, Operation, OwnChanges, Time, Trail, Tree};
 use parking_lot::Mutex;
-use standby::{Halt, Id, Integrity, Local, Marks, Position, Record};
+use standby::{CopyMarks, Halt, Id, Integrity, Local, Position, Record};
 
 use crate::last_record;
 use crate::marks_file::{MARKS, Stored};
@@ -160,7 +160,7 @@ impl LocalCopy {
     }
 
     /// The marks of a directory that a runner may be using.
-    pub(crate) fn peek(path: &Path) -> anyhow::Result<Option<Marks>> {
+    pub(crate) fn peek(path: &Path) -> anyhow::Result<Option<CopyMarks>> {
         Ok(Stored::read(path)?.map(|stored| stored.marks))
     }
 
@@ -168,7 +168,7 @@ impl LocalCopy {
         self.dir.path()
     }
 
-    pub(crate) fn marks(&self) -> Marks {
+    pub(crate) fn marks(&self) -> CopyMarks {
         self.stored.lock().marks.clone()
     }
 
@@ -234,7 +234,7 @@ impl LocalCopy {
     }
 
     /// Changes the marks, and waits for the disk.
-    pub(crate) fn mark(&self, change: impl FnOnce(&mut Marks)) -> io::Result<()> {
+    pub(crate) fn mark(&self, change: impl FnOnce(&mut CopyMarks)) -> io::Result<()> {
         change(&mut self.stored.lock().marks);
         let (file, written) = &mut *self.file.lock();
         // A directory that cannot be read is not empty, and the marks may have to say that it has failed.
@@ -289,7 +289,7 @@ impl LocalCopy {
     /// Changes may have been lost, so this copy must not lead.
     pub(crate) fn doubt(&self) {
         self.forget_history();
-        if let Err(error) = self.mark(Marks::doubt) {
+        if let Err(error) = self.mark(CopyMarks::doubt) {
             tracing::error!(
                 %error,
                 "cannot record that this copy is damaged: empty it before the runner starts again"

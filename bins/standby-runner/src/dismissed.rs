@@ -65,7 +65,7 @@ impl Dismissed {
 
 #[cfg(test)]
 mod tests {
-    use standby::{Halt, Marks};
+    use standby::{CopyMarks, Halt};
 
     use super::*;
 
@@ -88,7 +88,7 @@ mod tests {
     #[test]
     fn runners_that_do_not_know_the_notice_stop_too() {
         let record: Record = serde_json::from_str(&after_recovery_of("a").unwrap().to_string()).unwrap();
-        let marks = Marks { group: Some(Id(7)), ..Marks::new(Id(1)) };
+        let marks = CopyMarks { group: Some(Id(7)), ..CopyMarks::new(Id(1)) };
 
         assert_eq!(marks.objection(Some(&record)), Some(Halt::OtherGroup));
     }

@@ -9,7 +9,7 @@ use daemon::Failure;
 use daemon::state_dir::StateDir;
 use mirror::{Ending, Time};
 use serde::{Deserialize, Serialize};
-use standby::{Id, Marks};
+use standby::{CopyMarks, Id};
 
 pub(crate) const MARKS: &str = "copy.json";
 /// The marks fill one sector and are overwritten in place, which works on a full disk too.
@@ -18,7 +18,7 @@ const SECTOR: usize = 512;
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Stored {
     #[serde(flatten)]
-    pub(crate) marks: Marks,
+    pub(crate) marks: CopyMarks,
     /// The inode and the birth time of the data directory that the marks are about.
     pub(crate) directory: (u64, Option<Time>),
     pub(crate) has_files: bool,
@@ -47,7 +47,7 @@ impl Stored {
     pub(crate) fn of(dir: &StateDir, data: &Path, is_empty: bool) -> anyhow::Result<Self> {
         let found = data.metadata()?;
         let directory = (found.ino(), found.created().ok().map(Time::from));
-        let new = Marks::new(Id::of(rand::random()));
+        let new = CopyMarks::new(Id::of(rand::random()));
 
         match Self::read(dir.path())? {
             Some(mut stored) if stored.directory == directory && stored.marks.group.is_some() => {
@@ -62,7 +62,7 @@ impl Stored {
                 tracing::warn!("{} was moved or restored: it counts as a new copy", data.display());
                 marks.doubt();
                 Ok(Self {
-                    marks: Marks { copy: new.copy, ..marks },
+                    marks: CopyMarks { copy: new.copy, ..marks },
                     directory,
                     has_files: true,
                     keeps_trail: false,

@@ -7,7 +7,7 @@ use anyhow::{Context, bail, ensure};
 use daemon::Failure;
 use daemon::settings::{Values, key};
 use daemon::state_dir::StateDirError;
-use standby::{Amendments, Halt, Integrity, Marks, Record, Setback};
+use standby::{Amendments, CopyMarks, Halt, Integrity, Record, Setback};
 use standby_setup::InstalledGroup;
 
 use super::checks::leadership::candidate;
@@ -186,7 +186,7 @@ fn remembered_amendments(config: &Config) -> anyhow::Result<Amendments> {
 }
 
 /// A directory that was restored gets its new id only when it is opened.
-fn present_marks(config: &Config) -> anyhow::Result<Option<Marks>> {
+fn present_marks(config: &Config) -> anyhow::Result<Option<CopyMarks>> {
     let dir = config.state_dir()?;
     if LocalCopy::peek(dir)?.is_some() {
         match LocalCopy::open(dir) {

@@ -19,7 +19,7 @@ pub enum Integrity {
 
 /// What a copy keeps on disk beside its files.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Marks {
+pub struct CopyMarks {
     /// A new one whenever the data directory is replaced.
     pub copy: Id,
     /// `None` until it first follows a primary.
@@ -51,7 +51,7 @@ pub enum Halt {
     RecordOlder,
 }
 
-impl Marks {
+impl CopyMarks {
     /// The marks of an empty directory.
     pub fn new(copy: Id) -> Self {
         Self {

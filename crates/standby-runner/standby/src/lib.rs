@@ -21,7 +21,7 @@ pub mod status;
 mod term;
 
 pub use amendments::{Amendments, Item, OWN_HOST, Supply, public_number};
-pub use copy::{Halt, Integrity, Local, Marks};
+pub use copy::{CopyMarks, Halt, Integrity, Local};
 pub use history::{Span, last_common_position};
 pub use machine::{Gate, Keeps, Machine, Plan, RAN_WELL, Report, Resignation};
 pub use pace::{Allowance, Brake, Pace, Urgency};

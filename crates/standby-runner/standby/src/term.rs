@@ -36,7 +36,7 @@ pub struct Hello {
     /// Its trail knows no position, so a refill has to look at all files. Versions up to 0.4 do not say.
     #[serde(default)]
     pub lacks_trail: bool,
-    /// As in its [`Marks`](crate::Marks). Versions up to 0.4 do not say.
+    /// As in its [`CopyMarks`](crate::CopyMarks). Versions up to 0.4 do not say.
     #[serde(default)]
     pub may_have_more: bool,
 }

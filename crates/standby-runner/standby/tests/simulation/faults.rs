@@ -1,7 +1,7 @@
 //! What can happen to a machine.
 
 use rand::RngExt;
-use standby::{Id, Marks};
+use standby::{CopyMarks, Id};
 
 use crate::runner::Runner;
 use crate::world::World;
@@ -56,7 +56,7 @@ impl World {
         let host = &mut self.hosts[machine];
         host.faults.insert(fault);
         match fault {
-            Wiped => (host.marks, host.files) = (Marks::new(Id(host.marks.copy.0 + 3)), Vec::new()),
+            Wiped => (host.marks, host.files) = (CopyMarks::new(Id(host.marks.copy.0 + 3)), Vec::new()),
             PowerCut => host.files.truncate(self.rng.random_range(host.synced..=host.files.len())),
             Killed => return self.kill_runner(machine),
             _ => return,

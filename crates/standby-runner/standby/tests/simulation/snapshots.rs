@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use standby::{Duty, Id, Integrity, Machine, Marks, Position, Record, Report, Resignation};
+use standby::{CopyMarks, Duty, Id, Integrity, Machine, Position, Record, Report, Resignation};
 
 use crate::faults::Fault;
 use crate::histories;
@@ -12,7 +12,7 @@ use crate::world::{Files, World};
 
 /// A machine's disk at one moment.
 struct Snapshot {
-    marks: Marks,
+    marks: CopyMarks,
     files: Files,
     reached: Option<Position>,
 }

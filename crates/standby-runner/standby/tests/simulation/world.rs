@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
-use standby::{Id, Integrity, Keeps, Marks, Position, Record};
+use standby::{CopyMarks, Id, Integrity, Keeps, Position, Record};
 
 use crate::disks::Disk;
 use crate::faults::Fault;
@@ -19,7 +19,7 @@ const TICK: Duration = Duration::from_millis(40);
 pub(crate) type Files = Vec<u64>;
 
 pub(crate) struct Host {
-    pub(crate) marks: Marks,
+    pub(crate) marks: CopyMarks,
     pub(crate) disk: Disk,
     pub(crate) boot: u64,
     pub(crate) files: Files,
@@ -70,7 +70,7 @@ pub(crate) struct World {
 impl World {
     pub(crate) fn new(seed: u64, trace: bool) -> Self {
         let host = |n| Host {
-            marks: Marks::new(Id(n)),
+            marks: CopyMarks::new(Id(n)),
             disk: Disk::default(),
             boot: 0,
             files: vec![],
