@@ -168,3 +168,21 @@ fn each_part_can_be_killed_and_started_again() {
         assert_ne!(token(), before, "the job does not run after --start {names}");
     }
 }
+
+/// The services register in any order, and the proxy must not take the first for the only one with all data.
+#[test]
+fn each_service_that_returns_empty_is_filled() {
+    let demo = Demo::start();
+    let run = |line: &str| demo.sh(&format!(". target/demo/env; {line}"));
+
+    for number in 1..=3 {
+        assert_eq!(run(&format!("curl -s -X PUT -d hello $proxy/kv/before-{number}")), "created\n");
+        // A write that is still in the node's queue would reach it after its return.
+        let has_write = format!("curl -fs $demo_{number}/kv/before-{number}");
+        run(&format!("for n in $(seq 600); do {has_write} && break; sleep 0.1; done"));
+
+        run(&format!("scripts/run --kill demo-{number}"));
+        assert_eq!(run(&format!("scripts/run --start demo-{number} 2>&1")), "");
+        assert_eq!(run(&has_write), "hello", "demo-{number}");
+    }
+}
