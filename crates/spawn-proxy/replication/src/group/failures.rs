@@ -187,8 +187,8 @@ impl Step<'_> {
         self.group.policy.fails_writes && (client_waits || !is_told_to_wait)
     }
 
-    /// Whether a node in sync, other than `refuser`, may have applied the write or be at work on it. A read may then have
-    /// shown the write, for example at a former primary. Even a final error may have used up an id.
+    /// Whether a node other than `refuser` may have applied the write or be at work on it. A read may then have shown the
+    /// write, for example at a former primary that is out of sync by now. Even a final error may have used up an id.
     pub(super) fn may_another_have_applied(
         &self,
         sequence: u64,
@@ -200,11 +200,8 @@ impl Step<'_> {
             let is_at_work = outcome.in_flight && failure.is_none_or(Failure::may_have_changed_data);
             is_at_work || outcome.evidence().in_doubt || outcome.is_delivered()
         };
-        let is_other_in_sync = |outcome: &&Outcome| {
-            outcome.node != refuser && !self.group.replicas[outcome.node].is_out_of_sync()
-        };
 
-        outcomes.iter().filter(is_other_in_sync).any(may_have_it)
+        outcomes.iter().filter(|outcome| outcome.node != refuser).any(may_have_it)
     }
 
     /// In broadcast mode: whether the node has refused its first attempt, or is not waited for.

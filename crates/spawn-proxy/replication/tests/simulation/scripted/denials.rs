@@ -226,6 +226,30 @@ fn a_write_that_a_former_primary_has_denied_for_good_is_not_rejected() {
 }
 
 #[test]
+fn a_write_that_a_read_has_shown_is_not_rejected_after_its_node_has_gone_out() {
+    let mut cluster = Cluster::new(3, primary_mode(), Weather::Rough);
+
+    // A's error stands for the time being, because the others are slow to accept the write.
+    cluster.refuse_writes(A, 500);
+    let failed = cluster.write(Write::Import);
+    cluster.wait_for_response(A, failed, 500);
+    cluster.accept_writes(A);
+    cluster.wait(GRACE);
+
+    let shown = cluster.write(Write::Import);
+    cluster.wait_until(|cluster| cluster.has_applied(A, shown));
+    assert!(cluster.read().is_some_and(|data| data.applied.contains(&shown)));
+
+    cluster.refuse_writes(B, 429);
+    cluster.wait_for_response(B, shown, 429);
+    assert!(cluster.is_out_of_sync(A) && cluster.is_at_work(A, shown));
+    cluster.accept_writes(B);
+
+    cluster.finish();
+    assert!(cluster.has_applied(B, shown) && cluster.has_applied(C, shown));
+}
+
+#[test]
 fn the_advice_names_the_setting_for_a_rejected_write_that_has_used_up_an_id() {
     let mut cluster = Cluster::new(3, primary_mode(), Weather::Rough);
     cluster.write(Write::Orphan);
