@@ -21,6 +21,15 @@ pub(crate) struct Sample {
     /// Whether it differs from the stored one.
     pub(crate) has_changed: bool,
     pub(crate) saved_at: Duration,
+    pub(crate) stored: StoredProbes,
+}
+
+/// The probes as the log has them. A crash may cost the newest probes. But it must not bring back one that was dropped,
+/// which would accuse a good node. So a probe is dropped here too, and that is stored at once.
+#[derive(Debug, Default)]
+pub(crate) struct StoredProbes {
+    pub(crate) probes: Vec<Probe>,
+    pub(crate) is_corrected: bool,
 }
 
 /// What it costs to drop a probe. Earlier fields count more.
@@ -129,7 +138,9 @@ impl Sample {
     }
 
     pub(crate) fn remove(&mut self, is_gone: impl Fn(&Probe) -> bool) {
-        self.has_changed |= self.probes.extract_if(.., |probe| is_gone(probe)).count() > 0;
+        let remove_from = |probes: &mut Vec<Probe>| probes.extract_if(.., |probe| is_gone(probe)).count() > 0;
+        self.has_changed |= remove_from(&mut self.probes);
+        self.stored.is_corrected |= remove_from(&mut self.stored.probes);
     }
 
     pub(crate) fn assert_is_bounded_and_sorted(&self) {

@@ -90,17 +90,28 @@ impl Step<'_> {
         self.group.sample.add(probe, self.now, &pinned);
     }
 
+    /// New probes are stored only once in an interval. So there are no more corrections in one than stored probes, however
+    /// fast clients create and delete.
     pub(super) fn save_sample(&mut self) {
-        if !self.group.sample.has_changed {
-            return;
-        }
-        // A pause may be followed by a stop.
-        if !self.group.is_paused && !self.has_come_or_set_timer(self.group.sample.saved_at + SAVE_INTERVAL) {
-            return;
-        }
-        self.group.sample.has_changed = false;
-        self.group.sample.saved_at = self.now;
+        let is_corrected = std::mem::take(&mut self.group.sample.stored.is_corrected);
 
+        if self.is_saving_due() {
+            self.group.sample.stored.probes = self.probes_to_store();
+            self.group.sample.has_changed = false;
+            self.group.sample.saved_at = self.now;
+        } else if !is_corrected {
+            return;
+        }
+        self.effects.push(Effect::Sample(self.group.sample.stored.probes.clone()));
+    }
+
+    fn is_saving_due(&mut self) -> bool {
+        let next_turn = self.group.sample.saved_at + SAVE_INTERVAL;
+        // A pause may be followed by a stop.
+        self.group.sample.has_changed && (self.group.is_paused || self.has_come_or_set_timer(next_turn))
+    }
+
+    fn probes_to_store(&self) -> Vec<Probe> {
         // Reads are left out, because a query may hold its client's credentials.
         let made = self.group.sample.probes.iter().filter(|probe| probe.kind == ProbeKind::Made);
         let mut probes: Vec<Probe> = made.cloned().collect();
@@ -112,7 +123,7 @@ impl Step<'_> {
                 probe.delays.insert(replica.id.to_string(), UNKNOWN_DELAY);
             }
         }
-        self.effects.push(Effect::Sample(probes));
+        probes
     }
 
     /// Takes the stored sample at a start. Each node has a copy, and the first that is not empty counts.
@@ -120,6 +131,7 @@ impl Step<'_> {
         if !self.group.sample.probes.is_empty() {
             return;
         }
+        self.group.sample.stored.probes = probes.clone();
 
         // No node has got a resource later than now.
         for probe in &mut probes {

@@ -219,3 +219,19 @@ fn two_lost_responses_do_not_hide_a_write_that_the_other_node_keeps_refusing() {
     cluster.finish();
     assert!(cluster.serving().iter().all(|node| cluster.has_applied(*node, note)));
 }
+
+#[test]
+fn a_crash_brings_back_no_probe_of_a_deleted_resource() {
+    let mut cluster = Cluster::new(2, primary_mode(), Weather::Rough);
+    let note = cluster.write(Write::Put(1));
+    cluster.wait_until(|cluster| cluster.has_stored_probe(note) && cluster.has_applied(B, note));
+
+    // The sample has just been stored, so its next turn comes after the crash.
+    cluster.refuse_writes(B, 403);
+    let deletion = cluster.write(Write::Delete(1));
+    cluster.wait_for_response(B, deletion, 403);
+    cluster.crash_proxy();
+
+    cluster.finish();
+    assert_eq!(cluster.serving(), [A]);
+}
