@@ -114,6 +114,10 @@ impl Step<'_> {
         if is_start {
             self.resume_service(node, oldest_pending);
             self.load_sample(probes);
+            // A crash may have come between the end of a clone and the sample that knows of it.
+            if !self.group.replicas[node].record.lineage.is_empty() {
+                self.group.sample.joined(id);
+            }
         } else if arrival == Some(Arrival::Resumed) {
             // It may have left before its last responses counted, and reads can show those writes from now on.
             self.raise_floor(newest);
