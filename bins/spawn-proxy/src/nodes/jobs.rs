@@ -22,20 +22,31 @@ const AT_A_TIME: usize = 4;
 pub async fn run(worker: Rc<Worker>, nodes: Arc<Nodes>) {
     let (driver, mut wake_at) = (worker.shared.driver(), None);
     let Some(mut jobs) = driver.take_jobs() else { return };
+    // One sync does for all jobs that were queued when it began, so a slow disk cannot let the queue grow.
+    let mut synced_jobs: usize = 0;
     loop {
         tokio::select! {
             () = sleep_until(wake_at.unwrap_or_else(Instant::now)), if wake_at.is_some() => {
                 wake_at = None;
                 driver.send(Event::Tick);
             }
-            job = jobs.recv() => match job {
-                Some(Job::WakeAt(time)) => wake_at = time,
-                Some(Job::Probe(node_state, round, probes)) => drop(spawn_local(probe(worker.clone(), node_state, round, probes))),
-                Some(Job::Heal(from, to)) => drop(spawn_local(heal(nodes.clone(), from, to))),
-                // The log reports a disk that fails, and keeps the records for its next write.
-                Some(Job::Sync) => drop(driver.log.sync_records().await),
-                None => return,
-            },
+            job = jobs.recv() => {
+                let is_synced = synced_jobs > 0;
+                synced_jobs = synced_jobs.saturating_sub(1);
+
+                match job {
+                    Some(Job::WakeAt(time)) => wake_at = time,
+                    Some(Job::Probe(node_state, round, probes)) => drop(spawn_local(probe(worker.clone(), node_state, round, probes))),
+                    Some(Job::Heal(from, to)) => drop(spawn_local(heal(nodes.clone(), from, to))),
+                    Some(Job::Sync) if is_synced => {}
+                    Some(Job::Sync) => {
+                        synced_jobs = jobs.len();
+                        // The log reports a disk that fails, and keeps the records for its next write.
+                        drop(driver.log.sync_records().await);
+                    }
+                    None => return,
+                }
+            }
         }
     }
 }
