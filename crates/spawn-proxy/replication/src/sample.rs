@@ -7,8 +7,8 @@ use common::node::NodeId;
 use crate::probe::{Probe, ProbeKind};
 
 const MAX_PROBES: usize = 32;
-/// The longest target. The sample is stored whole.
-const MAX_TARGET: usize = 512;
+/// The longest target, and the longest host. The sample is stored whole.
+const MAX_LENGTH: usize = 512;
 /// The oldest probes, and the newest before each pinned sequence, of which this many stay.
 const KEPT: usize = 3;
 /// The versions of one resource by which a backup is recognized.
@@ -24,12 +24,12 @@ pub(crate) struct Sample {
     pub(crate) stored: StoredProbes,
 }
 
-/// The probes as the log has them. A crash may cost the newest probes. But it must not bring back one that was dropped,
-/// which would accuse a good node. So a probe is dropped here too, and that is stored at once.
+/// The probes as the log has them. A crash may cost the newest probes. But it must not bring back that of a resource
+/// which is gone, since it would accuse a good node. So [`Sample::remove`] also applies here, and is stored at once.
 #[derive(Debug, Default)]
 pub(crate) struct StoredProbes {
     pub(crate) probes: Vec<Probe>,
-    pub(crate) is_corrected: bool,
+    pub(crate) has_removal: bool,
 }
 
 /// What it costs to drop a probe. Earlier fields count more.
@@ -45,7 +45,8 @@ struct Cost {
 impl Sample {
     /// Adds a probe. Those just before the `pinned` sequences are not dropped for it.
     pub(crate) fn add(&mut self, mut probe: Probe, now: Duration, pinned: &[u64]) {
-        if probe.target.len() > MAX_TARGET {
+        let host = probe.host.as_deref().unwrap_or_default();
+        if probe.target.len().max(host.len()) > MAX_LENGTH {
             return;
         }
         probe.since = now;
@@ -121,9 +122,9 @@ impl Sample {
         }
     }
 
-    /// A node has joined, perhaps as a copy of the one that got a resource last.
-    pub(crate) fn joined(&mut self, node: &NodeId) {
-        for probe in &mut self.probes {
+    /// A node may have these resources as a copy of the one that got each of them last.
+    pub(crate) fn inherit_delays(&mut self, node: &NodeId, is_copied: impl Fn(&Probe) -> bool) {
+        for probe in self.probes.iter_mut().filter(|probe| is_copied(probe)) {
             probe.delays.extend(probe.delays.values().max().map(|delay| (node.to_string(), *delay)));
             // The sample is stored with each node.
             self.has_changed = true;
@@ -140,7 +141,7 @@ impl Sample {
     pub(crate) fn remove(&mut self, is_gone: impl Fn(&Probe) -> bool) {
         let remove_from = |probes: &mut Vec<Probe>| probes.extract_if(.., |probe| is_gone(probe)).count() > 0;
         self.has_changed |= remove_from(&mut self.probes);
-        self.stored.is_corrected |= remove_from(&mut self.stored.probes);
+        self.stored.has_removal |= remove_from(&mut self.stored.probes);
     }
 
     pub(crate) fn assert_is_bounded_and_sorted(&self) {
@@ -184,6 +185,16 @@ mod tests {
 
         let kept: Vec<_> = sample.probes.iter().map(|probe| (probe.sequence, probe.content)).collect();
         assert_eq!(kept, [(16, Some(1600))]);
+    }
+
+    #[test]
+    fn a_client_cannot_make_the_sample_large_with_its_host() {
+        let host = Some("h".repeat(MAX_LENGTH + 1));
+        let mut sample = Sample::default();
+
+        sample.add(Probe { host, ..Probe::new(ProbeKind::Made, "/a", 1) }, Duration::ZERO, &[]);
+
+        assert!(sample.probes.is_empty());
     }
 
     #[test]

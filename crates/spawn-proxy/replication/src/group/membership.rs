@@ -114,10 +114,10 @@ impl Step<'_> {
         if is_start {
             self.resume_service(node, oldest_pending);
             self.load_sample(probes);
+
             // A crash may have come between the end of a clone and the sample that knows of it.
-            if !self.group.replicas[node].record.lineage.is_empty() {
-                self.group.sample.joined(id);
-            }
+            let lineage = &self.group.replicas[node].record.lineage;
+            self.group.sample.inherit_delays(id, |probe| lineage.was_copied_with(probe.sequence));
         } else if arrival == Some(Arrival::Resumed) {
             // It may have left before its last responses counted, and reads can show those writes from now on.
             self.raise_floor(newest);
@@ -131,7 +131,7 @@ impl Step<'_> {
                 record.joined_ms = self.now.as_millis() as u64;
             }
 
-            self.group.sample.joined(id);
+            self.group.sample.inherit_delays(id, |_| true);
             self.begin_probation(node);
         }
     }

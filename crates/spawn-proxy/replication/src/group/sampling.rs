@@ -90,16 +90,16 @@ impl Step<'_> {
         self.group.sample.add(probe, self.now, &pinned);
     }
 
-    /// New probes are stored only once in an interval. So there are no more corrections in one than stored probes, however
-    /// fast clients create and delete.
+    /// Stores new probes once in an interval, and the removal of a stored probe at once. So each probe causes at most one
+    /// further save, however fast clients create and delete.
     pub(super) fn save_sample(&mut self) {
-        let is_corrected = std::mem::take(&mut self.group.sample.stored.is_corrected);
+        let has_removal = std::mem::take(&mut self.group.sample.stored.has_removal);
 
         if self.is_saving_due() {
             self.group.sample.stored.probes = self.probes_to_store();
             self.group.sample.has_changed = false;
             self.group.sample.saved_at = self.now;
-        } else if !is_corrected {
+        } else if !has_removal {
             return;
         }
         self.effects.push(Effect::Sample(self.group.sample.stored.probes.clone()));
