@@ -201,7 +201,8 @@ impl Step<'_> {
             is_at_work || outcome.evidence().in_doubt || outcome.is_delivered()
         };
 
-        outcomes.iter().filter(|outcome| outcome.node != refuser).any(may_have_it)
+        let mut others = outcomes.iter().filter(|outcome| outcome.node != refuser);
+        sequence <= self.group.newest_at_last_take_out || others.any(may_have_it)
     }
 
     /// In broadcast mode: whether the node has refused its first attempt, or is not waited for.

@@ -53,6 +53,9 @@ pub struct Group {
     newest_tried: u64,
     /// The newest write when the nodes last changed. No node that is absent has a later one.
     newest_at_last_change: u64,
+    /// The newest write that a node was at work on when it went out of sync. Healing ends that node's queue, after which
+    /// the log no longer shows the attempt.
+    newest_at_last_take_out: u64,
     /// The newest write that a client may have been told is stored.
     newest_acknowledged: u64,
     has_started: bool,

@@ -136,7 +136,17 @@ impl Step<'_> {
         record.note_sign(Sign::StayedDespiteFinding);
     }
 
+    /// A read may have shown that write, so it must not be rejected.
+    fn note_write_at_work(&mut self, node: usize) {
+        let sequence = self.group.replicas[node].observed.applied_before;
+        if self.outcome(node, sequence).is_some_and(|outcome| outcome.in_flight) {
+            self.group.newest_at_last_take_out = sequence.max(self.group.newest_at_last_take_out);
+        }
+    }
+
     fn mark_out_of_sync(&mut self, node: usize, finding: Finding, others: Alternatives) {
+        self.note_write_at_work(node);
+
         let Replica { record, writes, .. } = &mut self.group.replicas[node];
         let mut out_of_sync = OutOfSync::new(finding.clone(), self.now);
         if let Some(known) = &record.out_of_sync {

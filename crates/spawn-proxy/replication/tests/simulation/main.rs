@@ -226,6 +226,7 @@ fn rare_histories_that_have_found_faults_pass() {
         (124_374_632, Weather::Rough),
         (66_673_884, Weather::Rough),
         (415_224_221, Weather::Rough),
+        (192_129_009, Weather::Rough),
         (37_918_230, Weather::Losses),
         (38_088_605, Weather::Losses),
         (38_033_709, Weather::Losses),
