@@ -47,8 +47,8 @@ impl Step<'_> {
         own: &Outcome,
         response: Option<Response>,
     ) {
-        let stands =
-            |(_, theirs): &(NodeId, Progress)| theirs.status < 400 || self.is_error_built_on(sequence);
+        // Even a primary's error stands: an absent node cannot be taken out, and would return without the write.
+        let stands = |(_, theirs): &(NodeId, Progress)| theirs.status < 400 || self.group.policy.has_primary;
         let Some((other, theirs)) = self.absent_response(sequence).filter(stands) else { return };
         if self.group.replicas[own.node].is_out_of_sync() || self.has_listed_reference(sequence, own.node) {
             return;
@@ -76,11 +76,6 @@ impl Step<'_> {
             harm => harm,
         };
         self.take_out(own.node, finding, harm);
-    }
-
-    /// A primary's error promises nothing, until a later write is acknowledged on data without this one.
-    fn is_error_built_on(&self, sequence: u64) -> bool {
-        self.group.policy.has_primary && self.group.newest_acknowledged > sequence
     }
 
     /// Whether an ordinary case can judge the node, by another one in the list.

@@ -279,7 +279,7 @@ fn a_newcomer_that_is_ahead_does_not_pass_the_probe_of_an_earlier_write() {
 }
 
 #[test]
-fn the_error_of_an_absent_primary_stands_once_a_later_write_is_acknowledged() {
+fn the_error_of_an_absent_primary_stands() {
     for is_built_on in [true, false] {
         let mut cluster = Cluster::new(2, primary_mode(), Weather::NewNodes);
         cluster.begin_maintenance(B);
@@ -296,6 +296,10 @@ fn the_error_of_an_absent_primary_stands_once_a_later_write_is_acknowledged() {
         cluster.settle();
 
         assert!(cluster.has_applied(B, failed));
-        assert_eq!(cluster.is_out_of_sync(B), is_built_on);
+        assert!(cluster.is_out_of_sync(B));
+
+        cluster.list(A);
+        cluster.finish();
+        assert_eq!(cluster.serving(), [A]);
     }
 }
