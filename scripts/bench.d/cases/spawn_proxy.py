@@ -13,6 +13,8 @@ from tables import contenders as contenders_table
 
 PEERS = [("haproxy", "-v"), ("nginx", "-v"), ("redis-server", "--version"), ("prometheus-pushgateway", "--version")]
 XADDS = 20_000
+# A turn begins with a handshake for each connection. On a slow processor, HAProxy would spend most of a short one on those.
+LEAST_SECONDS_WITHIN_TLS = 6
 
 
 def get(bench, rounds, seconds):
@@ -45,12 +47,13 @@ def get_tls(bench, rounds, seconds):
         "haproxy nbthread 2": nodes.haproxy(2, tls=True),
     }
     load = {"connections": 64, "scheme": "https"}
+    seconds = max(seconds, LEAST_SECONDS_WITHIN_TLS)
     rows = interleaved(bench, {name: Contender(server, load) for name, server in servers.items()}, rounds, seconds)
     for server in (*servers.values(), nodes.server):
         bench.stop(server)
     return (
         "### GET within TLS, 600 bytes, 64 connections\n\n"
-        "Clients use TLS with one P-256 certificate, nodes plain HTTP."
+        f"Clients use TLS with one P-256 certificate, nodes plain HTTP. Each turn lasts {seconds} s, and includes its handshakes."
         f"\n\n{contenders_table(rows)}\n\n{ratio(best(rows, 'spawn-proxy'), best(rows, 'haproxy'))}."
     )
 
@@ -60,7 +63,8 @@ def post_tls(bench, rounds, seconds):
     nodes = Nodes(bench)
     proxy = nodes.spawn_proxy("spawn-proxy-post-tls", tls=True)
     one, two = nodes.haproxy(1, tls=True), nodes.haproxy(2, tls=True)
-    load = {"connections": 256, "script": POST, "scheme": "https"}
+    load = {"connections": 64, "script": POST, "scheme": "https"}
+    seconds = max(seconds, LEAST_SECONDS_WITHIN_TLS)
     nothing = lambda: {"drain": 0.0}
     servers = {
         "spawn-proxy, three nodes": Contender(proxy, load, after=lambda: drained(proxy)),
@@ -71,9 +75,8 @@ def post_tls(bench, rounds, seconds):
     for server in (proxy, one, two, nodes.server):
         bench.stop(server)
     return (
-        "### POST within TLS, 1 KiB, 256 connections, 10,000 paths\n\n"
-        "haproxy sends to one node and stores nothing. Each turn begins with 256 handshakes. On a slow machine those can use up a"
-        " short turn, and a rate near 0 then says nothing about requests."
+        "### POST within TLS, 1 KiB, 64 connections, 10,000 paths\n\n"
+        f"haproxy sends to one node and stores nothing. Each turn lasts {seconds} s, and includes its handshakes."
         f"\n\n{contenders_table(rows, [('drain s', 'drain')])}"
     )
 
