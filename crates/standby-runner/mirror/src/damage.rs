@@ -41,6 +41,7 @@ pub(crate) fn differences(
 ) -> io::Result<Findings> {
     let our_doubts = doubts_of_source(source, target)?;
     let their_doubts = target.doubts()?;
+    let compares_all_content = scope.is_everything();
     let theirs = target.scan(&scope)?;
     let mut ours = Scan::within(&source.tree, scope);
     let mut inquiry = Inquiry {
@@ -74,6 +75,9 @@ pub(crate) fn differences(
 
     if let Some(last) = current {
         inquiry.conclude(last)?;
+    }
+    if !compares_all_content {
+        inquiry.replace_links_of_unknown_content(&ours.links)?;
     }
     Ok(Findings { differences: inquiry.dirty, links: ours.links, to_rescue: inquiry.to_rescue })
 }
@@ -145,6 +149,23 @@ impl<T: Target> Inquiry<'_, T> {
         if self.at_stake.has_path(&path) {
             self.to_rescue.add(Region::Tree(path));
         }
+    }
+
+    /// A scan reads a file with several names only under the first, and only as far as the scope has that path. If the
+    /// service has given the path to this file after the scope was made, the target has another file's content there.
+    /// The other names would become links to it, so the file is sent whole.
+    fn replace_links_of_unknown_content(&mut self, links: &Links) -> io::Result<()> {
+        for names in links.values() {
+            let changed = self.tracker.freeze()?;
+            let may_be_new = |name| !changed.is_complete() || changed.covers(name);
+            let is_unknown = names.first().is_some_and(may_be_new);
+            drop(changed);
+
+            if is_unknown {
+                names.iter().for_each(|name| self.replace(name.clone()));
+            }
+        }
+        Ok(())
     }
 
     fn note(

@@ -229,6 +229,40 @@ fn hard_links_cost_a_look_at_all_names_and_a_write_to_one_costs_everything() {
     assert!(cost_of("echo edit >>other; rm other").has_compared_all);
 }
 
+/// The trails leave the content of `a` out of the comparison, and that of `m` is skipped once it is a further name.
+#[test]
+fn a_name_that_is_linked_to_another_file_during_a_refill_does_not_stand_for_its_content() {
+    let histories = [
+        // What the standby has, what it misses, and what happens during its refill.
+        ("", "echo new >m; ln m n; chmod 600 m", "ln -f m a"),
+        ("", "mkdir d; echo new >d/m; ln d/m d/n; chmod 600 d/m", "ln -f d/m a"),
+        ("ln a m", "rm m; echo new >m; ln m n; chmod 600 m", "ln -f m a"),
+    ];
+
+    for (shared, missed, meanwhile) in histories {
+        for moment in 1..=8 {
+            let mut leader = Machine::founder(|data| shell(data, &format!("echo old >a; {shared}")));
+            let primary = leader.lead(1);
+            let mut standby = Machine::new();
+            standby.refill(&primary);
+            standby.stop_and_start();
+            shell(&primary.at, missed);
+
+            let mut steps = 0;
+            let cost = standby.try_refill(&primary, |_| {
+                steps += 1;
+                if steps == moment {
+                    shell(&primary.at, meanwhile);
+                }
+                true
+            });
+
+            assert!(!cost.unwrap().has_compared_all);
+            assert_eq!(fs::read_to_string(standby.data().join("a")).unwrap(), "new\n");
+        }
+    }
+}
+
 #[test]
 fn a_trail_that_is_damaged_or_gone_has_everything_compared() {
     let (primary, [_leader, mut standby, _]) = group();
