@@ -3,6 +3,7 @@
 mod machine;
 
 use std::fs;
+use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -261,6 +262,44 @@ fn a_name_that_is_linked_to_another_file_during_a_refill_does_not_stand_for_its_
             assert_eq!(fs::read_to_string(standby.data().join("a")).unwrap(), "new\n");
         }
     }
+}
+
+/// The notes are full, so none says that `a` is a new name. The next comparison finds it gone, and does not read `m`.
+#[test]
+fn a_link_that_is_made_after_more_changes_than_can_be_noted_does_not_stand_for_its_content() {
+    let mut leader = Machine::founder(|data| shell(data, "echo old >a; touch flood"));
+    let primary = leader.lead(1);
+    let mut standby = Machine::new();
+    standby.refill(&primary);
+    standby.stop_and_start();
+    shell(&primary.at, "echo new >m; ln m n; chmod 600 m");
+
+    let flood_and_link = || {
+        let flood = fs::File::options().write(true).open(primary.at.join("flood")).unwrap();
+        (0..50_100).for_each(|n| flood.write_all_at(b"x", 2 * n).unwrap());
+        shell(&primary.at, "ln -f m a");
+    };
+    let mut steps = 0;
+    let cost = standby.try_refill(&primary, |cost| {
+        steps += 1;
+        match steps {
+            // The scope has been made, and the scan is about to begin.
+            3 => {
+                assert_eq!(cost.compared, 0);
+                flood_and_link();
+            }
+            // The differences are being copied.
+            14 => {
+                assert_ne!(cost.compared, 0);
+                shell(&primary.at, "rm a");
+            }
+            _ => {}
+        }
+        true
+    });
+
+    assert!(!cost.unwrap().has_compared_all);
+    assert_eq!(fs::read_to_string(standby.data().join("m")).unwrap(), "new\n");
 }
 
 #[test]
