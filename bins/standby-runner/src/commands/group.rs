@@ -18,6 +18,10 @@ use crate::protocol::{Answer, Call, Details, StandbyDetails};
 use crate::store::{COMMAND_TIMEOUT, Store};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// A Docker or a disk that hangs must not hold up the commands that are needed most at that time.
+pub(super) const SHORT_INSPECTION: Duration = Duration::from_secs(3);
+/// With an earlier inspection, `protect` could send an edited compose file without the image that it names.
+pub(super) const LONG_INSPECTION: Duration = Duration::from_secs(20);
 
 /// Prints one line, with its control characters escaped.
 pub(super) fn say(line: impl Display) -> anyhow::Result<()> {
@@ -81,6 +85,19 @@ impl Group {
     pub(super) async fn survey(&self) -> Survey {
         Survey::take(&self.keys, self.record.clone()).await
     }
+
+    /// A survey for judging whether the service could move, which has to know of an image that was pulled just now.
+    /// By itself, a runner looks at its units or its project only every few seconds.
+    pub(super) async fn survey_after_inspection(&self, patience: Duration) -> Survey {
+        let ask = |address: String| async move {
+            ask_machine(&self.keys, &address).await?;
+
+            // If a machine is slow or too old for this call, its last inspection is the best that is known of it.
+            let _ = within(patience, call_machine::<()>(&self.keys, &address, &Call::Inspect)).await;
+            ask_machine(&self.keys, &address).await
+        };
+        Survey::by_asking(self.record.clone(), ask).await
+    }
 }
 
 pub(crate) struct Survey {
@@ -91,9 +108,16 @@ pub(crate) struct Survey {
 
 impl Survey {
     pub(crate) async fn take(keys: &Keys, record: Record) -> Self {
-        let ask = async |address: &String| (address.clone(), ask_machine(keys, address).await);
-        let addresses: BTreeSet<_> = record.copies.values().collect();
-        Self { machines: join_all(addresses.into_iter().map(ask)).await, record }
+        Self::by_asking(record, |address| async move { ask_machine(keys, &address).await }).await
+    }
+
+    async fn by_asking<F: Future<Output = Answer<Details>>>(
+        record: Record,
+        ask: impl Fn(String) -> F,
+    ) -> Self {
+        let addresses: BTreeSet<String> = record.copies.values().cloned().collect();
+        let answers = join_all(addresses.iter().cloned().map(ask)).await;
+        Self { machines: addresses.into_iter().zip(answers).collect(), record }
     }
 
     pub(crate) fn answering(&self) -> impl Iterator<Item = &Details> + Clone {

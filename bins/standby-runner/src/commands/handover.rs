@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use terminal_text::printable;
 use tokio::time::{sleep, timeout};
 
-use super::group::{Group, ask_machine};
+use super::group::{Group, SHORT_INSPECTION, ask_machine};
 use super::takeover;
 use crate::protocol::{Call, Details, READY_TO_TAKE_OVER, ServiceState};
 
@@ -45,7 +45,8 @@ impl Handover {
         let deadline = Instant::now() + patience;
 
         loop {
-            let preferred = takeover::successor(&group.survey().await, to).map_err(anyhow::Error::msg)?;
+            let survey = group.survey_after_inspection(SHORT_INSPECTION).await;
+            let preferred = takeover::successor(&survey, to).map_err(anyhow::Error::msg)?;
             let refusal = match group.call_primary::<String>(&Call::Switchover { to: preferred }).await {
                 Ok((successor, _)) => {
                     return Ok(Self { successor, epoch: group.record.epoch, began: Instant::now() });

@@ -7,23 +7,19 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use daemon::Failure;
 use daemon::settings::{Key, Values, key};
-use futures_util::future::join_all;
 use standby::Amendments;
 use standby_setup::{Host, RunningGroup, Wish, unprotect};
 use tokio::time::{Instant, sleep};
 
 use super::checks::Work;
-use super::group::{Group, call_machine, say};
+use super::group::{Group, LONG_INSPECTION, say};
 use super::running_group::Runners;
 use super::{checks, status};
 use crate::config::Config;
 use crate::coverage::{Subject, without_dots};
-use crate::peer::within;
-use crate::protocol::{Call, Details};
 
 /// The runners look every second at what is settled, and a standby needs a moment after a restart.
 const LONGEST_SETTLING: Duration = Duration::from_secs(5);
-const LONGEST_INSPECTION: Duration = Duration::from_secs(20);
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 pub(crate) async fn protect(config: &Config, host: Host, values: &Values) -> anyhow::Result<()> {
@@ -57,24 +53,10 @@ pub(crate) async fn protect(config: &Config, host: Host, values: &Values) -> any
 
 async fn settle_all(config: &Config, host: Host) -> anyhow::Result<()> {
     let group = Group::find(config).await?;
-    inspect_machines(&group).await;
-
     let work = status::open_work(config, &group).await;
     let Work { remedies, manual } = work.context("the group has no primary: see `standby-runner status`")?;
 
     change_group(config, host, move |host, group| standby_setup::settle(host, group, &remedies, manual)).await
-}
-
-/// A runner looks at its units or its project only every few seconds. A plan from the last look could carry a compose
-/// file that was edited just now to the others, without the image that it names.
-async fn inspect_machines(group: &Group) {
-    let survey = group.survey().await;
-    let inspect = async |machine: &Details| {
-        within(LONGEST_INSPECTION, call_machine::<()>(&group.keys, &machine.address, &Call::Inspect)).await
-    };
-
-    // What a machine that fails has found last is the best that is known of it.
-    join_all(survey.answering().map(inspect)).await;
 }
 
 pub(crate) async fn ignore(config: &Config, host: Host, values: &Values, name: &str) -> anyhow::Result<()> {
@@ -143,12 +125,10 @@ fn named(values: &Values) -> anyhow::Result<Amendments> {
 
 /// Ends with the last line of `status`, which names the next finding if there is one.
 async fn say_what_is_left(config: &Config, group: &mut Group) -> anyhow::Result<()> {
-    inspect_machines(group).await;
-
     let end = Instant::now() + LONGEST_SETTLING;
     loop {
         group.record = group.store.existing().await?;
-        let is_alone = group.survey().await.is_alone();
+        let is_alone = group.survey_after_inspection(LONG_INSPECTION).await.is_alone();
         let checks = status::run_checks(config, &group.keys, group.record.clone()).await;
 
         match checks::advice(&checks, is_alone) {

@@ -11,7 +11,7 @@ use standby::{Integrity, Record};
 use standby_setup::InstalledGroup;
 
 use super::checks;
-use super::group::{Group, Survey, say};
+use super::group::{Group, LONG_INSPECTION, SHORT_INSPECTION, Survey, say};
 use super::inventories::Inventories;
 use super::store_members::StoreMembers;
 use super::takeover;
@@ -26,19 +26,24 @@ const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
 /// What `status` would find.
 pub(crate) async fn run_checks(config: &Config, keys: &Keys, record: Record) -> Vec<Check> {
-    let (survey, members, inventories) = gather(config, keys, record).await;
+    let (survey, members, inventories) = gather(config, keys, Survey::take(keys, record)).await;
     checks::run(&survey, &members, &inventories)
 }
 
 /// What `protect` would have to do for `status` to pass. `None` without a primary.
 pub(super) async fn open_work(config: &Config, group: &Group) -> Option<checks::Work> {
-    let (survey, members, inventories) = gather(config, &group.keys, group.record.clone()).await;
+    let survey = group.survey_after_inspection(LONG_INSPECTION);
+    let (survey, members, inventories) = gather(config, &group.keys, survey).await;
     checks::work(&survey, &members, &inventories)
 }
 
-async fn gather(config: &Config, keys: &Keys, record: Record) -> (Survey, StoreMembers, Inventories) {
+async fn gather(
+    config: &Config,
+    keys: &Keys,
+    survey: impl Future<Output = Survey>,
+) -> (Survey, StoreMembers, Inventories) {
     let of_machines = async {
-        let survey = Survey::take(keys, record).await;
+        let survey = survey.await;
         let inventories = Inventories::ask(keys, &survey).await;
         (survey, inventories)
     };
@@ -56,7 +61,8 @@ pub(crate) async fn run(
         return watch(config, installed, as_json).await;
     }
 
-    let (lines, verdict) = look(config, installed, as_json).await;
+    let take_survey = async |group: &Group| group.survey_after_inspection(SHORT_INSPECTION).await;
+    let (lines, verdict) = look(config, installed, as_json, take_survey).await;
     lines.iter().try_for_each(say)?;
     verdict
 }
@@ -66,7 +72,8 @@ async fn watch(config: &Config, installed: Option<&InstalledGroup>, as_json: boo
     let start = if io::stdout().is_terminal() && !as_json { CLEAR_SCREEN } else { "" };
     let mut shown = Vec::new();
     loop {
-        let (mut lines, verdict) = look(config, installed, as_json).await;
+        // Inspections twice a second would keep Docker busy, and a later look shows what the next one finds.
+        let (mut lines, verdict) = look(config, installed, as_json, Group::survey).await;
         if lines.is_empty() {
             lines.extend(verdict.err().map(|error| format!("{error:#}")));
         }
@@ -105,13 +112,14 @@ async fn look(
     config: &Config,
     installed: Option<&InstalledGroup>,
     as_json: bool,
+    take_survey: impl AsyncFnOnce(&Group) -> Survey,
 ) -> (Vec<String>, anyhow::Result<()>) {
     let id = config.id.as_str();
     let store = config.lock.address();
     let to_json = |status: &Status| serde_json::to_string(status).expect("a status has no map");
 
     let (survey, members, inventories) = match Group::find(config).await {
-        Ok(group) => gather(config, &group.keys, group.record.clone()).await,
+        Ok(group) => gather(config, &group.keys, take_survey(&group)).await,
         Err(error) => {
             let exists = error.is::<NoGroup>().then_some(false);
             let error = with_way_out(error, installed);

@@ -89,6 +89,14 @@ async fn protect_sends_a_rebuilt_image_and_one_with_a_new_tag() {
     assert!(until_whole(first).await.contains("cannot tell whether the containers call a daemon"));
 
     let original = second.sh("docker images --quiet programs");
+    // Each command runs at once, before the runner's next inspection of the project.
+    for command in ["status", "switchover", "drill --yes"] {
+        build_release(first, "programs", 1);
+        first.refuses(&format!("standby-runner {command}"), 1, "it has other images than the primary");
+
+        first.sh(&format!("docker tag {original} programs && standby-runner status"));
+    }
+
     build_release(first, "programs", 2);
     carry_release_to_all(&lab, 2).await;
     assert_eq!(second.sh("docker images --quiet standby-runner-replaced"), original);
