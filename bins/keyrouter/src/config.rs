@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use common::ring::Algorithm;
-use daemon::http::{BodyLimits, Limits, Token, origin_problem};
+use daemon::http::{BodyLimits, Limits, LocalUsers, Token, origin_problem};
 use daemon::settings::{Address, Config as DaemonConfig, Problems, Values, key};
 use daemon::tls::{ClientAuth, ListenerTls, TlsKeys};
 
@@ -27,6 +27,8 @@ pub struct Config {
     pub tls: Option<ListenerTls>,
     /// File with the bearer token required for lookups.
     pub token_file: Option<PathBuf>,
+    /// Who may make changes without a token or a certificate.
+    pub local_users: LocalUsers,
     /// Origin allowed by CORS, or `*`.
     pub cors_origin: Option<String>,
     /// Options for loading the services file.
@@ -75,6 +77,7 @@ impl DaemonConfig for Config {
             reading: reading(values)?,
             bounds: bounds?,
             token_file: values.opt_path(key!("api.token-file")),
+            local_users: LocalUsers::from_values(values),
             cors_origin: cors_origin(values, problems)?,
             tls: tls?,
         })

@@ -1,7 +1,7 @@
 //! All of keyrouter's flags, environment variables and configuration keys, in one table.
 
 use common::ring::Algorithm;
-use daemon::http::LISTENER_SETTINGS;
+use daemon::http::{LISTENER_SETTINGS, LOCAL_USERS_SETTING};
 use daemon::settings::{Api, Argument, Kind, Program, Setting, Subcommand, Unit, Uses};
 
 /// keyrouter's settings, subcommands, routes and help text.
@@ -75,6 +75,7 @@ static SETTINGS: &[Setting] = &[
         .flag("api-token-file")
         .warn_if_removed("the API no longer checks a token")
         .group(LISTENING),
+    LOCAL_USERS_SETTING.group(LISTENING),
     Setting::new(
         "api.cors-origin",
         Kind::Text,

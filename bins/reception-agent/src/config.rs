@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use daemon::Failure;
-use daemon::http::{BodyLimits, Guard, Limits, Token};
+use daemon::http::{BodyLimits, Guard, Limits, LocalUsers, Token};
 use daemon::settings::{Address, Config as DaemonConfig, Problems, Values, key};
 use daemon::tls::{ClientAuth, ListenerTls, TlsKeys};
 use reception::{Attributes, Client, Error, Options, Service, Tag};
@@ -386,6 +386,7 @@ fn serve(values: &Values, problems: &mut Problems) -> Option<ServeConfig> {
             certificates: tls.as_ref().is_some_and(|tls| tls.asks),
             insecure: values.switch(key!("api.insecure")),
             cors_origin: None,
+            local_users: LocalUsers::from_values(values),
         },
         tls,
         body: BodyLimits {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use daemon::http::LOCAL_USERS_SETTING;
 use daemon::settings::{Api, Argument, Kind, Program, Setting, Subcommand, Unit, Uses};
 
 mod rows;
@@ -159,6 +160,7 @@ static SETTINGS: &[Setting] = &[
     .flag("api-token-file")
     .warn_if_removed("the API no longer checks a token")
     .group(API),
+    LOCAL_USERS_SETTING.group(API),
     Setting::new(
         "api.insecure",
         Kind::Switch,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use daemon::http::LISTENER_SETTINGS;
+use daemon::http::{LISTENER_SETTINGS, LOCAL_USERS_SETTING};
 use daemon::settings::{Api, Argument, BareUnit, Kind, Program, Setting, Subcommand, Unit, Uses};
 
 pub(crate) use self::commands::API_CLIENT_FLAGS;
@@ -147,6 +147,7 @@ static SETTINGS: &[Setting] = &[
     .flag("api-token-file")
     .warn_if_removed("the API no longer checks a token")
     .group(LISTENING),
+    LOCAL_USERS_SETTING.group(LISTENING),
     Setting::new(
         "api.insecure",
         Kind::Switch,

@@ -302,7 +302,7 @@ paths:
                   nodes:
                     type: integer
         '403':
-          description: Allowed only from this host, or with the token or a client certificate
+          description: Allowed only for trusted users of this host, or with the token or a client certificate
           content:
             application/json:
               schema:

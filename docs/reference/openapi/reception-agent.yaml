@@ -151,7 +151,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Error'
         '403':
-          description: Changes are not allowed on this address, or from this page
+          description: Changes are not allowed on this address, for this local user, or from this page
           content:
             application/json:
               schema:
@@ -203,7 +203,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Error'
         '403':
-          description: Changes are not allowed on this address, or from this page
+          description: Changes are not allowed on this address, for this local user, or from this page
           content:
             application/json:
               schema:
@@ -266,7 +266,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Error'
         '403':
-          description: Changes are not allowed on this address, or from this page
+          description: Changes are not allowed on this address, for this local user, or from this page
           content:
             application/json:
               schema:
@@ -361,7 +361,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Error'
         '403':
-          description: Changes are not allowed on this address, or from this page
+          description: Changes are not allowed on this address, for this local user, or from this page
           content:
             application/json:
               schema:
@@ -414,7 +414,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Error'
         '403':
-          description: Changes are not allowed on this address, or from this page
+          description: Changes are not allowed on this address, for this local user, or from this page
           content:
             application/json:
               schema:

@@ -186,7 +186,7 @@ impl Access {
             (_, true) => "a certificate".to_owned(),
             _ => self.who(headers, now)?,
         };
-        check_origin(headers, caller)?;
+        check_origin(headers)?;
         Ok(who)
     }
 
@@ -197,7 +197,7 @@ impl Access {
     pub fn may_log_in(&self, headers: &HeaderMap, caller: Caller) -> Result<&Password, Refusal> {
         self.has_certificate(caller)?;
         self.check_configured(caller)?;
-        check_origin(headers, caller)?;
+        check_origin(headers)?;
         let Some(password) = &self.password else {
             return Err(Refusal::forbidden("no login password is configured: set --api-secret-file"));
         };
@@ -281,9 +281,9 @@ fn is_dns_rebinding(headers: &HeaderMap) -> bool {
 }
 
 /// Rejects cross-origin requests: browsers attach the visitor's cookie to them.
-fn check_origin(headers: &HeaderMap, caller: Caller) -> Result<(), Refusal> {
+fn check_origin(headers: &HeaderMap) -> Result<(), Refusal> {
     let guard = Guard { insecure: true, ..Guard::default() };
-    match guard.check(headers, caller.has_certificate, caller.local) {
+    match guard.check_origin(headers) {
         Err(Forbidden::ForeignOrigin(origin)) => Err(Refusal::forbidden(format!(
             "changes are not allowed from pages of another origin, such as {origin}"
         ))),

@@ -21,7 +21,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::Bytes;
 use common::ring::{Algorithm, Ranking, Router as _};
 use daemon::admin::Admin;
-use daemon::http::{Buffer, Forbidden, Guard, Peer, Refusal, read_body};
+use daemon::http::{Buffer, ConnectionId, Forbidden, Guard, Peer, Refusal, read_body};
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body::Body;
 use http1::{BadRequest, Incoming};
@@ -75,7 +75,8 @@ impl ReloadableConfig {
         let certificates = config.tls.as_ref().is_some_and(|tls| tls.asks);
         let cors_origin = config.cors_origin.clone();
         let guard = Guard { token: config.read_token()?, certificates, cors_origin, ..Guard::default() };
-        let guard_of_changes = Guard { cors_origin: None, ..guard.clone() };
+        let guard_of_changes =
+            Guard { cors_origin: None, local_users: config.local_users.clone(), ..guard.clone() };
         Ok(Self { guard, guard_of_changes, bounds: config.bounds })
     }
 }
@@ -93,6 +94,7 @@ pub struct Client {
     /// Rewritten to loopback if the client connects from the listen address.
     addr: SocketAddr,
     has_certificate: bool,
+    connection: ConnectionId,
 }
 
 impl Client {
@@ -104,7 +106,7 @@ impl Client {
         if addr.ip() == own {
             addr.set_ip(Ipv4Addr::LOCALHOST.into());
         }
-        Self { addr, has_certificate }
+        Self { addr, has_certificate, connection: peer.connection }
     }
 }
 
@@ -163,21 +165,31 @@ impl Worker {
             let refusal = Refusal::new(StatusCode::METHOD_NOT_ALLOWED, sentence);
             return Err(Refusal { allow: Some(allowed), ..refusal });
         }
-        // Check the client's address: with no token or client CA configured, only this host may make changes.
-        let guard = if route.changes() { &reloadable.guard_of_changes } else { &reloadable.guard };
-        match guard.check(&head.headers, client.has_certificate, client.addr) {
+        let checked = if route.changes() {
+            // By the client's address: with no token or client CA configured, only this host may make changes.
+            reloadable.guard_of_changes.check(
+                &head.headers,
+                client.has_certificate,
+                client.addr,
+                client.connection,
+            )
+        } else {
+            reloadable.guard.check_credentials(&head.headers, client.has_certificate)
+        };
+        match checked {
             Err(Forbidden::NoCertificate) => Err(Refusal::no_certificate()),
             Err(Forbidden::NoToken) => {
                 Err(Refusal::unauthorized("a valid token is required: send Authorization: Bearer TOKEN"))
             }
-            Err(Forbidden::OpenAddress(_)) if route.changes() => Err(Refusal::forbidden(
+            Err(Forbidden::OpenAddress(_)) => Err(Refusal::forbidden(
                 "only this host may use this route, over loopback or the host in --address, unless \
                  --api-token-file or --tls-client-ca is set",
             )),
-            Err(Forbidden::ForeignOrigin(_)) if route.changes() => {
+            Err(Forbidden::ForeignOrigin(_)) => {
                 Err(Refusal::forbidden("cross-origin requests may not use this route"))
             }
-            _ => Ok(()),
+            Err(Forbidden::User(user)) => Err(Refusal::forbidden(user.to_string())),
+            Ok(()) => Ok(()),
         }
     }
 
@@ -361,7 +373,8 @@ mod tests {
             ("[::ffff:127.0.0.1]:9", "::", true),
             ("[::ffff:10.0.0.1]:9", "::", false),
         ] {
-            let peer = Peer { addr: caller.parse().unwrap(), tls: None };
+            let addr = caller.parse().unwrap();
+            let peer = Peer { addr, tls: None, connection: ConnectionId::unknown(addr) };
             let client = Client::new(&peer, own.parse().unwrap());
             assert_eq!(Guard::default().may_change_on(client.addr.ip()), is_here, "{caller} at {own}");
         }

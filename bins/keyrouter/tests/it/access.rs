@@ -4,6 +4,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 
 use testkit::http::{Response, ask};
+use testkit::other_user::{self, STRANGER};
 use testkit::{Pki, TempDir};
 
 use crate::commands::{keyrouter, text};
@@ -308,4 +309,16 @@ async fn tls_begins_and_ends_with_a_restart() {
     let (status, ok, detail) = router.condition("configuration").await;
     assert!(status == 200 && !ok && detail.contains("restart"), "{detail}");
     assert_eq!(router.nodes("s", "k", 1).await, ["a:1"]);
+}
+
+#[tokio::test]
+async fn another_local_user_may_look_up_and_confirms_nothing_until_admitted() {
+    let dir = TempDir::new();
+    let file = dir.write("services.toml", service("s", &["a:1"]));
+    let router = Router::spawn_in(dir, file, &["--api-local-user", "4712"]).await;
+
+    let (status, body) = other_user::call(STRANGER, router.addr, "POST", "/confirm-empty/s").await;
+    assert!(status == 403 && body.contains("api.local-users"), "{status} {body}");
+    assert_eq!(other_user::call(STRANGER, router.addr, "GET", LOOKUP).await.0, 200);
+    assert_ne!(other_user::call(4712, router.addr, "POST", "/confirm-empty/s").await.0, 403);
 }

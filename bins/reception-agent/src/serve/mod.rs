@@ -125,7 +125,7 @@ fn listen(listener: Listener, serve: &ServeConfig, api: &Arc<Api>, lifecycle: &L
     let make = move |peer: &Peer| {
         let (api, admin) = (api.clone(), admin.clone());
         let has_certificate = peer.tls.as_ref().is_some_and(|tls| tls.certificate.is_some());
-        let caller = Caller { peer: peer.addr, local, has_certificate };
+        let caller = Caller { peer: peer.addr, local, has_certificate, connection: peer.connection };
         service_fn(move |request: Request<Incoming>| {
             let (api, admin) = (api.clone(), admin.clone());
             async move {

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 use testkit::http::{ask, get};
+use testkit::other_user::{self, STRANGER};
 use testkit::{Pki, Raw, eventually};
 
 use crate::harness::{Folder, SOON, agent, ids, json as cli, send, serve, spawn_serve};
@@ -179,4 +180,17 @@ async fn certificates_are_required_and_admin_routes_stay_open() {
     assert_eq!(status("/readyz", false).await, 200);
     let put = ask("PUT", "/v1/services/web/a").body(A);
     assert_eq!(pki.ask(api, put, true).await.unwrap().0.status, 200);
+}
+
+#[tokio::test]
+async fn another_local_user_may_read_and_changes_nothing_until_admitted() {
+    let store = Folder::new();
+    let mut agent =
+        agent(&store.url(), &["serve", "--api", "127.0.0.1:0", "--api-local-user", "4712"]).start();
+    let api = agent.listening("api").await;
+
+    let (status, body) = other_user::call(STRANGER, api, "DELETE", "/v1/leader/job/a").await;
+    assert!(status == 403 && body.contains("api.local-users"), "{status} {body}");
+    assert_eq!(other_user::call(STRANGER, api, "GET", "/v1/services/web").await.0, 200);
+    assert_ne!(other_user::call(4712, api, "DELETE", "/v1/leader/job/a").await.0, 403);
 }

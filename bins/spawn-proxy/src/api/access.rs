@@ -1,6 +1,6 @@
 //! Authenticates API callers by the API token, a session token, or the session cookie.
 
-use daemon::http::{Guard, Peer, Token};
+use daemon::http::{Guard, Token};
 use http::header::{self, HeaderMap};
 use http::{HeaderName, Method, StatusCode};
 
@@ -128,16 +128,12 @@ pub(super) fn guard_of_logins(guard: &Guard) -> Guard {
 ///
 /// # Errors
 /// 403 unless the browser says that the request comes from our own page.
-pub(super) fn check_origin(
-    headers: &HeaderMap,
-    peer: &Peer,
-    local: std::net::SocketAddr,
-) -> Result<(), Fault> {
+pub(super) fn check_origin(headers: &HeaderMap) -> Result<(), Fault> {
     let site = headers.get(FETCH_SITE).map(|site| site.as_bytes());
     let says_own = site == Some(b"same-origin") || (site.is_none() && headers.contains_key(header::ORIGIN));
     // A guard without a CORS origin accepts only our own.
     let strict = Guard { insecure: true, ..Guard::default() };
-    if says_own && strict.check(headers, peer.tls.is_some(), local).is_ok() {
+    if says_own && strict.check_origin(headers).is_ok() {
         return Ok(());
     }
     let info =
@@ -168,11 +164,10 @@ mod tests {
 
     #[test]
     fn a_cookie_changes_things_from_our_own_pages_alone() {
-        let peer = Peer { addr: "127.0.0.1:9".parse().unwrap(), tls: None };
         let own = |pairs: &[(HeaderName, &str)]| {
             let mut headers = headers(pairs);
             headers.insert(header::HOST, "spawn.example:7118".parse().unwrap());
-            check_origin(&headers, &peer, "10.0.0.1:7118".parse().unwrap()).is_ok()
+            check_origin(&headers).is_ok()
         };
         let (origin, here) = (header::ORIGIN, "http://spawn.example:7118");
         assert!(own(&[(origin.clone(), here)]));

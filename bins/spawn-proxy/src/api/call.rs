@@ -146,7 +146,12 @@ impl Call {
         }
     }
 
-    /// Whether the call is a read that shows requests of clients.
+    /// Whether the call is a read that shows requests of clients, in a list or in events.
+    pub(super) fn shows_requests(&self) -> bool {
+        self.lists_requests() || matches!(self, Self::Events)
+    }
+
+    /// Whether the response is a list of clients' requests.
     pub(super) fn lists_requests(&self) -> bool {
         matches!(
             self,

@@ -67,22 +67,25 @@ pub(super) fn begin(api: &Api, context: &RequestContext<'_>) -> Result<Reply, Fa
             Backend::Leader(_, peers) => relay(&peers, masked, sender).await,
         }
     };
-    let (caller, trusted) = (context.caller.clone(), (!masked).then(|| context.viewer.clone()));
-    tokio::spawn(while_allowed(api.auth.clone(), api.guard.clone(), caller, trusted, stream));
+    let caller = context.caller.clone();
+    let viewer = context.viewer.clone();
+    tokio::spawn(while_allowed(api.auth.clone(), api.guard.clone(), caller, viewer, masked, stream));
     Ok(Reply::new(StatusCode::OK, Content::Events(EventBody(events).map_err(Into::into).boxed_unsync())))
 }
 
-/// Ends a stream soon after its caller has lost the right to read it, or, if `trusted`, to see clients' secrets.
+/// Ends a stream soon after its caller has lost the right to read it, or, unless it is `masked`, to see clients' secrets.
 async fn while_allowed(
     auth: Arc<Auth>,
     guard: Arc<ArcSwap<Guard>>,
     caller: Caller,
-    trusted: Option<Viewer>,
+    viewer: Viewer,
+    masked: bool,
     stream: impl Future<Output = ()>,
 ) {
     let ended = async {
         while caller.may_still_read(&auth, &guard.load())
-            && trusted.as_ref().is_none_or(|viewer| viewer.sees_secrets(&auth, &guard.load()))
+            && viewer.sees_requests(&auth, &guard.load())
+            && (masked || viewer.sees_secrets(&auth, &guard.load()))
         {
             tokio::time::sleep(POLL_INTERVAL).await;
         }

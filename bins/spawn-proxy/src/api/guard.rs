@@ -29,15 +29,18 @@ pub(super) fn check(
     let certificate = peer.tls.as_ref().is_some_and(|tls| tls.certificate.is_some());
     let judged = match call {
         // Any client may try to log in, but not from a page of another origin.
-        Call::LogIn | Call::LogOut(_) => guard_of_logins(guard).check(headers, true, local),
+        Call::LogIn | Call::LogOut(_) => guard_of_logins(guard).check_origin(headers),
+        call if call.shows_requests() && !auth.is_on() => {
+            guard.check_private_read(headers, certificate, local, peer.connection)
+        }
         call if !call.changes() => return Ok(()),
         _ if auth.is_on() => {
             if by_cookie {
-                check_origin(headers, peer, local)?;
+                check_origin(headers)?;
             }
-            guard_of_logins(guard).check(headers, certificate, local)
+            guard_of_logins(guard).check(headers, certificate, local, peer.connection)
         }
-        _ => guard.check(headers, certificate, local),
+        _ => guard.check(headers, certificate, local, peer.connection),
     };
     judged.map_err(refused)
 }
@@ -62,6 +65,9 @@ fn refused(refusal: Forbidden) -> Fault {
             "Changes are not allowed from pages of another origin",
             format!("The request comes from {origin}: only the one origin in --cors-origin is allowed"),
         ),
+        Forbidden::User(user) => {
+            Fault::new(StatusCode::FORBIDDEN, "This local user is not allowed", user.to_string())
+        }
     }
 }
 
@@ -69,7 +75,7 @@ fn refused(refusal: Forbidden) -> Fault {
 mod tests {
     use std::net::{IpAddr, Ipv4Addr};
 
-    use daemon::http::Token;
+    use daemon::http::{ConnectionId, Token};
     use http::header;
 
     use super::*;
@@ -77,8 +83,9 @@ mod tests {
     #[test]
     fn refusals_have_this_apis_messages() {
         let open = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 7118);
-        let check =
-            |guard: Guard, headers: &HeaderMap| refused(guard.check(headers, false, open).unwrap_err());
+        let check = |guard: Guard, headers: &HeaderMap| {
+            refused(guard.check(headers, false, open, ConnectionId::unknown(open)).unwrap_err())
+        };
         let none = HeaderMap::new();
         let fault = check(Guard::default(), &none);
         assert_eq!(fault.status(), 403);

@@ -187,7 +187,8 @@ mod tests {
 
     #[test]
     fn the_cookie_is_kept_from_scripts_and_other_sites() {
-        let plain = Peer { addr: "127.0.0.1:9".parse().unwrap(), tls: None };
+        let addr = "127.0.0.1:9".parse().unwrap();
+        let plain = Peer { addr, tls: None, connection: daemon::http::ConnectionId::unknown(addr) };
         let tls = Some(daemon::http::TlsPeer { certificate: None, server_name: None });
         let secure = Peer { tls, ..plain.clone() };
         let lasts = Duration::from_secs(1800);

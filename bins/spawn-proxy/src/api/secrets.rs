@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use common::{MASK, mask_target};
-use daemon::http::{Guard, Peer};
+use daemon::http::{ConnectionId, Guard, Peer};
 use http::HeaderMap;
 use serde_json::Value;
 
@@ -17,17 +17,26 @@ pub(super) struct Viewer {
     headers: HeaderMap,
     certificate: bool,
     local: SocketAddr,
+    connection: ConnectionId,
 }
 
 impl Viewer {
     pub(super) fn new(headers: &HeaderMap, peer: &Peer, local: SocketAddr) -> Self {
         let certificate = peer.tls.as_ref().is_some_and(|tls| tls.certificate.is_some());
-        Self { headers: headers.clone(), certificate, local }
+        Self { headers: headers.clone(), certificate, local, connection: peer.connection }
+    }
+
+    /// Whether the caller may see clients' requests at all. A required login has been checked before.
+    pub(super) fn sees_requests(&self, auth: &Auth, guard: &Guard) -> bool {
+        auth.is_on()
+            || guard.check_private_read(&self.headers, self.certificate, self.local, self.connection).is_ok()
     }
 
     /// Whether the caller may see clients' secrets. A required login has been checked before.
     pub(super) fn sees_secrets(&self, auth: &Auth, guard: &Guard) -> bool {
-        let may_see = |guard: &Guard| guard.may_see_secrets(&self.headers, self.certificate, self.local);
+        let may_see = |guard: &Guard| {
+            guard.may_see_secrets(&self.headers, self.certificate, self.local, self.connection)
+        };
         if auth.is_on() { may_see(&guard_of_logins(guard)) } else { may_see(guard) }
     }
 }

@@ -11,7 +11,7 @@ use std::net::IpAddr;
 use argon2::Params;
 use common::Backoff;
 use common::node::NodeId;
-use daemon::http::{Limits, Token, origin_problem};
+use daemon::http::{Limits, LocalUsers, Token, origin_problem};
 use daemon::settings::{Address, Config as DaemonConfig, Problems, Values, key};
 use update_log::{Durability, RedisOptions};
 
@@ -78,6 +78,7 @@ impl DaemonConfig for Config {
             limits: Limits::from_values(values)?,
             workers: values.opt_integer(key!("workers")).unwrap_or_else(processors),
             insecure_api: values.switch(key!("api.insecure")),
+            local_users: LocalUsers::from_values(values),
             api_token: api_token?,
             auth: auth?,
             passwd: passwd?,

@@ -12,7 +12,7 @@ use std::time::Duration;
 use argon2::Params;
 use common::Backoff;
 use common::node::{Node, NodeId};
-use daemon::http::{BodyLimits, Guard, Limits, Token};
+use daemon::http::{BodyLimits, Guard, Limits, LocalUsers, Token};
 use http::{HeaderName, HeaderValue, Uri};
 use regex::bytes::Regex;
 use replication::ComparedFields;
@@ -47,6 +47,8 @@ pub struct Config {
     pub workers: usize,
     /// Whether every client that reaches the API may change nodes.
     pub insecure_api: bool,
+    /// Who may use an API on loopback without a token.
+    pub local_users: LocalUsers,
     /// The bearer token required for changes through the API.
     pub api_token: Option<Token>,
     /// How users log in.
@@ -296,6 +298,7 @@ impl Config {
             token: self.api_token.clone(),
             certificates: self.tls.api_asks(),
             insecure: self.insecure_api,
+            local_users: self.local_users.clone(),
             cors_origin: self.cors_origin.clone(),
         }
     }

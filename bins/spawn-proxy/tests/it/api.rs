@@ -5,6 +5,7 @@ mod defects;
 mod errors;
 mod events;
 mod faults;
+mod local_users;
 mod nodes;
 mod queues;
 

@@ -21,6 +21,7 @@ mod load;
 mod machines;
 pub mod needs;
 mod newer_consul;
+pub mod other_user;
 mod pki;
 mod port;
 mod postgres;

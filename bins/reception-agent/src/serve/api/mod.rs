@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use daemon::drain::Drain;
-use daemon::http::{BodyLimits, Buffer, Forbidden, Guard, Refusal, RefusalCause, read_body};
+use daemon::http::{BodyLimits, Buffer, ConnectionId, Forbidden, Guard, Refusal, RefusalCause, read_body};
 use http::header::{ACCEPT, HeaderMap};
 use http::request::Parts;
 use http::{Method, Request, Response, StatusCode};
@@ -84,6 +84,8 @@ pub struct Caller {
     pub local: SocketAddr,
     /// Whether the caller has a client certificate that this agent trusts.
     pub has_certificate: bool,
+    /// Tells the user of a caller on this host.
+    pub connection: ConnectionId,
 }
 
 impl Api {
@@ -139,7 +141,7 @@ impl Api {
         if !route::changes(method) {
             return Ok(());
         }
-        let checked = guard.check(headers, caller.has_certificate, caller.local);
+        let checked = guard.check(headers, caller.has_certificate, caller.local, caller.connection);
         checked.map_err(|forbidden| explain(&forbidden))
     }
 
@@ -332,5 +334,6 @@ fn explain(forbidden: &Forbidden) -> Refusal {
         Forbidden::ForeignOrigin(origin) => {
             Refusal::forbidden(format!("cross-origin changes are not allowed (origin: {origin})"))
         }
+        Forbidden::User(user) => Refusal::forbidden(user.to_string()),
     }
 }

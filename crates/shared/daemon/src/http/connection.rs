@@ -20,6 +20,7 @@ use tokio_rustls::server::TlsStream;
 use super::limits::Limits;
 use super::progress::{HeadTimer, PrefaceTimer, Progress, Watched};
 use super::socket::Socket;
+use super::socket_owner::ConnectionId;
 use super::streams::{Answer, Answering, Streams};
 use crate::drain::Drain;
 use crate::tls::Tls;
@@ -50,6 +51,15 @@ pub struct Peer {
     pub addr: SocketAddr,
     /// The result of the TLS handshake; `None` without TLS.
     pub tls: Option<TlsPeer>,
+    /// For [looking up its user](super::LocalUsers::check), if it is on this host.
+    pub connection: ConnectionId,
+}
+
+impl Peer {
+    /// The client of a connection that has just been accepted, before any handshake.
+    pub(super) fn of(stream: &TcpStream, addr: SocketAddr) -> Self {
+        Self { addr, tls: None, connection: ConnectionId::of(stream, addr) }
+    }
 }
 
 /// Client details from the TLS handshake.
@@ -84,15 +94,16 @@ pub(super) async fn serve<S, B, E>(
     B::Error: Into<BoxError>,
     E: Http2ServerConnExec<Answering<S::Future>, Answer<B>>,
 {
+    let peer = Peer::of(&stream, addr);
     let stream = Socket::new(stream, progress.clone());
     let Some(tls) = &shared.tls else {
-        let service = make(&Peer { addr, tls: None });
+        let service = make(&peer);
         let io = Watched::new(TokioIo::new(stream), progress.clone());
         return serve_http1(io, service, &shared, progress).await;
     };
     // Boxed, or plaintext connections would take as much memory as TLS connections.
     let served = async {
-        let Some((stream, peer, http2)) = shake_hands(stream, addr, tls.current(), &shared.limits).await
+        let Some((stream, peer, http2)) = shake_hands(stream, peer, tls.current(), &shared.limits).await
         else {
             return;
         };
@@ -111,7 +122,7 @@ pub(super) async fn serve<S, B, E>(
 /// handshake failed.
 pub(super) async fn shake_hands(
     stream: Socket,
-    addr: SocketAddr,
+    peer: Peer,
     config: Arc<rustls::ServerConfig>,
     limits: &Limits,
 ) -> Option<(TlsStream<Socket>, Peer, bool)> {
@@ -119,7 +130,7 @@ pub(super) async fn shake_hands(
     let stream = match tokio::time::timeout(limits.header_timeout, acceptor.accept(stream)).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => {
-            tracing::debug!(peer = %addr, "TLS handshake failed: {error}");
+            tracing::debug!(peer = %peer.addr, "TLS handshake failed: {error}");
             return None;
         }
         Err(_) => return None,
@@ -128,7 +139,7 @@ pub(super) async fn shake_hands(
     let certificate = session.peer_certificates().and_then(|chain| chain.first()).cloned();
     let server_name = session.server_name().map(str::to_owned);
     let http2 = session.alpn_protocol() == Some(b"h2");
-    let peer = Peer { addr, tls: Some(TlsPeer { certificate, server_name }) };
+    let peer = Peer { tls: Some(TlsPeer { certificate, server_name }), ..peer };
     Some((stream, peer, http2))
 }
 

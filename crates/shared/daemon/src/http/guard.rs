@@ -1,5 +1,5 @@
-//! Access control for API requests that make changes: by listen address, token, client certificate and
-//! origin.
+//! Access control for API requests that make changes: by listen address, local user, token, client
+//! certificate and origin.
 //!
 //! A web page can make a visitor's browser send requests to this API (CSRF). Such requests carry the page's
 //! origin, which is compared with the allowed origin and with the `Host` header. With DNS rebinding, an
@@ -10,7 +10,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 
-use super::Token;
+use super::{ConnectionId, LocalUsers, Token, UntrustedUser};
 
 /// The access rules for requests that make changes.
 #[derive(Debug, Clone, Default)]
@@ -23,6 +23,8 @@ pub struct Guard {
     pub insecure: bool,
     /// The origin that CORS allows, or `*`.
     pub cors_origin: Option<String>,
+    /// Who may make changes if neither a token nor a certificate is required.
+    pub local_users: LocalUsers,
 }
 
 /// Why a change is forbidden.
@@ -36,15 +38,28 @@ pub enum Forbidden {
     NoToken,
     /// The request came from a page of this other origin: 403.
     ForeignOrigin(String),
+    /// The caller is on this host, but not one of its trusted users: 403.
+    User(UntrustedUser),
+}
+
+impl From<UntrustedUser> for Forbidden {
+    fn from(user: UntrustedUser) -> Self {
+        Self::User(user)
+    }
 }
 
 impl Guard {
     /// Whether an API that listens on this address allows changes at all.
     pub fn may_change_on(&self, local: IpAddr) -> bool {
-        local.to_canonical().is_loopback() || self.token.is_some() || self.certificates || self.insecure
+        local.to_canonical().is_loopback() || !self.is_local_only()
     }
 
-    /// Checks whether the client that sent `headers` to `local` may make a change.
+    /// Whether nothing is configured that says who may make changes, so that only callers on this host can.
+    fn is_local_only(&self) -> bool {
+        self.token.is_none() && !self.certificates && !self.insecure
+    }
+
+    /// Checks whether the client that sent `headers` over `connection` to the listener at `local` may make a change.
     ///
     /// # Errors
     /// The first check that failed.
@@ -53,24 +68,77 @@ impl Guard {
         headers: &HeaderMap,
         has_certificate: bool,
         local: SocketAddr,
+        connection: ConnectionId,
     ) -> Result<(), Forbidden> {
         if !self.may_change_on(local.ip()) {
             return Err(Forbidden::OpenAddress(local));
         }
+        self.check_credentials(headers, has_certificate)?;
+        self.check_origin(headers)?;
+
+        if self.is_local_only() {
+            self.local_users.check(connection)?;
+        }
+        Ok(())
+    }
+
+    /// Checks whether a client may read the data of the daemon's own clients. On loopback, that takes a trusted user or
+    /// the configured credentials. An API on another address was opened to readers on purpose.
+    ///
+    /// # Errors
+    /// The credentials that are missing, or else why the user is not trusted.
+    pub fn check_private_read(
+        &self,
+        headers: &HeaderMap,
+        has_certificate: bool,
+        local: SocketAddr,
+        connection: ConnectionId,
+    ) -> Result<(), Forbidden> {
+        if !local.ip().to_canonical().is_loopback() {
+            return Ok(());
+        }
+        if self.is_local_only() {
+            return Ok(self.local_users.check(connection)?);
+        }
+
+        let credentials = self.check_credentials(headers, has_certificate);
+        credentials.or_else(|missing| self.local_users.check(connection).map_err(|_| missing))
+    }
+
+    /// Checks the client certificate and the token, as far as they are configured.
+    ///
+    /// # Errors
+    /// Which of them is missing.
+    pub fn check_credentials(&self, headers: &HeaderMap, has_certificate: bool) -> Result<(), Forbidden> {
         if self.certificates && !has_certificate {
             return Err(Forbidden::NoCertificate);
         }
         if self.token.as_ref().is_some_and(|token| !token.is_in(headers)) {
             return Err(Forbidden::NoToken);
         }
+        Ok(())
+    }
+
+    /// Checks that the request comes from no page, or from one of this API or of the allowed origin.
+    ///
+    /// # Errors
+    /// [`Forbidden::ForeignOrigin`].
+    pub fn check_origin(&self, headers: &HeaderMap) -> Result<(), Forbidden> {
         self.foreign_origin(headers).map_or(Ok(()), |origin| Err(Forbidden::ForeignOrigin(origin)))
     }
 
     /// Whether a reader may see what is only for those who may make changes. Browsers send no origin with a
     /// page's reads of its own host, so `Host` itself must rule out DNS rebinding.
-    pub fn may_see_secrets(&self, headers: &HeaderMap, has_certificate: bool, local: SocketAddr) -> bool {
+    pub fn may_see_secrets(
+        &self,
+        headers: &HeaderMap,
+        has_certificate: bool,
+        local: SocketAddr,
+        connection: ConnectionId,
+    ) -> bool {
         let host = headers.get(header::HOST).and_then(|host| host.to_str().ok());
-        self.check(headers, has_certificate, local).is_ok() && host.is_none_or(|host| self.trusts_host(host))
+        self.check(headers, has_certificate, local, connection).is_ok()
+            && host.is_none_or(|host| self.trusts_host(host))
     }
 
     /// Whether CORS allows this origin.
@@ -134,7 +202,7 @@ impl Guard {
     }
 
     fn trusts_host(&self, host: &str) -> bool {
-        self.token.is_some() || self.certificates || self.insecure || is_unmistakable(host)
+        !self.is_local_only() || is_unmistakable(host)
     }
 }
 
@@ -150,33 +218,56 @@ fn is_unmistakable(authority: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use super::super::socket_owner::tests::connect;
     use super::*;
 
     const LOCAL: SocketAddr = SocketAddr::new(IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 7118);
     const OPEN: SocketAddr = SocketAddr::new(IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1)), 7118);
+    const STRANGER: ConnectionId = ConnectionId::unknown(LOCAL);
 
     fn headers(pairs: &[(HeaderName, &str)]) -> HeaderMap {
         pairs.iter().map(|(name, value)| (name.clone(), value.parse().unwrap())).collect()
     }
 
     #[test]
-    fn an_open_address_allows_no_changes_by_default() {
+    fn an_untrusted_user_needs_credentials_on_loopback() {
         let none = HeaderMap::new();
-        assert_eq!(Guard::default().check(&none, false, OPEN), Err(Forbidden::OpenAddress(OPEN)));
-        assert_eq!(Guard::default().check(&none, false, LOCAL), Ok(()));
-        let mapped = "[::ffff:127.0.0.1]:1".parse().unwrap();
-        assert_eq!(Guard::default().check(&none, false, mapped), Ok(()));
+        let plain = Guard::default();
+        assert!(matches!(plain.check(&none, false, LOCAL, STRANGER), Err(Forbidden::User(_))));
+        assert!(matches!(plain.check_private_read(&none, false, LOCAL, STRANGER), Err(Forbidden::User(_))));
+
+        let with_token = Guard { token: Some(Token::new("0123456789abcdef")), ..Guard::default() };
+        let token = headers(&[(header::AUTHORIZATION, "Bearer 0123456789abcdef")]);
+        assert_eq!(with_token.check_private_read(&none, false, LOCAL, STRANGER), Err(Forbidden::NoToken));
+        assert_eq!(with_token.check_private_read(&token, false, LOCAL, STRANGER), Ok(()));
+        assert_eq!(with_token.check(&token, false, LOCAL, STRANGER), Ok(()));
+
         let insecure = Guard { insecure: true, ..Guard::default() };
-        assert_eq!(insecure.check(&none, false, OPEN), Ok(()));
-        let certificates = Guard { certificates: true, ..Guard::default() };
-        assert_eq!(certificates.check(&none, false, OPEN), Err(Forbidden::NoCertificate));
-        assert_eq!(certificates.check(&none, true, OPEN), Ok(()));
+        assert_eq!(insecure.check_private_read(&none, false, LOCAL, STRANGER), Ok(()));
+        assert_eq!(insecure.check(&none, false, LOCAL, STRANGER), Ok(()));
     }
 
-    #[test]
-    fn secrets_are_hidden_on_open_addresses_and_from_rebound_names() {
-        let sees =
-            |host, local| Guard::default().may_see_secrets(&headers(&[(header::HOST, host)]), false, local);
+    #[tokio::test]
+    async fn an_open_address_allows_no_changes_by_default() {
+        let own = connect("127.0.0.1", "127.0.0.1").await;
+        let none = HeaderMap::new();
+        assert_eq!(Guard::default().check(&none, false, OPEN, own.id), Err(Forbidden::OpenAddress(OPEN)));
+        assert_eq!(Guard::default().check(&none, false, LOCAL, own.id), Ok(()));
+        let mapped = "[::ffff:127.0.0.1]:1".parse().unwrap();
+        assert_eq!(Guard::default().check(&none, false, mapped, own.id), Ok(()));
+        let insecure = Guard { insecure: true, ..Guard::default() };
+        assert_eq!(insecure.check(&none, false, OPEN, STRANGER), Ok(()));
+        let certificates = Guard { certificates: true, ..Guard::default() };
+        assert_eq!(certificates.check(&none, false, OPEN, STRANGER), Err(Forbidden::NoCertificate));
+        assert_eq!(certificates.check(&none, true, OPEN, STRANGER), Ok(()));
+    }
+
+    #[tokio::test]
+    async fn secrets_are_hidden_on_open_addresses_and_from_rebound_names() {
+        let own = connect("127.0.0.1", "127.0.0.1").await;
+        let sees = |host, local| {
+            Guard::default().may_see_secrets(&headers(&[(header::HOST, host)]), false, local, own.id)
+        };
         assert!(sees("127.0.0.1:7118", LOCAL) && sees("localhost:7118", LOCAL));
         assert!(!sees("evil.example:7118", LOCAL) && !sees("10.0.0.1:7118", OPEN));
     }
@@ -184,10 +275,11 @@ mod tests {
     #[test]
     fn a_configured_token_is_required() {
         let guard = Guard { token: Some(Token::new("0123456789abcdef")), ..Guard::default() };
-        let with = |value: &str| guard.check(&headers(&[(header::AUTHORIZATION, value)]), false, OPEN);
+        let with =
+            |value: &str| guard.check(&headers(&[(header::AUTHORIZATION, value)]), false, OPEN, STRANGER);
         assert_eq!(with("Bearer 0123456789abcdef"), Ok(()));
         assert_eq!(with("Bearer 0123456789abcde"), Err(Forbidden::NoToken));
-        assert_eq!(guard.check(&HeaderMap::new(), false, OPEN), Err(Forbidden::NoToken));
+        assert_eq!(guard.check(&HeaderMap::new(), false, OPEN, STRANGER), Err(Forbidden::NoToken));
     }
 
     #[test]
@@ -216,7 +308,7 @@ mod tests {
     #[test]
     fn pages_of_other_origins_change_nothing() {
         let from = |guard: &Guard, host: &str, origin: &str| {
-            guard.check(&headers(&[(header::HOST, host), (header::ORIGIN, origin)]), false, LOCAL).is_ok()
+            guard.check_origin(&headers(&[(header::HOST, host), (header::ORIGIN, origin)])).is_ok()
         };
         let plain = Guard::default();
         for (host, origin) in [
@@ -242,7 +334,7 @@ mod tests {
         assert!(from(&insecure, "spawn.example:7118", "http://spawn.example:7118"));
         let page = [(header::HOST, "spawn.example"), (header::ORIGIN, "https://spawn.example")];
         let certificates = Guard { certificates: true, ..Guard::default() };
-        assert_eq!(certificates.check(&headers(&page), true, OPEN), Ok(()));
+        assert_eq!(certificates.check(&headers(&page), true, OPEN, STRANGER), Ok(()));
         let named = Guard { cors_origin: Some("https://panel.example/".into()), ..Guard::default() };
         assert!(from(&named, "127.0.0.1:7118", "https://panel.example"));
         assert!(!from(&named, "127.0.0.1:7118", "https://panel.example.evil"));

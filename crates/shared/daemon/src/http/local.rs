@@ -26,14 +26,15 @@ pub(super) async fn serve<S>(
 ) where
     S: Service<Body: 'static> + 'static,
 {
+    let peer = Peer::of(&stream, addr);
     let stream = Socket::new(stream, progress.clone());
     let limits = HeadLimits { bytes: shared.limits.max_head_bytes, fields: shared.limits.max_headers };
     let noted = Noted { progress: progress.clone(), drain: shared.drain.clone() };
     let Some(tls) = &shared.tls else {
-        return http1::serve(stream, limits, noted, make(&Peer { addr, tls: None })).await;
+        return http1::serve(stream, limits, noted, make(&peer)).await;
     };
     let served = async {
-        let Some((stream, peer, http2)) = shake_hands(stream, addr, tls.current(), &shared.limits).await
+        let Some((stream, peer, http2)) = shake_hands(stream, peer, tls.current(), &shared.limits).await
         else {
             return;
         };
