@@ -108,7 +108,7 @@ pub static PROGRAM: Program = Program {
     )
 };
 
-const LOG_FLAGS: &[&str] = &["data-dir", "log"];
+const LOG_FLAGS: &[&str] = &["data-dir", "log", "port"];
 
 const LISTENING: &str = "Listening";
 const TLS: &str = "TLS";
@@ -213,7 +213,7 @@ static SETTINGS: &[Setting] = &[
     .default("none"),
     Setting::new("data-dir", Kind::Path, "Directory for the log of writes and the list of nodes")
         .flag("data-dir")
-        .default("spawn-data")
+        .default_note("~/.local/state/spawn-proxy/PORT")
         .at_start(),
     Setting::new(
         "log",

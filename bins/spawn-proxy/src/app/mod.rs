@@ -1,5 +1,6 @@
 //! Starts the proxy, applies reloads, and shuts it down.
 
+mod data_dir;
 mod parse;
 
 use std::net::SocketAddr;
@@ -62,6 +63,7 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
     }
     if let Some(command @ ("backup" | "restore")) = start.subcommand {
         start.one_shot();
+        data_dir::check_no_log_is_left_behind(start.loaded.values(), &start.config)?;
         let (runtime, dir) = (threads::runtime(1)?, start.arguments.get("dir").unwrap_or_default().as_ref());
         return match command {
             "backup" => runtime.block_on(backup::back_up(&start.config, dir)),
@@ -72,6 +74,8 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
     let control = threads::runtime(1)?;
     let _inside = control.enter();
     let config = start.config.clone();
+    data_dir::check_no_log_is_left_behind(start.loaded.values(), &config)?;
+    data_dir::check_default_fits_nodes(start.loaded.values(), &config)?;
     let state = storage::open_data_dir(&config)?;
     match &config.log_location {
         LogLocation::Files(dir) => {
@@ -200,6 +204,7 @@ impl Listeners {
             &operators,
         );
         log_listening("api", api_addr);
+        tracing::info!(dir = %config.data_dir.display(), "using the data directory");
         if auth.is_on() && config.tls.api.is_none() && !api_addr.ip().to_canonical().is_loopback() {
             tracing::warn!(%api_addr, "the API receives passwords and tokens unencrypted: set --tls-cert and --tls-key");
         }

@@ -13,8 +13,10 @@ use common::Backoff;
 use common::node::NodeId;
 use daemon::http::{Limits, LocalUsers, Token, origin_problem};
 use daemon::settings::{Address, Config as DaemonConfig, Problems, Values, key};
+use daemon::state_path;
 use update_log::{Durability, RedisOptions};
 
+use super::data_dir;
 use crate::auth::AuthConfig;
 use crate::config::tls::ListenersTls;
 use crate::config::tls::upstream::UpstreamTls;
@@ -64,7 +66,7 @@ impl DaemonConfig for Config {
         Some(Self {
             proxy_address: Address::new(&host, port).to_string(),
             api_address: Address::new(&values.opt_text(key!("api.host"))?, api_port).to_string(),
-            data_dir: values.opt_path(key!("data-dir"))?,
+            data_dir: data_dir::choose(values)?,
             log: LogConfig {
                 max_pending_bytes: values
                     .opt_size(key!("max-pending-bytes"))
@@ -241,7 +243,7 @@ fn rejecting_statuses(values: &Values, problems: &mut Problems) -> Vec<u16> {
 }
 
 fn log_location(values: &Values, problems: &mut Problems) -> Option<LogLocation> {
-    let data_dir = values.opt_path(key!("data-dir"));
+    let data_dir = data_dir::choose(values);
     let durability = match values.opt_choice(key!("updates.durability"))?.as_ref() {
         "relaxed" => Durability::Relaxed,
         _ => Durability::Strict,
@@ -251,9 +253,9 @@ fn log_location(values: &Values, problems: &mut Problems) -> Option<LogLocation>
         return Some(LogLocation::Files(data_dir?.join("log")));
     };
     if let Some(path) = url.strip_prefix("file:").filter(|path| !path.is_empty()) {
-        return Some(LogLocation::Files(path.into()));
+        return Some(LogLocation::Files(state_path::anchor(values, key!("log"), path.as_ref())));
     }
-    if !url.starts_with("redis:") && !url.starts_with("rediss:") {
+    if !data_dir::is_redis(&url) {
         let what = "is not a log location: write file:DIR, or redis://HOST:PORT/DB?stream=NAME";
         problems.report(values, key!("log"), what);
         return None;

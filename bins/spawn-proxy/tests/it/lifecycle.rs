@@ -1,5 +1,6 @@
 //! Process lifecycle: configuration files and flags, reloads, restarts and draining.
 
+mod data_dir;
 mod drain;
 mod reload;
 mod state;

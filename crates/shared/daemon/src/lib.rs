@@ -11,7 +11,7 @@
 //! | [`http`], [`tls`] | listeners |
 //! | [`systemd`] | notifications and the unit file |
 //! | [`files`] | the open file limit |
-//! | [`state_dir`] | the locked state directory |
+//! | [`state_path`], [`state_dir`] | where the state is, and its locked directory |
 //! | [`private`] | the modes of files and directories with state |
 pub mod admin;
 mod allocator;
@@ -33,6 +33,7 @@ pub mod readiness;
 pub mod settings;
 pub mod signals;
 pub mod state_dir;
+pub mod state_path;
 pub mod systemd;
 pub mod tls;
 

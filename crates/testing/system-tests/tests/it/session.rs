@@ -83,6 +83,7 @@ impl Session {
         names.push(("10.0.0.".to_owned(), format!("127.{high}.{low}.")));
         names.push(("/usr/local/bin/".to_owned(), format!("{}/", own_bin.display())));
         bash.current_dir(&**folder).env("HOME", folder.as_os_str()).process_group(0);
+        bash.env_remove("XDG_STATE_HOME").env_remove("STATE_DIRECTORY");
         bash.env("PATH", format!("{}:{}", bin.display(), std::env::var("PATH").unwrap_or_default()));
         bash.env("RECEPTION_AGENT_BACKEND", format!("file:{}", folder.join("store").display()));
         let mut child = bash.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
