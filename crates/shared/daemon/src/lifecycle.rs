@@ -2,6 +2,8 @@
 use std::future::Future;
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use crate::admin::Admin;
 use crate::cli::Start;
 use crate::drain::Drain;
@@ -15,6 +17,30 @@ use crate::systemd::Notifier;
 
 /// A reload that takes longer counts as stuck: the watchdog of the service manager is no longer fed.
 const LONGEST_RELOAD: Duration = Duration::from_secs(300);
+/// The pause before a reload that has failed for the time being is repeated.
+const RELOAD_RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Why a daemon did not apply a reloaded configuration.
+#[derive(Debug)]
+pub enum ReloadError<C> {
+    /// Something is wrong with the configuration.
+    Rejected(String),
+    /// Something else is in the way, such as a full disk. A program that has rendered the file sends only one SIGHUP,
+    /// so the reload is repeated until it succeeds or a newer one replaces it.
+    Temporary {
+        /// What is in the way.
+        problem: String,
+        /// The configuration, for the next try.
+        config: Box<C>,
+    },
+}
+
+/// A valid configuration that could not be applied yet.
+struct PostponedReload<C> {
+    loaded: Loaded,
+    config: C,
+    due: Instant,
+}
 
 /// Everything that exists as long as the daemon runs. Created once, before the listeners are opened.
 #[derive(Debug)]
@@ -89,27 +115,47 @@ impl Lifecycle {
     /// Like `run`, for a daemon that reloads more than its configuration. Each reload ends by calling `also`,
     /// even if the configuration was rejected. `also` returns whether what it read was applied.
     pub async fn run_and<C: Config>(
-        mut self,
+        self,
         mut apply: impl FnMut(C, &Values) -> Result<(), String>,
+        also: impl FnMut() -> bool,
+    ) {
+        self.handle_signals(|config, values| apply(config, values).map_err(ReloadError::Rejected), also)
+            .await;
+    }
+
+    /// Like `run`, for a daemon whose reload can [fail for the time being](ReloadError::Temporary).
+    pub async fn run_retrying<C: Config>(self, apply: impl FnMut(C, &Values) -> Result<(), ReloadError<C>>) {
+        self.handle_signals(apply, || true).await;
+    }
+
+    async fn handle_signals<C: Config>(
+        mut self,
+        mut apply: impl FnMut(C, &Values) -> Result<(), ReloadError<C>>,
         mut also: impl FnMut() -> bool,
     ) {
-        let mut reload = |life: &mut Self| life.reload(&mut apply, &mut also);
+        let mut postponed = None;
         self.readiness.started();
         self.notifier.ready();
         self.host.started();
         let watchdog = self.notifier.watchdog_interval();
         if std::mem::take(&mut self.reload_pending) {
-            reload(&mut self);
+            self.reload(&mut apply, &mut also, &mut postponed);
         }
         loop {
+            let until_retry = postponed.as_ref().map(|reload| reload.due.duration_since(Instant::now()));
             tokio::select! {
                 biased;
                 // The daemon itself may begin the shutdown, too.
                 () = self.drain.draining() => break,
                 request = self.signals.next() => match request {
-                    Request::Reload => reload(&mut self),
+                    Request::Reload => self.reload(&mut apply, &mut also, &mut postponed),
                     Request::Drain => break,
                 },
+                () = pause(until_retry) => {
+                    // Retries may come more often than the watchdog's turn, and start its pause anew.
+                    self.notifier.watchdog();
+                    self.repeat_reload(&mut apply, &mut postponed);
+                }
                 () = pause(watchdog) => self.notifier.watchdog(),
             }
         }
@@ -124,15 +170,18 @@ impl Lifecycle {
         }
     }
 
+    /// Reads the configuration again and applies it. If it is rejected, an earlier `postponed` one stays due.
     fn reload<C: Config>(
         &mut self,
-        apply: &mut impl FnMut(C, &Values) -> Result<(), String>,
+        apply: &mut impl FnMut(C, &Values) -> Result<(), ReloadError<C>>,
         also: &mut impl FnMut() -> bool,
+        postponed: &mut Option<PostponedReload<C>>,
     ) {
         self.notifier.reloading();
         let notifier = self.notifier.clone();
         let reload = || {
-            let done = self.try_reload(apply);
+            let read = self.loaded.reload::<C>().map_err(|problems| problems.to_string().replace('\n', "; "));
+            let done = read.and_then(|(loaded, config)| self.try_apply(loaded, config, apply, postponed));
             (done, also())
         };
         let (done, all) = notifier.alive_during(LONGEST_RELOAD, reload);
@@ -147,21 +196,62 @@ impl Lifecycle {
                     );
                 }
             }
-            Err(problem) => {
-                self.reloads.failed(&problem);
-                tracing::error!("reload failed, keeping the previous configuration: {problem}");
-            }
+            Err(problem) => self.report_failure(&problem),
         }
         self.notifier.ready();
     }
 
-    fn try_reload<C: Config>(
+    /// Tries a postponed reload again. The file is not read, because someone may be editing it.
+    fn repeat_reload<C>(
         &mut self,
-        apply: &mut impl FnMut(C, &Values) -> Result<(), String>,
+        apply: &mut impl FnMut(C, &Values) -> Result<(), ReloadError<C>>,
+        postponed: &mut Option<PostponedReload<C>>,
+    ) {
+        let Some(PostponedReload { loaded, config, .. }) = postponed.take() else { return };
+        let notifier = self.notifier.clone();
+
+        match notifier.alive_during(LONGEST_RELOAD, || self.try_apply(loaded, config, apply, postponed)) {
+            Ok(()) => {
+                self.reloads.succeeded();
+                tracing::info!("reloaded");
+            }
+            Err(problem) if postponed.is_some() => tracing::debug!("reload failed again: {problem}"),
+            Err(problem) => self.report_failure(&problem),
+        }
+    }
+
+    fn report_failure(&self, problem: &str) {
+        self.reloads.failed(problem);
+        tracing::error!("reload failed, keeping the previous configuration: {problem}");
+    }
+
+    fn try_apply<C>(
+        &mut self,
+        loaded: Loaded,
+        config: C,
+        apply: &mut impl FnMut(C, &Values) -> Result<(), ReloadError<C>>,
+        postponed: &mut Option<PostponedReload<C>>,
     ) -> Result<(), String> {
-        let (loaded, config) =
-            self.loaded.reload::<C>().map_err(|problems| problems.to_string().replace('\n', "; "))?;
-        apply(config, loaded.values())?;
+        match apply(config, loaded.values()) {
+            Ok(()) => {
+                *postponed = None;
+                self.adopt(loaded);
+                Ok(())
+            }
+            Err(ReloadError::Rejected(problem)) => Err(problem),
+            Err(ReloadError::Temporary { problem, config }) => {
+                *postponed = Some(PostponedReload {
+                    loaded,
+                    config: *config,
+                    due: Instant::now() + RELOAD_RETRY_DELAY,
+                });
+                Err(format!("{problem}; retrying until it succeeds"))
+            }
+        }
+    }
+
+    /// Takes over the settings that the daemon has applied.
+    fn adopt(&mut self, loaded: Loaded) {
         for key in changed_at_start(self.loaded.values(), loaded.values()) {
             tracing::warn!("'{key}' was changed: it takes effect after a restart");
         }
@@ -174,7 +264,6 @@ impl Lifecycle {
             tracing::warn!("{warning}");
         }
         self.loaded = loaded;
-        Ok(())
     }
 
     /// Shutdown: fails `/readyz`, waits for `drain-delay`, stops accepting, waits for work in flight, and drops the
