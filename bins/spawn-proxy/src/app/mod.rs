@@ -11,7 +11,7 @@ use anyhow::Context;
 use arc_swap::ArcSwap;
 use daemon::drain::Drain;
 use daemon::http::{Limits, Listener, Server, bind, bind_per_core};
-use daemon::lifecycle::Lifecycle;
+use daemon::lifecycle::{Lifecycle, ReloadError};
 use daemon::log::log_listening;
 use daemon::settings::{Address, key};
 use daemon::state_dir::StateDir;
@@ -29,7 +29,7 @@ use crate::config::tls::ActiveTls;
 use crate::config::{Config, LogLocation, ReloadableConfig};
 use crate::leader_client::LeaderClient;
 use crate::nodes::store::ListStore;
-use crate::nodes::{ChangeError, Nodes, storage, watchers};
+use crate::nodes::{ChangeError, LoadError, Nodes, storage, watchers};
 use crate::proxy::service::Service;
 use crate::settings::profiles;
 use crate::shared_log::SharedLog;
@@ -107,7 +107,7 @@ async fn run_alone(listeners: Listeners, state: Arc<StateDir>, log: Arc<FileLog>
     tokio::spawn(watchers::keep_ready(shared.clone(), listeners.lifecycle.readiness.clone()));
     let own = nodes.clone();
     let reload = async move |config: &Config| {
-        own.load(&config.nodes, &config.moved_nodes).await.map_err(|error| error.to_string())?;
+        own.load(&config.nodes, &config.moved_nodes).await?;
         own.set_upstream_tls(config.upstream_tls.clone()).await;
         Ok(())
     };
@@ -182,7 +182,7 @@ impl Listeners {
         shared: &Arc<Shared<L>>,
         spawner: &Spawner<L>,
         backend: Backend,
-        reload_nodes: impl AsyncFn(&Config) -> Result<(), String> + Send + Sync + 'static,
+        reload_nodes: impl AsyncFn(&Config) -> Result<(), LoadError> + Send + Sync + 'static,
     ) -> (Instant, Drain) {
         let Self { config, clients, client_limits, api, lifecycle } = self;
         let (tls, auth) = (ActiveTls::new(&config.tls), Arc::new(Auth::new(config.auth.clone())));
@@ -217,9 +217,12 @@ impl Listeners {
         let (current, drain) = (shared.clone(), lifecycle.drain.clone());
         // The nodes go first, because the log or the disk may refuse them, in which case nothing changes.
         let reload = move |config: Config, _: &_| {
-            tls.can_switch_to(&config.tls)?;
-            tokio::task::block_in_place(|| Handle::current().block_on(reload_nodes(&config)))
-                .map_err(|error| format!("cannot load the nodes: {error}"))?;
+            tls.can_switch_to(&config.tls).map_err(ReloadError::Rejected)?;
+            if let Err(error) =
+                tokio::task::block_in_place(|| Handle::current().block_on(reload_nodes(&config)))
+            {
+                return Err(reload_error(&error, config));
+            }
             guard.store(Arc::new(config.api_guard()));
             tls.switch_to(config.tls);
             current
@@ -233,7 +236,15 @@ impl Listeners {
             drain.draining().await;
             Instant::now()
         };
-        (tokio::join!(stop_began, lifecycle.run(reload)).0, operators)
+        (tokio::join!(stop_began, lifecycle.run_retrying(reload)).0, operators)
+    }
+}
+
+fn reload_error(error: &LoadError, config: Config) -> ReloadError<Config> {
+    let problem = format!("cannot load the nodes: {error}");
+    match error {
+        LoadError::Refused(_) => ReloadError::Rejected(problem),
+        LoadError::Failed(_) => ReloadError::Temporary { problem, config: Box::new(config) },
     }
 }
 

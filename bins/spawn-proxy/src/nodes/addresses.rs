@@ -4,9 +4,11 @@
 
 use common::node::{Node, NodeId};
 
+use super::identity::{self, KnownNode};
 use super::store::StoredNodes;
 use super::{Editor, Nodes};
 use crate::config::Move;
+use crate::state::Shared;
 use crate::upstream::dictionary;
 
 /// Why nodes are not accepted at these addresses. Nothing was changed.
@@ -69,13 +71,35 @@ pub(super) fn after_moves(stored: &StoredNodes, moves: &[Move]) -> StoredNodes {
     moved
 }
 
+/// The nodes in use that `configured` and `moves` take from their addresses.
+pub fn outdated(stored: &StoredNodes, configured: &[Node], moves: &[Move]) -> Vec<Node> {
+    let known = stored.nodes.iter().map(|node| KnownNode { id: node.id.clone(), name: node.name.clone() });
+    let by_name = identity::relocations(known.collect(), &stored.merge(configured));
+    let leaves_by_name = |node: &Node| by_name.iter().any(|one| one.from == node.id && one.name == node.name);
+    let leaves_by_setting =
+        |node: &Node| moves.iter().any(|one| one.0 == node.id && is_made(one, configured));
+
+    stored.nodes.iter().filter(|node| leaves_by_name(node) || leaves_by_setting(node)).cloned().collect()
+}
+
+/// Sends nothing to these nodes from now on, and lets those that were outdated before serve again.
+pub fn set_outdated<L>(shared: &Shared<L>, nodes: Vec<Node>) {
+    shared.outdated.replace(nodes);
+    shared.outdated.mark(&shared.table.load());
+    shared.nodes_changed();
+}
+
+/// Whether the configuration has the new address of a move instead of the old one.
+fn is_made((old, new): &Move, configured: &[Node]) -> bool {
+    is_listed(configured, new) && !is_listed(configured, old)
+}
+
 impl Nodes {
     /// The moves that are due: the configuration has the new address instead of the old one, which the log still knows.
     /// So the setting does no harm before the list changes, nor afterwards.
     pub(super) fn due_moves(&self, configured: &[Node], moves: &[Move]) -> Result<Vec<Move>, AddressError> {
         let log = &self.shared.log;
-        let is_due =
-            |(old, new): &&Move| is_listed(configured, new) && !is_listed(configured, old) && log.knows(old);
+        let is_due = |one: &&Move| is_made(one, configured) && log.knows(&one.0);
         let due: Vec<Move> = moves.iter().filter(is_due).cloned().collect();
 
         match due.iter().find(|(_, new)| log.knows(new)) {
@@ -121,5 +145,31 @@ impl Nodes {
             Some((_, new)) => Err(AddressError::HasTable(new.clone())),
             None => Ok(()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::identity::tests::nodes;
+    use super::*;
+
+    #[test]
+    fn an_address_is_outdated_once_its_node_has_left_it_or_another_has_come() {
+        let stored =
+            |text| StoredNodes { configured: nodes(text), nodes: nodes(text), ..StoredNodes::default() };
+        for (before, configured, expected) in [
+            ("a@x b@y c@z", "a@x b@z c@y", "b@y c@z"),
+            ("a@x b@y", "a@x b@z", "b@y"),
+            ("a@x b@y", "a@x c@y", "b@y"),
+            ("a@x @y", "a@y", "a@x @y"),
+            ("@x @y", "a@x b@y", ""),
+            ("a@x b@y", "a@x c@z", ""),
+        ] {
+            assert_eq!(outdated(&stored(before), &nodes(configured), &[]), nodes(expected), "{configured}");
+        }
+
+        let moves = [("y:80".parse().unwrap(), "z:80".parse().unwrap())];
+        assert_eq!(outdated(&stored("@x @y"), &nodes("@x @z"), &moves), nodes("@y"));
+        assert_eq!(outdated(&stored("@x @y"), &nodes("@x @y"), &moves), []);
     }
 }

@@ -6,6 +6,26 @@ use super::store::StoredNodes;
 use super::{ChangeError, Editor, NodeChange, Nodes, addresses};
 use crate::config::Move;
 
+/// Why the nodes of a configuration are not in use.
+#[derive(Debug, thiserror::Error)]
+pub enum LoadError {
+    /// Something is wrong with their addresses. Another try would not help.
+    #[error("{0}")]
+    Refused(String),
+    /// The disk, the log or the leader has failed.
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl From<ChangeError<std::convert::Infallible>> for LoadError {
+    fn from(error: ChangeError<std::convert::Infallible>) -> Self {
+        match error {
+            ChangeError::Address(error) => Self::Refused(error.to_string()),
+            error => Self::Failed(error.to_string()),
+        }
+    }
+}
+
 impl Editor {
     /// The configured nodes that were being drained because they had left, perhaps under their old address.
     fn returning(&self, configured: &[Node], moves: &[Move]) -> Vec<NodeId> {
@@ -51,7 +71,36 @@ impl Nodes {
         self.merge(&mut editor, configured, moves).await.map(|()| editor.stored.clone())
     }
 
+    /// Merges a configuration. If that cannot be stored, nothing is sent to the addresses that it has changed.
     async fn merge(
+        &self,
+        editor: &mut Editor,
+        configured: &[Node],
+        moves: &[Move],
+    ) -> Result<(), ChangeError<std::convert::Infallible>> {
+        // Before the try, because one that fails restarts the deliveries to the old addresses.
+        let outdated = addresses::outdated(&editor.stored, configured, moves);
+        let outdated_before = self.shared.outdated.replace(outdated.clone());
+
+        let merged = async {
+            if !outdated_before.is_empty() {
+                // Each try takes the nodes out of the table and back, so first see whether anything can be stored.
+                editor.store.write(&editor.stored).await.map_err(ChangeError::Store)?;
+            }
+            self.try_merge(editor, configured, moves).await
+        };
+        let merged = merged.await;
+
+        let still_outdated = match &merged {
+            Ok(()) => Vec::new(),
+            Err(ChangeError::Address(_)) => outdated_before,
+            Err(_) => outdated,
+        };
+        addresses::set_outdated(&self.shared, still_outdated);
+        merged
+    }
+
+    async fn try_merge(
         &self,
         editor: &mut Editor,
         configured: &[Node],

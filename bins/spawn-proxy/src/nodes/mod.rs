@@ -37,6 +37,7 @@ use update_log::LogError;
 
 use addresses::AddressError;
 use clone::{CloneError, CloneNotes};
+pub use configured::LoadError;
 use drain::DrainingNode;
 use log_pressure::LogPressure;
 use steps::StepContext;
@@ -308,6 +309,7 @@ impl Nodes {
             entry.node_state.set_tls(upstream_tls.of(&entry.node));
         }
         let table = Arc::new(NodeTable::new(entries));
+        self.shared.outdated.mark(&table);
         self.shared.driver().set_nodes(&table);
         self.shared.table.store(table.clone());
         self.publish_queues();

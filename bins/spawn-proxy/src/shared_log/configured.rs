@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use common::node::Node;
 use daemon::state_dir::StateDir;
 use tokio::sync::{Mutex, watch};
 
@@ -14,7 +15,7 @@ use crate::leader_client::message::{Call, Message};
 use crate::leader_client::pipes::Pipe;
 use crate::leader_client::{LeaderClient, RETRY_DELAY};
 use crate::nodes::store::{self, StoredNodes};
-use crate::nodes::{ChangeError, Nodes};
+use crate::nodes::{ChangeError, LoadError, Nodes, addresses};
 use crate::state::Shared;
 
 const COPY_INTERVAL: Duration = Duration::from_millis(200);
@@ -35,15 +36,6 @@ struct Lists {
     copy: Option<StoredNodes>,
     /// The configuration in use, as [`request_for`] makes it.
     request: StoredNodes,
-}
-
-/// Why a configuration was not applied.
-#[derive(Debug, thiserror::Error)]
-enum ApplyError {
-    #[error("{0}")]
-    Refused(String),
-    #[error("{0}")]
-    Failed(String),
 }
 
 /// What the leader needs of a configuration: its nodes, and as `renamed` its `moved-nodes`.
@@ -104,8 +96,8 @@ impl Configured {
         loop {
             match self.apply(None, RETRY_DELAY).await {
                 Ok(()) => break,
-                Err(ApplyError::Refused(reason)) => return Err(reason),
-                Err(ApplyError::Failed(_)) => tokio::time::sleep(RETRY_DELAY).await,
+                Err(LoadError::Refused(reason)) => return Err(reason),
+                Err(LoadError::Failed(_)) => tokio::time::sleep(RETRY_DELAY).await,
             }
         }
 
@@ -114,22 +106,29 @@ impl Configured {
     }
 
     /// Applies the nodes of a reloaded configuration.
-    pub(super) async fn reload(&self, config: &Config, timeout: Duration) -> Result<(), String> {
-        self.apply(Some(request_for(config)), timeout).await.map_err(|error| error.to_string())
+    pub(super) async fn reload(&self, config: &Config, timeout: Duration) -> Result<(), LoadError> {
+        self.apply(Some(request_for(config)), timeout).await
+    }
+
+    /// Those of the nodes `in_use` whose addresses this configuration changes.
+    pub(super) async fn outdated(&self, in_use: Vec<Node>, config: &Config) -> Vec<Node> {
+        let configured = self.lists.lock().await.request.configured.clone();
+        let stored = StoredNodes { configured, nodes: in_use, ..StoredNodes::default() };
+        addresses::outdated(&stored, &config.nodes, &config.moved_nodes)
     }
 
     /// Applies `request`, or else the one in use.
-    async fn apply(&self, request: Option<StoredNodes>, timeout: Duration) -> Result<(), ApplyError> {
+    async fn apply(&self, request: Option<StoredNodes>, timeout: Duration) -> Result<(), LoadError> {
         let mut lists = self.lists.lock().await;
         let request = request.unwrap_or_else(|| lists.request.clone());
 
         let call = Call::Configure { before: lists.copy.as_ref().map(text), now: text(&request) };
-        let pipe = self.peers.call(&Message::new(call, ""), timeout).await.map_err(ApplyError::Failed)?;
+        let pipe = self.peers.call(&Message::new(call, ""), timeout).await.map_err(LoadError::Failed)?;
         let list = match pipe.whole_answer().await {
-            Some((REFUSED, Some(reason), _)) => return Err(ApplyError::Refused(reason)),
-            Some((_, Some(reason), _)) => return Err(ApplyError::Failed(reason)),
-            Some((_, None, list)) => StoredNodes::from_json(&list).map_err(ApplyError::Failed)?,
-            None => return Err(ApplyError::Failed("the leader did not respond: reload again".to_owned())),
+            Some((REFUSED, Some(reason), _)) => return Err(LoadError::Refused(reason)),
+            Some((_, Some(reason), _)) => return Err(LoadError::Failed(reason)),
+            Some((_, None, list)) => StoredNodes::from_json(&list).map_err(LoadError::Failed)?,
+            None => return Err(LoadError::Failed("the leader did not respond".to_owned())),
         };
 
         let copy = StoredNodes { configured: request.configured.clone(), ..list };

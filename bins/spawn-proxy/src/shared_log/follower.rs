@@ -159,7 +159,9 @@ impl Follower {
             }
             entries.push(NodeEntry { node, node_state, draining });
         }
-        Some(NodeTable::new(entries))
+        let table = NodeTable::new(entries);
+        self.shared.outdated.mark(&table);
+        Some(table)
     }
 
     fn begin_checks(&self, node_state: &Arc<NodeState>, thread: usize) -> ActiveNode {

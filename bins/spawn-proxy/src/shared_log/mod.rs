@@ -30,8 +30,8 @@ use crate::backup;
 use crate::config::Config;
 use crate::config::tls::upstream::UpstreamTls;
 use crate::leader_client::{Leader, LeaderClient};
-use crate::nodes::storage;
 use crate::nodes::watchers::watch_nodes;
+use crate::nodes::{LoadError, addresses, storage};
 use crate::state::Shared;
 use crate::state::worker::Spawner;
 use configured::Configured;
@@ -145,10 +145,19 @@ impl SharedLog {
     ///
     /// # Errors
     /// If no leader has confirmed them.
-    pub(crate) async fn reload(&self, config: &Config) -> Result<(), String> {
-        self.configured.reload(config, self.peers.patience(self.shared.config.load().timeout)).await?;
+    pub(crate) async fn reload(&self, config: &Config) -> Result<(), LoadError> {
+        let timeout = self.peers.patience(self.shared.config.load().timeout);
+        let applied = self.configured.reload(config, timeout).await;
+        if matches!(applied, Err(LoadError::Failed(_))) {
+            // This proxy sends its reads by a table of its own.
+            let outdated = self.configured.outdated(self.shared.table.load_full().nodes(), config).await;
+            addresses::set_outdated(&self.shared, outdated);
+        }
+        applied?;
+
         self.upstream_tls.send_replace(config.upstream_tls.clone());
         self.peers.catch_up().await;
+        addresses::set_outdated(&self.shared, Vec::new());
         Ok(())
     }
 

@@ -23,6 +23,7 @@ use crate::driver::{Driver, probes};
 use crate::leader_client::LeaderClient;
 use crate::leader_client::view::View;
 use crate::metrics::Metrics;
+use crate::upstream::outdated::OutdatedNodes;
 use crate::upstream::table::NodeTable;
 use comparisons::Comparisons;
 
@@ -38,6 +39,8 @@ pub struct Shared<L = Log> {
     pub config: Arc<ArcSwap<ReloadableConfig>>,
     /// The nodes.
     pub table: ArcSwap<NodeTable>,
+    /// Those of them whose new addresses cannot be stored yet.
+    pub outdated: OutdatedNodes,
     /// Round-robin position of reads.
     pub ring: RoundRobin,
     /// The update log.
@@ -80,6 +83,7 @@ impl Shared<()> {
         Self {
             config: Arc::new(ArcSwap::from_pointee(config.reloadable.clone())),
             table: ArcSwap::default(),
+            outdated: OutdatedNodes::default(),
             ring: RoundRobin::default(),
             log: (),
             driver: None,
@@ -106,6 +110,7 @@ impl Shared<()> {
         Shared {
             config: self.config.clone(),
             table: ArcSwap::default(),
+            outdated: OutdatedNodes::default(),
             ring: RoundRobin::default(),
             log: log.clone(),
             driver: Some(Driver::new(

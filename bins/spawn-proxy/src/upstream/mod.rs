@@ -8,6 +8,7 @@ pub mod dictionary;
 pub mod headers;
 pub mod health;
 pub mod keep_alive;
+pub mod outdated;
 pub mod pool;
 pub mod route;
 pub(crate) mod scratch;

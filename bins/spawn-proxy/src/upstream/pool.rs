@@ -219,6 +219,7 @@ impl Idle {
         let (tls, addresses) = (node_state.tls(), node_state.addresses.load());
         while let Some(mut upstream) = waiting.pop() {
             if upstream.is_current(tls.as_ref(), addresses.as_ref())
+                && !node_state.is_address_outdated()
                 && now < upstream.idle_since + idle_for
                 && (stream::is_silent(upstream.client.stream()) || upstream.client.is_free())
                 && (may_resend || !stream::is_closed(upstream.client.stream()))

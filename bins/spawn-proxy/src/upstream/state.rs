@@ -99,6 +99,7 @@ pub struct NodeState {
     pub(super) keep_alive: Arc<KeepAlive>,
     epoch: Instant,
     health: SharedHealth,
+    address_outdated: AtomicBool,
     /// The first write that it lacked when it last became healthy.
     recovered_before: AtomicU64,
     check_now: Notify,
@@ -154,6 +155,7 @@ impl NodeState {
             addresses: ArcSwapOption::empty(),
             epoch,
             health: SharedHealth::new(Health::Healthy),
+            address_outdated: AtomicBool::new(false),
             recovered_before: AtomicU64::new(0),
             check_now: Notify::new(),
             check_soon: Notify::new(),
@@ -218,6 +220,21 @@ impl NodeState {
             tracing::warn!(node = %self.id, "cannot reach the node, taking it out until a health check passes");
             self.check_now.notify_one();
         }
+    }
+
+    /// Sets whether the node's address is [outdated](super::outdated). It counts as unreachable meanwhile.
+    pub(super) fn set_address_outdated(&self, is_outdated: bool) {
+        let was_outdated = self.address_outdated.swap(is_outdated, SeqCst);
+        if is_outdated {
+            self.unreachable();
+        } else if was_outdated {
+            self.check_now();
+        }
+    }
+
+    /// Whether another node may have this one's address, so that nothing must be sent to it.
+    pub(super) fn is_address_outdated(&self) -> bool {
+        self.address_outdated.load(SeqCst)
     }
 
     /// A request to the node timed out, which may be due to that request alone. So the node keeps its

@@ -69,6 +69,12 @@ pub struct Connected {
 /// # Errors
 /// The error of the last address, or what is wrong with the node's certificate.
 pub async fn connect(node_state: &NodeState) -> io::Result<Connected> {
+    if node_state.is_address_outdated() {
+        return Err(io::Error::other(
+            "a reload has changed its address, and cannot be stored yet: see /readyz",
+        ));
+    }
+
     let stream = connect_tcp(&node_state.id).await?;
     let peer = stream.peer_addr()?.ip();
     let tls = node_state.tls().clone();

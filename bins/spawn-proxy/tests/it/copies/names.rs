@@ -1,5 +1,7 @@
 //! Nodes whose names outlive their addresses.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 use testkit::http::ask;
 use testkit::{RedisServer, TempDir, eventually};
@@ -160,6 +162,59 @@ async fn two_names_swap_addresses_once_although_both_proxies_are_told() {
     copies[1].resume();
     copies[2].resume();
     assert_whole(&proxies[follower], copies.each_ref(), &items).await;
+}
+
+/// The second and the third copy change places, and the proxy is told.
+async fn swap_and_signal(proxy: &mut ProxyProcess, copies: &[Service; 3]) {
+    let of_second = copies[1].data();
+    copies[1].set_data(copies[2].data());
+    copies[2].set_data(of_second);
+
+    proxy.dir.write("settings.toml", settings(&named(["a", "c", "b"], copies)));
+    proxy.process.hup();
+    proxy.process.logs("retrying until it succeeds").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_swap_that_cannot_be_stored_is_repeated_and_its_nodes_get_nothing_meanwhile() {
+    let copies = three(true);
+    let mut proxy = start(Flags::new(), &named(["a", "b", "c"], &copies)).await;
+    let mut items = create_two(&proxy).await;
+
+    // The list cannot be replaced, while the log still takes writes.
+    let obstacle = proxy.dir.join("data/nodes.json.new");
+    std::fs::create_dir(&obstacle).unwrap();
+    swap_and_signal(&mut proxy, &copies).await;
+
+    items.push(proxy.create("meanwhile").await);
+    tokio::time::sleep(Duration::from_millis(2500)).await;
+    assert_eq!(copies.each_ref().map(|copy| copy.data().items.len()), [3, 2, 2]);
+
+    // The retries neither read the file, nor end because a later reload is rejected.
+    proxy.dir.write("settings.toml", "nodes = 1");
+    proxy.process.hup();
+    proxy.process.logs("settings.toml:1").await;
+
+    std::fs::remove_dir(&obstacle).unwrap();
+    await_list(&proxy, &named(["a", "c", "b"], &copies)).await;
+    assert_whole(&proxy, copies.each_ref(), &items).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_swap_while_redis_is_down_is_repeated_and_its_nodes_get_no_reads_meanwhile() {
+    let mut server = RedisServer::start().await;
+    let copies = three(true);
+    let mut proxy = start(flags(&server).and(&["--timeout", "1s"]), &named(["a", "b", "c"], &copies)).await;
+    let items = create_two(&proxy).await;
+
+    server.process().sigstop();
+    swap_and_signal(&mut proxy, &copies).await;
+    proxy.healthy(copies[1].addr, false).await;
+    proxy.healthy(copies[2].addr, false).await;
+
+    server.process().sigcont();
+    await_list(&proxy, &named(["a", "c", "b"], &copies)).await;
+    assert_whole(&proxy, copies.each_ref(), &items).await;
 }
 
 #[tokio::test]
