@@ -53,7 +53,7 @@ NEEDS_MORE = any_of(
     tests_of("spawn-proxy", "machines::", "copies::real::"),
     tests_of("supervise", "the_child_has_its_user"),
     tests_of("update-log", "real::.*file_system"),
-    # A network address, or 11,000 open files.
+    # A network address, or 20,000 open files.
     tests_of("cluster-node", "access::open_address_reveals"),
     tests_of("spawn-proxy", "bad_input::crowd::"),
     # pyzmq.

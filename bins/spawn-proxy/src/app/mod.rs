@@ -35,6 +35,7 @@ use crate::settings::profiles;
 use crate::shared_log::SharedLog;
 use crate::state::Shared;
 use crate::state::worker::{Spawner, Workers};
+use crate::upstream::descriptors::{DescriptorShares, ReadBudget};
 
 /// Timeout for API requests in flight, after deliveries have stopped.
 const API_DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
@@ -91,7 +92,9 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
 /// Runs a proxy that has its log to itself.
 async fn run_alone(listeners: Listeners, state: Arc<StateDir>, log: Arc<FileLog>) -> anyhow::Result<()> {
     let config = listeners.config.clone();
-    let shared = Arc::new(Shared::new(&config, listeners.api_url(), None).with_log(log, None));
+    let shared = Arc::new(
+        Shared::new(&config, listeners.api_url(), listeners.read_budget(), None).with_log(log, None),
+    );
     let ((spawner, jobs), stored) = (Workers::prepare(config.workers), storage::stored_nodes(&state)?);
     let nodes =
         Nodes::new(shared.clone(), ListStore::Dir(state), stored, spawner.clone(), config.upstream_tls);
@@ -128,7 +131,8 @@ async fn run_on_shared_log(
     options: &RedisOptions,
 ) -> anyhow::Result<()> {
     let (config, peers) = (&listeners.config, Arc::new(LeaderClient::new(options.takeover)));
-    let shared = Arc::new(Shared::new(config, listeners.api_url(), Some(peers.clone())));
+    let shared =
+        Arc::new(Shared::new(config, listeners.api_url(), listeners.read_budget(), Some(peers.clone())));
     let (spawner, jobs) = Workers::prepare(config.workers);
     let workers = Workers::start(&spawner, jobs, &shared)?;
     let shared_log =
@@ -149,7 +153,7 @@ async fn run_on_shared_log(
 struct Listeners {
     config: Config,
     clients: Vec<Listener>,
-    client_limits: Limits,
+    shares: DescriptorShares,
     api: Listener,
     lifecycle: Lifecycle,
 }
@@ -161,13 +165,13 @@ impl Listeners {
             clients: bind_per_core(&address(&config.proxy_address)?, config.workers)?,
             api: bind(&address(&config.api_address)?)?,
             lifecycle: Lifecycle::new(start)?,
-            client_limits: limits(
-                config.limits.clone(),
-                files,
-                start.loaded.values().is_set(key!("max-connections")),
-            ),
+            shares: descriptor_shares(start, files),
             config,
         })
+    }
+
+    fn read_budget(&self) -> ReadBudget {
+        ReadBudget::new(self.shares.reads)
     }
 
     /// The base of `Location` in 202 answers.
@@ -184,7 +188,7 @@ impl Listeners {
         backend: Backend,
         reload_nodes: impl AsyncFn(&Config) -> Result<(), LoadError> + Send + Sync + 'static,
     ) -> (Instant, Drain) {
-        let Self { config, clients, client_limits, api, lifecycle } = self;
+        let Self { config, clients, shares, api, lifecycle } = self;
         let (tls, auth) = (ActiveTls::new(&config.tls), Arc::new(Auth::new(config.auth.clone())));
         let (guard, operators, api_addr) =
             (Arc::new(ArcSwap::from_pointee(config.api_guard())), Drain::new(), api.addr());
@@ -195,10 +199,12 @@ impl Listeners {
             registry.register_collector(Box::new(api::collector(shared.clone())));
         });
         let nodes = if let Backend::Own(executor) = &backend { Some(&executor.nodes) } else { None };
+        let client_limits = config.limits.clone().at_most(shares.clients);
         listen_for_clients(nodes, spawner, clients, client_limits, &tls, &lifecycle);
         listen_for_operators(
             Api::new(backend, guard.clone(), auth.clone()),
             api,
+            Limits::new(shares.api),
             &tls,
             &lifecycle,
             &operators,
@@ -274,7 +280,14 @@ fn listen_for_clients<L: 'static>(
     }
 }
 
-fn listen_for_operators(api: Api, listener: Listener, tls: &ActiveTls, lifecycle: &Lifecycle, drain: &Drain) {
+fn listen_for_operators(
+    api: Api,
+    listener: Listener,
+    limits: Limits,
+    tls: &ActiveTls,
+    lifecycle: &Lifecycle,
+    drain: &Drain,
+) {
     let (api, local) = (Arc::new(api), listener.addr());
     let admin = lifecycle.admin.clone();
     let make = move |peer: &daemon::http::Peer| {
@@ -293,7 +306,6 @@ fn listen_for_operators(api: Api, listener: Listener, tls: &ActiveTls, lifecycle
             }
         })
     };
-    let limits = Limits::new(1024);
     let server = Server::new(listener, limits, drain.clone()).with_tls(tls.api.clone());
     tokio::spawn(async move {
         if let Err(error) = server.serve(make).await {
@@ -302,17 +314,18 @@ fn listen_for_operators(api: Api, listener: Listener, tls: &ActiveTls, lifecycle
     });
 }
 
-/// Caps client connections at three quarters of the open file limit, because requests also need connections
-/// to nodes. `explicit` says that the limit was configured, and is not the default.
-fn limits(configured: Limits, files: Option<usize>, explicit: bool) -> Limits {
-    let possible = files.map_or(usize::MAX, |files| (files / 4 * 3).max(1));
-    if explicit && possible < configured.connections() {
+/// Divides the limit of open files, and warns if it is too low for a `max-connections` that was configured.
+fn descriptor_shares(start: &Start<Config>, files: Option<usize>) -> DescriptorShares {
+    let max_connections = start.config.limits.connections();
+    let shares = DescriptorShares::new(files.unwrap_or(usize::MAX), start.config.workers, max_connections);
+
+    if shares.clients < max_connections && start.loaded.values().is_set(key!("max-connections")) {
         tracing::warn!(
-            max_connections = possible,
+            max_connections = shares.clients,
             "max-connections was lowered to fit the limit of open files"
         );
     }
-    configured.at_most(possible)
+    shares
 }
 
 /// Shuts the API down. It outlives the proxy listener, so that operators can watch the shutdown.

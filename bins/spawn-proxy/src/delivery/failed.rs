@@ -92,6 +92,8 @@ impl Attempt {
             // That does not count as a failure of the node.
             tracing::error!(node = %node_state.id, %error, "cannot read the body of the stored write, retrying");
             tokio::time::sleep(RECORD_RETRY_DELAY).await;
+        } else if error.is_shortage() {
+            tracing::debug!(%error, "not sent, because the proxy is short of descriptors or ports");
         } else {
             tracing::debug!(%error, "not sent");
             node_state.unreachable();

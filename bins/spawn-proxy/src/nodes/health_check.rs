@@ -19,7 +19,7 @@ use crate::state::Shared;
 use crate::state::worker::Worker;
 use crate::upstream::address;
 use crate::upstream::health::Health;
-use crate::upstream::pool::{NodeRequest, Pool};
+use crate::upstream::pool::{ExchangeError, NodeRequest, Pool};
 use crate::upstream::state::NodeState;
 
 /// At most this much of the answer is read, and matched against the regexp.
@@ -32,17 +32,25 @@ const RECHECKS: Backoff = Backoff::new(Duration::from_millis(50), Duration::from
 /// The pause after a failed check that has not taken the node out. A shorter one would let one short fault use up
 /// `health-check.failures`, and the usual interval would keep a broken node in service for long.
 const PAUSE_WHILE_FAILING: Duration = Duration::from_secs(1);
+/// The pause after a check that the proxy could not send.
+const PAUSE_AFTER_SHORTAGE: Duration = Duration::from_millis(200);
 
 /// Why a check failed.
 struct CheckFailure {
     error: String,
     /// The status, if there was a whole response.
     status: Option<StatusCode>,
+    /// Whether the proxy lacked a descriptor or a port, so that the node was not checked at all.
+    is_shortage: bool,
 }
 
 impl CheckFailure {
     fn no_response(error: impl std::fmt::Display) -> Self {
-        Self { error: error.to_string(), status: None }
+        Self { error: error.to_string(), status: None, is_shortage: false }
+    }
+
+    fn of_exchange(error: ExchangeError) -> Self {
+        Self { is_shortage: error.is_shortage(), ..Self::no_response(error) }
     }
 }
 
@@ -92,13 +100,15 @@ async fn assess<L>(
     earlier_failures: u32,
 ) -> (Health, Option<String>) {
     let applied_before = node_state.applied_before();
-    let Err(failure) = check(node_state, config).await else { return (Health::Healthy, None) };
+    let Err(failure) = check_when_possible(shared, node_state, config).await else {
+        return (Health::Healthy, None);
+    };
     if may_fail_again(node_state, config, earlier_failures) {
         return (Health::Failing, Some(failure.error));
     }
 
     let table = shared.table.load_full();
-    let passes_check = async |other: &NodeState| check(other, config).await.is_ok();
+    let passes_check = async |other: &NodeState| check_when_possible(shared, other, config).await.is_ok();
     let is_needed = failure.status.is_some_and(|status| last_resort::is_allowed(config, status))
         && last_resort::is_needed(&table, node_state, applied_before, passes_check).await;
 
@@ -139,6 +149,23 @@ fn publish<L>(shared: &Shared<L>, node_state: &NodeState, health: Health, error:
     }
 }
 
+/// Runs one check as soon as the proxy has a descriptor and a port for it. Until then, the last result stands.
+async fn check_when_possible<L>(
+    shared: &Shared<L>,
+    node_state: &NodeState,
+    config: &HealthConfig,
+) -> Result<(), CheckFailure> {
+    loop {
+        match check(node_state, config).await {
+            Err(CheckFailure { is_shortage: true, error, .. }) => shared.hints.once("shortage", || {
+                tracing::warn!(%error, "the proxy cannot connect to nodes for lack of descriptors or ports, retrying: raise its limit of open files, or net.ipv4.ip_local_port_range");
+            }),
+            verdict => return verdict,
+        }
+        tokio::time::sleep(PAUSE_AFTER_SHORTAGE).await;
+    }
+}
+
 /// Runs one check, always on a new connection, to verify that the node accepts connections.
 async fn check(node_state: &NodeState, config: &HealthConfig) -> Result<(), CheckFailure> {
     let mut fields = Fields::default();
@@ -148,7 +175,7 @@ async fn check(node_state: &NodeState, config: &HealthConfig) -> Result<(), Chec
     let (pool, mut rest) = (Pool::default(), None);
     let verdict = async {
         let answer =
-            pool.exchange(node_state, request, config.timeout).await.map_err(CheckFailure::no_response)?;
+            pool.exchange(node_state, request, config.timeout).await.map_err(CheckFailure::of_exchange)?;
         let body = rest.insert(Limited::new(answer.body, MAX_MATCHED_BODY));
         check_status(answer.head.status, config.strict)?;
         let Some(regexp) = &config.regexp else { return Ok(()) };
@@ -159,6 +186,7 @@ async fn check(node_state: &NodeState, config: &HealthConfig) -> Result<(), Chec
             Err(CheckFailure {
                 error: format!("the response does not match '{regexp}'"),
                 status: Some(answer.head.status),
+                is_shortage: false,
             })
         }
     };
@@ -182,7 +210,7 @@ fn check_status(status: StatusCode, strict: bool) -> Result<(), CheckFailure> {
         return Ok(());
     }
 
-    Err(CheckFailure { error: format!("responded with {status}"), status: Some(status) })
+    Err(CheckFailure { error: format!("responded with {status}"), status: Some(status), is_shortage: false })
 }
 
 /// Resolves the name of a node periodically, so that pools close connections to addresses that it no longer

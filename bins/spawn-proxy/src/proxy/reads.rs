@@ -29,6 +29,7 @@ use crate::state::Shared;
 use crate::state::worker::Worker;
 use crate::upstream::body::OutBody;
 use crate::upstream::body_relay::{RelayState, RelayedBody};
+use crate::upstream::descriptors::ReadBudget;
 use crate::upstream::headers::{self, SPAWN_LAG, SPAWN_NODE, SPAWN_STALE};
 use crate::upstream::pool::{ExchangeError, NodeAnswer, NodeBody, NodeRequest, Pool};
 use crate::upstream::route::Choice;
@@ -102,9 +103,12 @@ pub(super) async fn serve<L: 'static>(
             request
         });
         let request = changed.as_deref_mut().unwrap_or(&mut outgoing.request);
+        let budget = &worker.shared.read_budget;
         let answer = match &outgoing.relay {
-            None => pool.send(node_state, request, config.timeout, None).await,
-            Some(relay) => Box::pin(pass_on(pool, node_state, request, relay, config.timeout)).await?,
+            None => pool.read(node_state, request, config.timeout, budget).await,
+            Some(relay) => {
+                Box::pin(pass_on(pool, node_state, request, relay, config.timeout, budget)).await?
+            }
         };
         let answer = match answer {
             Ok(answer) => answer,
@@ -200,6 +204,9 @@ fn classify_failure(
     let info = error.to_string();
     let replayable = outgoing.can_go_again();
     match error {
+        _ if error.is_shortage() => {
+            (Refusal::unavailable("The proxy is short of descriptors or ports", info), false)
+        }
         ExchangeError::Connect { .. } => {
             node_state.failed(RequestKind::Get);
             node_state.unreachable();
@@ -321,9 +328,10 @@ async fn pass_on(
     request: &mut NodeRequest,
     relay: &RelayState,
     timeout: Duration,
+    budget: &ReadBudget,
 ) -> Result<Result<NodeAnswer, ExchangeError>, Refusal> {
     let answer = tokio::select! {
-        answer = pool.send(node_state, request, Duration::MAX, None) => answer,
+        answer = pool.read(node_state, request, Duration::MAX, budget) => answer,
         () = relay.stalled(timeout) => {
             Err(ExchangeError::TimedOut { node: node_state.id.clone(), after: timeout, connecting: false })
         }

@@ -39,7 +39,7 @@ pub fn join<L>(
     let (stream, open) = (answer.body.into_stream(), node_state.tunnels.clone());
     let join: Upgrade = Box::new(move |mut client| {
         tokio::task::spawn_local(async move {
-            if let Some(mut node) = stream {
+            if let Some((mut node, _permit)) = stream {
                 // An error only means that client or node has closed its connection.
                 tokio::select! {
                     _ = tokio::io::copy_bidirectional(&mut client, &mut node) => {}

@@ -23,6 +23,7 @@ use crate::driver::{Driver, probes};
 use crate::leader_client::LeaderClient;
 use crate::leader_client::view::View;
 use crate::metrics::Metrics;
+use crate::upstream::descriptors::ReadBudget;
 use crate::upstream::outdated::OutdatedNodes;
 use crate::upstream::table::NodeTable;
 use comparisons::Comparisons;
@@ -57,6 +58,8 @@ pub struct Shared<L = Log> {
     pub buffer: Buffer,
     /// The disk budget for answers that clients read slowly.
     pub answer_spool: Buffer,
+    /// The descriptors for the connections that carry clients' reads.
+    pub read_budget: ReadBudget,
     /// The directory for files that are only needed for a moment.
     pub data_dir: PathBuf,
     /// What clients have been shown.
@@ -79,7 +82,12 @@ pub struct Shared<L = Log> {
 
 impl Shared<()> {
     /// Without nodes, and without a log.
-    pub fn new(config: &Config, api_url: String, peers: Option<Arc<LeaderClient>>) -> Self {
+    pub fn new(
+        config: &Config,
+        api_url: String,
+        read_budget: ReadBudget,
+        peers: Option<Arc<LeaderClient>>,
+    ) -> Self {
         Self {
             config: Arc::new(ArcSwap::from_pointee(config.reloadable.clone())),
             table: ArcSwap::default(),
@@ -92,6 +100,7 @@ impl Shared<()> {
             log_health: LogHealth::default(),
             buffer: Buffer::default(),
             answer_spool: Buffer::default(),
+            read_budget,
             data_dir: config.data_dir.clone(),
             floor: Arc::default(),
             signals: Arc::default(),
@@ -125,6 +134,7 @@ impl Shared<()> {
             log_health: LogHealth::default(),
             buffer: Buffer::default(),
             answer_spool: Buffer::default(),
+            read_budget: self.read_budget.clone(),
             data_dir: self.data_dir.clone(),
             floor,
             signals,

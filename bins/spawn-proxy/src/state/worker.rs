@@ -10,9 +10,9 @@ use tokio::sync::mpsc;
 
 use crate::config::ReloadableConfig;
 use crate::state::{Log, Shared};
-use crate::upstream::keep_alive;
 use crate::upstream::pool::Pool;
 use crate::upstream::table::NodeTable;
+use crate::upstream::{descriptors, keep_alive};
 
 /// A worker considers so many reads in a second as probes.
 const SAMPLED_READS: u32 = 16;
@@ -155,6 +155,7 @@ async fn serve<L>(shared: Arc<Shared<L>>, mut jobs: mpsc::UnboundedReceiver<Job<
     ended.as_mut().enable();
     let mut sweep = tokio::time::interval(Duration::from_secs(15));
     let mut suspensions = keep_alive::suspensions();
+    let mut shortages = descriptors::shortages();
     loop {
         tokio::select! {
             () = &mut ended => return,
@@ -164,6 +165,7 @@ async fn serve<L>(shared: Arc<Shared<L>>, mut jobs: mpsc::UnboundedReceiver<Job<
             },
             _ = sweep.tick() => worker.pool.sweep(),
             Ok(()) = suspensions.changed() => worker.pool.sweep(),
+            Ok(()) = shortages.changed() => worker.pool.close_idle(),
         }
     }
 }

@@ -30,10 +30,11 @@ use update_log::ReadCounter;
 
 use super::alarm::Alarm;
 use super::body::OutBody;
+use super::descriptors::{self, ReadBudget, ReadPermit};
 use super::headers;
 use super::keep_alive::ServedConnection;
 use super::state::NodeState;
-use super::stream::{self, Connected, NodeStream, is_out_of_files};
+use super::stream::{self, Connected, NodeStream};
 use crate::config::tls::upstream::NodeTls;
 
 /// Maximum number of idle connections to one node. Further ones are closed.
@@ -43,8 +44,8 @@ const IDLE_FOR: Duration = Duration::from_secs(50);
 /// The limit of idle time for a request that cannot be sent again. If a server closed the connection just then, which
 /// some do after 2 s, nobody could tell whether it got the request.
 const IDLE_FOR_WRITES: Duration = Duration::from_secs(1);
-/// Interval for retrying when no file descriptor is free.
-const DESCRIPTOR_RETRY_INTERVAL: Duration = Duration::from_millis(20);
+/// The time that the threads get to close their idle connections when no descriptor or port is free.
+const SHORTAGE_RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// Why an exchange gave no answer.
 #[derive(Debug, thiserror::Error)]
@@ -82,6 +83,13 @@ pub enum ExchangeError {
         /// Whether connecting took too long. Nothing was sent then.
         connecting: bool,
     },
+}
+
+impl ExchangeError {
+    /// Whether nothing was sent because the proxy is short of descriptors or ports. That says nothing about the node.
+    pub fn is_shortage(&self) -> bool {
+        matches!(self, Self::Connect { source, .. } if descriptors::is_shortage(source))
+    }
 }
 
 /// Whether an answer could not be read because it was invalid, and not because it broke off.
@@ -133,6 +141,8 @@ struct Upstream {
     alarm: Alarm,
     /// `None` until its first response.
     served: Option<ServedConnection>,
+    /// Set from its first read for a client.
+    permit: Option<ReadPermit>,
 }
 
 impl Upstream {
@@ -148,6 +158,7 @@ impl Upstream {
             idle_since: Instant::now(),
             alarm: Alarm::default(),
             served: None,
+            permit: None,
         })
     }
 
@@ -237,6 +248,7 @@ impl Idle {
         if upstream.client.is_whole()
             && !upstream.logged_in
             && upstream.may_idle()
+            && !upstream.permit.as_ref().is_some_and(ReadPermit::is_needed)
             && waiting.len() < MAX_IDLE
         {
             upstream.client.release_buffers();
@@ -274,18 +286,23 @@ impl Pool {
         idle
     }
 
-    /// Opens a connection. If there is no free file descriptor, closes idle ones.
+    /// Opens a connection. If this process is short of descriptors or ports, closes idle ones and tries once more.
     async fn connect(&self, node_state: &NodeState) -> Result<Box<Upstream>, ExchangeError> {
-        loop {
-            match Upstream::connect(node_state).await {
-                Ok(upstream) => return Ok(Box::new(upstream)),
-                Err(source) if is_out_of_files(&source) => {
-                    self.0.idle.borrow().values().for_each(|idle| idle.waiting.borrow_mut().clear());
-                    tokio::time::sleep(DESCRIPTOR_RETRY_INTERVAL).await;
-                }
-                Err(source) => return Err(ExchangeError::Connect { node: node_state.id.clone(), source }),
-            }
+        let mut connected = Upstream::connect(node_state).await;
+        if connected.as_ref().is_err_and(descriptors::is_shortage) {
+            descriptors::announce_shortage();
+            tokio::time::sleep(SHORTAGE_RETRY_DELAY).await;
+            connected = Upstream::connect(node_state).await;
         }
+
+        connected
+            .map(Box::new)
+            .map_err(|source| ExchangeError::Connect { node: node_state.id.clone(), source })
+    }
+
+    /// Closes all idle connections.
+    pub fn close_idle(&self) {
+        self.0.idle.borrow().values().for_each(|idle| idle.waiting.borrow_mut().clear());
     }
 
     /// Closes connections that are broken, have been idle for too long, or [may block others](super::keep_alive).
@@ -311,7 +328,7 @@ impl Pool {
         mut request: NodeRequest,
         timeout: Duration,
     ) -> Result<NodeAnswer, ExchangeError> {
-        self.send(node_state, &mut request, timeout, None).await
+        self.send(node_state, &mut request, timeout, None, None).await
     }
 
     /// As [`exchange`](Self::exchange), without a timeout. `connecting` says at any time whether nothing has
@@ -325,23 +342,33 @@ impl Pool {
         mut request: NodeRequest,
         connecting: &Cell<bool>,
     ) -> Result<NodeAnswer, ExchangeError> {
-        self.send(node_state, &mut request, Duration::MAX, Some(connecting)).await
+        self.send(node_state, &mut request, Duration::MAX, Some(connecting), None).await
     }
 
-    /// As [`exchange`](Self::exchange), but the caller keeps the request. If it may go `again` and its body is
-    /// complete, it is unchanged afterwards. For `connecting`, see [`attempt`](Self::attempt).
+    /// As [`exchange`](Self::exchange), for a client's read, whose connection counts against `budget`. The caller keeps
+    /// the request. If it may go `again` and its body is complete, it is unchanged afterwards.
     ///
     /// # Errors
     /// [`ExchangeError`].
-    pub async fn send(
+    pub fn read(
+        &self,
+        node_state: &NodeState,
+        request: &mut NodeRequest,
+        timeout: Duration,
+        budget: &ReadBudget,
+    ) -> impl Future<Output = Result<NodeAnswer, ExchangeError>> {
+        self.send(node_state, request, timeout, None, Some(budget))
+    }
+
+    async fn send(
         &self,
         node_state: &NodeState,
         request: &mut NodeRequest,
         timeout: Duration,
         connecting: Option<&Cell<bool>>,
+        budget: Option<&ReadBudget>,
     ) -> Result<NodeAnswer, ExchangeError> {
-        let now = Instant::now();
-        let deadline = now.checked_add(timeout);
+        let mut now = Instant::now();
         let timed_out =
             |connecting| ExchangeError::TimedOut { node: node_state.id.clone(), after: timeout, connecting };
         let upgrade = request.fields.has("upgrade");
@@ -353,6 +380,18 @@ impl Pool {
         } else {
             idle.take(node_state, now, request.again)
         };
+
+        let mut permit = taken.as_mut().and_then(|upstream| upstream.permit.take());
+        if let (Some(budget), None) = (budget, &permit) {
+            let acquired = Box::pin(budget.acquire(upgrade)).await;
+            permit = Some(
+                acquired.map_err(|source| ExchangeError::Connect { node: node_state.id.clone(), source })?,
+            );
+            // The wait is not the node's time.
+            now = Instant::now();
+        }
+
+        let deadline = now.checked_add(timeout);
         loop {
             let mut upstream = match (taken.take(), deadline) {
                 (Some(upstream), _) => upstream,
@@ -387,6 +426,7 @@ impl Pool {
                     upstream.served.get_or_insert_with(new).note_response(now);
                     let goes_on = self.0.of_one_client && head.status == StatusCode::UNAUTHORIZED;
                     upstream.logged_in = logs_in && !goes_on;
+                    upstream.permit = permit;
                     if connecting.is_some() {
                         stream::drop_unsent_on_close(upstream.client.stream(), false);
                     }
@@ -435,10 +475,11 @@ impl NodeBody {
         Self { reads: self.upstream.is_some().then(|| node_state.reads.clone()), ..self }
     }
 
-    /// The connection itself, after the node has switched protocols.
-    pub fn into_stream(self) -> Option<Joined<NodeStream>> {
-        let (stream, first) = self.upstream?.client.into_parts();
-        Some(Joined::new(first, stream))
+    /// The connection itself, after the node has switched protocols. Keep the permit while it is open.
+    pub fn into_stream(self) -> Option<(Joined<NodeStream>, Option<ReadPermit>)> {
+        let upstream = self.upstream?;
+        let (stream, first) = upstream.client.into_parts();
+        Some((Joined::new(first, stream), upstream.permit))
     }
 
     /// Returns the connection to the pool if the answer is complete.

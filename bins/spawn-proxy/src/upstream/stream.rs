@@ -1,7 +1,8 @@
 //! Connects to a node over TCP, with TLS if the node uses it.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::os::unix::net::UnixDatagram;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ use tokio_rustls::rustls::{CertificateError, Error as TlsError};
 use tokio_util::either::Either;
 
 use super::address;
+use super::descriptors::is_shortage;
 use super::state::NodeState;
 use crate::config::tls::upstream::NodeTls;
 
@@ -67,7 +69,7 @@ pub struct Connected {
 /// Connects to a node by resolving its name now, trying each address in turn.
 ///
 /// # Errors
-/// The error of the last address, or what is wrong with the node's certificate.
+/// A [shortage](is_shortage) at any address, or else the error of the last one, or what is wrong with the node's certificate.
 pub async fn connect(node_state: &NodeState) -> io::Result<Connected> {
     if node_state.is_address_outdated() {
         return Err(io::Error::other(
@@ -86,8 +88,8 @@ pub async fn connect(node_state: &NodeState) -> io::Result<Connected> {
 }
 
 async fn connect_tcp(node: &NodeId) -> io::Result<TcpStream> {
-    let addresses = address::resolve(node).await?;
-    let stream = TcpStream::connect(addresses.as_slice()).await?;
+    let addresses = address::resolve(node).await.map_err(shortage_or)?;
+    let stream = connect_to_any(&addresses).await?;
     stream.set_nodelay(true)?;
     // The node's kernel answers probes however slow the service is. TCP_USER_TIMEOUT stays unset, because it also
     // ends a connection whose peer is only slow to read a body.
@@ -96,6 +98,41 @@ async fn connect_tcp(node: &NodeId) -> io::Result<TcpStream> {
     sockopt::set_tcp_keepcnt(&stream, KEEPALIVE_PROBES)?;
     sockopt::set_socket_keepalive(&stream, true)?;
     Ok(stream)
+}
+
+/// A resolver that cannot open its files or sockets may only say that the name is unknown.
+fn shortage_or(resolver_error: io::Error) -> io::Error {
+    UnixDatagram::unbound().err().filter(is_shortage).unwrap_or(resolver_error)
+}
+
+async fn connect_to_any(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
+    let mut failure = io::Error::new(io::ErrorKind::NotFound, "its name has no address");
+    for &address in addresses {
+        let error = match TcpStream::connect(address).await {
+            Ok(stream) => return Ok(stream),
+            Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable && lacks_source_for(address) => {
+                io::Error::new(
+                    error.kind(),
+                    format!("this host has no address from which to reach {address}"),
+                )
+            }
+            Err(error) => error,
+        };
+
+        // The node may well be listening at the address that could not be tried.
+        if !is_shortage(&failure) {
+            failure = error;
+        }
+    }
+    Err(failure)
+}
+
+/// `EADDRNOTAVAIL` means that no port is free, or that this host has no suitable address, as for `::1` with IPv6 turned
+/// off. Connecting a UDP socket sends nothing, and needs the address but no TCP port.
+fn lacks_source_for(address: SocketAddr) -> bool {
+    let any: IpAddr =
+        if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    UdpSocket::bind((any, 0)).is_ok_and(|socket| socket.connect(address).is_err())
 }
 
 async fn handshake(stream: TcpStream, tls: &NodeTls) -> io::Result<TlsStream<TcpStream>> {
@@ -143,12 +180,6 @@ fn sentence(error: &TlsError, name: &ServerName<'_>) -> String {
     }
 }
 
-/// Whether the connection failed because this process has no free file descriptor.
-pub fn is_out_of_files(error: &io::Error) -> bool {
-    use rustix::io::Errno;
-    [Errno::MFILE, Errno::NFILE].iter().any(|code| error.raw_os_error() == Some(code.raw_os_error()))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -174,5 +205,32 @@ mod tests {
         std::thread::sleep(testkit::scaled(Duration::from_millis(100)));
 
         assert!(is_silent(&stream) && is_closed(&stream));
+    }
+}
+
+#[cfg(test)]
+mod as_root {
+    use nix::sched::{CloneFlags, unshare};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_lack_of_ports_is_a_shortage_and_a_lack_of_ipv6_is_not() {
+        testkit::needs::root();
+        // For this thread alone.
+        unshare(CloneFlags::CLONE_NEWNET).unwrap();
+        assert!(
+            std::process::Command::new("ip").args(["link", "set", "lo", "up"]).status().unwrap().success()
+        );
+        std::fs::write("/proc/sys/net/ipv6/conf/lo/disable_ipv6", "1").unwrap();
+        std::fs::write("/proc/sys/net/ipv4/ip_local_port_range", "40000 40001").unwrap();
+        let addresses = ["127.0.0.1:80".parse().unwrap(), "[::1]:80".parse().unwrap()];
+
+        assert!(!is_shortage(&connect_to_any(&addresses).await.unwrap_err()));
+
+        let _node = std::net::TcpListener::bind(addresses[0]).unwrap();
+        let _both_ports =
+            [connect_to_any(&addresses).await.unwrap(), connect_to_any(&addresses).await.unwrap()];
+        assert!(is_shortage(&connect_to_any(&addresses).await.unwrap_err()));
     }
 }

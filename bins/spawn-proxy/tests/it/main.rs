@@ -10,6 +10,7 @@ mod bad_input;
 mod clones;
 mod copies;
 mod dead_letters;
+mod descriptors;
 mod faults;
 mod fidelity;
 mod harness;

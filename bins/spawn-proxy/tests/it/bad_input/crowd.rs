@@ -16,7 +16,8 @@ fn connections(requested: usize) -> usize {
     let most = getrlimit(Resource::Nofile)
         .current
         .map_or(usize::MAX, |most| usize::try_from(most).unwrap_or(usize::MAX));
-    let needed = requested + 1_000;
+    // The proxy admits clients for three eighths of its limit.
+    let needed = requested * 8 / 3 + 1_000;
     assert!(most >= needed, "this test needs {needed} open files, and `ulimit -Hn` is {most}");
     requested
 }
@@ -50,8 +51,8 @@ async fn prompt(proxy: &Proxy) {
 }
 
 #[tokio::test]
-async fn ten_thousand_idle_connections_are_no_burden() {
-    let count = connections(10_000);
+async fn seven_thousand_idle_connections_are_no_burden() {
+    let count = connections(7_000);
     let node = RecorderNode::start("n");
     let proxy = Flags::new().node(node.addr()).spawn().await;
     prompt(&proxy).await;
@@ -277,12 +278,12 @@ async fn clients_cannot_take_the_files_that_requests_need() {
     }
     let files = format!("/proc/{}/fd", proxy.process.pid());
     let open = || std::fs::read_dir(&files).map_or(0, Iterator::count);
-    eventually("as many to be let in as may", SOON, async || (open() > 150).then_some(())).await;
-    for raw in &mut crowd[..100] {
+    eventually("as many to be let in as may", SOON, async || (open() > 80).then_some(())).await;
+    for raw in &mut crowd[..70] {
         raw.send("GET /x HTTP/1.1\r\nHost: h\r\n\r\nPUT /x HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n")
             .await;
     }
-    for raw in &mut crowd[..100] {
+    for raw in &mut crowd[..70] {
         assert_eq!((raw.answer().await.unwrap().status, raw.answer().await.unwrap().status), (200, 200));
     }
     let log = proxy.process.log();
