@@ -89,8 +89,8 @@ async fn the_log_says_why_a_redis_cannot_be_used_any_more() {
 #[tokio::test]
 async fn a_proxy_with_another_mode_than_the_leader_says_so() {
     let (server, nodes) = (RedisServer::start().await, RecorderNode::start_many(1));
-    let first = flags(&server).nodes(&nodes).and(&["--mode", "primary"]).spawn().await;
-    let mut second = flags(&server).nodes(&nodes).spawn().await;
+    let first = flags(&server).nodes(&nodes).spawn().await;
+    let mut second = flags(&server).nodes(&nodes).and(&["--mode", "broadcast"]).spawn().await;
     let line = second.process.logs("other settings than the leader").await;
     assert!(line.contains("--mode broadcast --ordering global") && line.contains("--mode primary"), "{line}");
     assert!(!first.process.log().join("\n").contains("other settings"));
@@ -152,6 +152,29 @@ async fn sentinel(
 }
 
 #[tokio::test]
+async fn behind_a_sentinel_a_master_without_replicas_accepts_no_write_by_default() {
+    let (master, replica) = (RedisServer::start().await, RedisServer::start().await);
+    let folder = TempDir::new();
+    let (_sentinel, _, url) = sentinel(&master, &folder).await;
+    let nodes = RecorderNode::start_many(1);
+    let mut proxy = Flags::new().and(&["--log", &url, "--timeout", "2s"]).nodes(&nodes).spawn().await;
+
+    let problem = proxy.process.logs("only 0 of 1 replica(s) confirm writes").await;
+    assert!(problem.contains("replicas=0"), "{problem}");
+    assert_eq!(proxy.put("/k", "refused").await.status, 503);
+    assert_eq!(nodes[0].applied(), 0);
+
+    let client = redis::Client::open(replica.url()).unwrap();
+    let mut at_replica = client.get_multiplexed_async_connection().await.unwrap();
+    let mut follow = redis::cmd("REPLICAOF");
+    follow.arg("127.0.0.1").arg(master.addr().port()).exec_async(&mut at_replica).await.unwrap();
+    eventually("a write to be accepted", SOON, async || {
+        (proxy.put("/k", "v").await.status == 200).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn behind_a_sentinel_the_log_goes_on_at_the_replica() {
     let (master, replica) = (RedisServer::start().await, RedisServer::start().await);
     let port = master.addr().port().to_string();
@@ -162,6 +185,8 @@ async fn behind_a_sentinel_the_log_goes_on_at_the_replica() {
     let folder = TempDir::new();
     let (_sentinel, mut at_sentinel, url) = sentinel(&master, &folder).await;
     let nodes = RecorderNode::start_many(2);
+    // The new master will have no replica.
+    let url = format!("{url}&replicas=0");
     let proxies = [0, 1].map(|_| Flags::new().and(&["--log", &url]).nodes(&nodes).start());
     let [first, second] = proxies;
     let (first, second) = (first.await, second.await);

@@ -66,10 +66,6 @@ pub(super) async fn settings(
         }
         tracing::warn!(%log, setting, %found, required, "Redis may lose acknowledged writes");
     }
-
-    if options.url.sentinel.is_some() && options.replicas == 0 && !server.wants_replicas {
-        tracing::warn!(%log, "a master that is cut off would keep a leader of its own: add replicas=1 to the address, or set min-replicas-to-write in Redis");
-    }
     Ok(())
 }
 

@@ -247,7 +247,10 @@ pub(super) async fn wait_for_replicas(
 
     let mut confirming = count_replicas(options, connection, required, longest_wait).await?;
     if confirming < required {
-        return Err(options.unavailable(format!("only {confirming} of {required} replica(s) confirm writes")));
+        return Err(options.unavailable(format!(
+            "only {confirming} of {required} replica(s) confirm writes: start a replica of Redis, or set \
+             replicas={confirming} in the address if a failover may lose acknowledged writes"
+        )));
     }
 
     // If all replicas have it, so does whichever takes over. Otherwise none of the others may be taking over.

@@ -39,23 +39,24 @@ pub struct RedisOptions {
 impl RedisOptions {
     /// The defaults for the log at a URL: `redis://HOST[:PORT][/DB][?stream=NAME]`, `rediss://` for TLS,
     /// `?sentinel=MASTER` for Sentinels. The log's own options are `stream` (default `spawn`) and `replicas`
-    /// (0).
+    /// (1 with Sentinels, otherwise 0).
     ///
     /// # Errors
     /// [`UrlError`] if the URL is invalid; it never shows the password.
     pub fn new(url: &str, dir: impl Into<PathBuf>) -> Result<Self, UrlError> {
         let mut name = "spawn".to_owned();
-        let mut replicas = 0;
+        let mut replicas = None;
         let mut take_option = |option: &str, value: &str| {
             let usage = || "stream=NAME (1 to 100 bytes, no braces and no spaces), replicas=N".to_owned();
             match option {
                 "stream" if is_name(value) => name = value.to_owned(),
-                "replicas" => replicas = value.parse().map_err(|_| usage())?,
+                "replicas" => replicas = Some(value.parse().map_err(|_| usage())?),
                 _ => return Err(usage()),
             }
             Ok(())
         };
         let url = RedisUrl::parse(url, &mut take_option)?;
+        let replicas = replicas.unwrap_or_else(|| default_replicas(&url));
 
         Ok(Self {
             url,
@@ -103,6 +104,12 @@ impl RedisOptions {
     pub(super) fn key(&self, rest: &str) -> String {
         format!("{{muster:{}}}:{rest}", self.name)
     }
+}
+
+/// Sentinels replace a master that is cut off. If commits waited for no replica, that master would keep a leader of
+/// its own, whose acknowledged writes are lost when the two sides meet again.
+fn default_replicas(url: &RedisUrl) -> u32 {
+    u32::from(url.sentinel.is_some())
 }
 
 fn is_name(text: &str) -> bool {
