@@ -6,7 +6,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode, percent_encode};
 
-use crate::{Content, Direction, Rewriter, SHORTEST_TOKEN, Table};
+use crate::tokens::after_equals;
+use crate::{Content, Direction, Rewriter, SHORTEST_TOKEN, Table, without_origin};
 
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
@@ -26,8 +27,14 @@ impl Table {
         if out == text { Cow::Borrowed(text) } else { Cow::Owned(out) }
     }
 
-    /// Translates a URL or a target: its tokens, and values of its query that were learnt whole.
+    /// Translates a URL or a target: its tokens, values of its query that were learnt whole, or all of it if it was.
     pub fn url<'a>(&self, direction: Direction, url: &'a [u8]) -> Cow<'a, [u8]> {
+        let (origin, target) = url.split_at(url.len() - without_origin(url).len());
+        let is_target = |whole: &&[u8]| whole.starts_with(b"/") && whole.iter().all(u8::is_ascii_graphic);
+        if let Some(whole) = self.get(direction, target).filter(is_target) {
+            return Cow::Owned([origin, whole].concat());
+        }
+
         let form = Some(Content::Form);
         let Some(mark) = url.iter().position(|byte| *byte == b'?') else {
             return self.escaped(direction, form, url);
@@ -84,11 +91,6 @@ impl Table {
         let Cow::Owned(translated) = self.text(direction, &credentials) else { return None };
         Some([scheme, STANDARD.encode(translated).as_bytes()].concat())
     }
-}
-
-/// Where the value of `NAME=VALUE` begins; at the end if there is none.
-pub(crate) fn after_equals(pair: &[u8]) -> usize {
-    pair.iter().position(|byte| *byte == b'=').map_or(pair.len(), |at| at + 1)
 }
 
 /// WebDAV's `If` (RFC 4918, 10.4) with its lock tokens, but without ETags. `None` if no condition is left.

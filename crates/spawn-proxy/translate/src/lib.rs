@@ -9,9 +9,11 @@
 mod content;
 mod escapes;
 mod headers;
+mod id_sums;
 mod ids;
 mod learn;
 mod legacy;
+mod location;
 pub mod masking;
 pub mod names;
 mod place;

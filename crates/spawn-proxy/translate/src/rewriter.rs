@@ -18,12 +18,48 @@ pub struct Rewriter {
     /// Input that may be the beginning of a whole id.
     held: Vec<u8>,
     is_after_quote: bool,
+    string_start: StringStart,
+}
+
+/// The first bytes since the last quote or angle bracket, which tell whether a string or an element is a link.
+#[derive(Default)]
+struct StringStart(Vec<u8>);
+
+impl StringStart {
+    const OF_LINKS: [&str; 4] = ["/", "\\/", "http:", "https:"];
+    const LONGEST: usize = 6;
+
+    fn advance(&mut self, text: &[u8]) {
+        if matches!(text, b"\"" | b"<" | b">") {
+            self.0.clear();
+        } else {
+            self.0.extend(text.iter().take(Self::LONGEST - self.0.len()));
+        }
+    }
+
+    /// Whether the counterpart of an `id` that is written as `text` must be escaped as in a URL.
+    fn needs_url_escapes(&self, id: &[u8], text: &[u8]) -> bool {
+        if text.contains(&b'%') {
+            return !id.contains(&b'%');
+        }
+
+        // An id that happens to need no escapes does not show them, but its counterpart may have a slash.
+        let is_link = Self::OF_LINKS.iter().any(|start| self.0.starts_with(start.as_bytes()));
+        is_link && id.iter().all(|byte| is_in_token(*byte))
+    }
 }
 
 impl Rewriter {
     /// A rewriter for such content, or for `None` for text without escapes.
     pub fn new(direction: Direction, content: Option<Content>) -> Self {
-        Self { direction, content, tokenizer: Tokenizer::default(), held: Vec::new(), is_after_quote: false }
+        Self {
+            direction,
+            content,
+            tokenizer: Tokenizer::default(),
+            held: Vec::new(),
+            is_after_quote: false,
+            string_start: StringStart::default(),
+        }
     }
 
     /// Appends the translation of `input` to `out`, and after the last input also what was held back.
@@ -45,8 +81,7 @@ impl Rewriter {
                 let (text, after) = rest.split_at(found.map_or(1, |(_, length)| length));
                 if let Some((id, _)) = found {
                     let content = match self.content {
-                        // A link in a body or a header is escaped as a URL.
-                        _ if text.contains(&b'%') && !id.contains(&b'%') => Some(Content::Form),
+                        _ if self.string_start.needs_url_escapes(id, text) => Some(Content::Form),
                         // No form has a bare quote: `curl -d` calls JSON a form.
                         Some(Content::Form) if self.is_after_quote => Some(Content::Json),
                         content => content,
@@ -55,7 +90,9 @@ impl Rewriter {
                 } else {
                     self.tokenizer.feed(text, out, replace);
                 }
-                (rest, self.is_after_quote) = (after, text == b"\"");
+                self.string_start.advance(text);
+                self.is_after_quote = text == b"\"";
+                rest = after;
             }
             self.held = rest.to_vec();
         }

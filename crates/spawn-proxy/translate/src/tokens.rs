@@ -11,6 +11,10 @@ pub(crate) fn is_in_token(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'-'
 }
 
+pub(crate) fn is_in_base64(byte: u8) -> bool {
+    is_in_token(byte) || b"+/=".contains(&byte)
+}
+
 /// What the next bytes belong to.
 #[derive(Debug, Clone, Copy, Default)]
 enum Place {
@@ -118,7 +122,19 @@ pub(crate) fn words(input: &[u8], shortest: usize) -> Vec<Vec<u8>> {
     found
 }
 
+/// Like [`words`], but the `+`, `/` and `=` of base64 do not cut a run into pieces that are too short.
+pub(crate) fn base64_words(input: &[u8], shortest: usize) -> Vec<Vec<u8>> {
+    let runs = input.split(|byte| !is_in_base64(*byte));
+    let is_word = |run: &&[u8]| run.len() >= shortest && run.iter().any(u8::is_ascii_alphabetic);
+    runs.filter(is_word).map(<[u8]>::to_vec).collect()
+}
+
 /// Whether it may be a counter or a date.
 pub(crate) fn is_number(token: &[u8]) -> bool {
     token.iter().all(|byte| byte.is_ascii_digit() || *byte == b'-')
+}
+
+/// Where the value of `NAME=VALUE` begins; at the end if there is none.
+pub(crate) fn after_equals(pair: &[u8]) -> usize {
+    pair.iter().position(|byte| *byte == b'=').map_or(pair.len(), |at| at + 1)
 }

@@ -1,18 +1,17 @@
 //! Finds the values in an answer that its node may have generated, each with its place.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use foldhash::{HashMap, HashSet};
-use percent_encoding::percent_decode;
 use serde_json::Value as Json;
 
-use crate::headers::after_equals;
+use crate::id_sums::NamedIds;
+use crate::location::decoded;
 use crate::masking::{is_volatile, without_times};
 use crate::names::{is_among, is_handle, is_id};
 use crate::place::Place;
-use crate::tokens::{LONGEST_TOKEN, tokens, words};
+use crate::tokens::{LONGEST_TOKEN, after_equals, base64_words, words};
 use crate::{Content, Direction, Kind, Table, legacy, xml};
 
 /// Maximum number of fields in one answer that are watched although they are not translated.
@@ -41,6 +40,14 @@ pub struct Answer<'a> {
     pub body: &'a [u8],
 }
 
+impl Answer<'_> {
+    /// The `Location` without its origin.
+    pub(crate) fn location(&self) -> Option<&[u8]> {
+        let (_, url) = self.headers.iter().find(|(name, _)| name.eq_ignore_ascii_case(b"location"))?;
+        Some(without_origin(url))
+    }
+}
+
 /// How the values at one place of two answers are paired, or what an entry says of the item around them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Pairing {
@@ -58,6 +65,12 @@ pub(crate) enum Pairing {
     Evidence,
     /// The item ends.
     ItemEnd,
+    /// The text is the whole `Location` without its origin, as the client got it.
+    Spelling,
+    /// The text is the name of a field or header with ids. The place is their [sum](crate::id_sums).
+    IdSum,
+    /// The hashes in these values are of [`base64_words`]. Up to release 0.6.0 they were of [`words`].
+    Base64Hashes,
 }
 
 /// The candidates in one answer.
@@ -73,46 +86,64 @@ struct Finder<'a> {
     item: Option<usize>,
     /// A hash of the tokens of each field that is not selected. What no setting can select has an empty name.
     unlisted: BTreeMap<String, Place>,
+    ids: NamedIds,
+    /// See [`Pairing::Base64Hashes`]. Two answers can only be compared if they were hashed alike.
+    has_base64_hashes: bool,
 }
 
 impl Values {
     /// The candidates in the answer that a client gets. A body that is neither JSON nor XML has none.
     pub fn of(answer: &Answer<'_>, selection: &Selection) -> Self {
-        Self::of_node(answer, selection, &Table::default(), false)
+        let no_table = Table::default();
+        let mut finder = Finder::new(selection, &no_table, true);
+        finder.body(answer);
+        finder.headers(answer);
+        let (mut values, ids) = finder.finish();
+
+        // These come last, because a proxy of release 0.6.0 that takes over stops reading at them.
+        if let Some(location) = answer.location().filter(|location| location.len() <= LONGEST_TOKEN) {
+            values.0.push((Place::ROOT, Pairing::Spelling, Bytes::copy_from_slice(location)));
+        }
+        for (sum, name) in ids.sums() {
+            values.0.push((sum, Pairing::IdSum, name.to_owned().into()));
+        }
+        if !values.is_empty() {
+            values.0.push((Place::ROOT, Pairing::Base64Hashes, Bytes::new()));
+        }
+        values
     }
 
-    /// The candidates in an answer of the node with this table; also at their [`legacy`] places, if asked.
+    /// The candidates and the ids in an answer of the node with this table, in a form that can be compared with `public`.
     pub(crate) fn of_node(
         answer: &Answer<'_>,
         selection: &Selection,
         table: &Table,
-        with_legacy: bool,
-    ) -> Self {
-        let mut finder =
-            Finder { selection, table, found: Self::default(), item: None, unlisted: BTreeMap::new() };
+        public: &Self,
+    ) -> (Self, NamedIds) {
+        let has_base64_hashes = public.has(Pairing::Base64Hashes);
+        let mut finder = Finder::new(selection, table, has_base64_hashes);
         finder.body(answer);
-        if with_legacy && finder.found.has_fields() {
+
+        let may_be_legacy = !has_base64_hashes && !public.has(Pairing::Field);
+        if may_be_legacy && finder.found.has(Pairing::Field) {
             legacy::fields(answer.body, &mut |place, name, text| {
                 if finder.is_selected(name) {
-                    finder.field(place, name, text);
+                    finder.field(place, text.as_bytes());
                 }
             });
         }
-        for (name, value) in &answer.headers {
-            finder.header(&String::from_utf8_lossy(name).to_ascii_lowercase(), value);
-        }
-        for (name, Place(hash)) in finder.unlisted {
-            finder.found.0.push((
-                Place::ROOT.then("?").then(&name),
-                Pairing::Unlisted,
-                format!("{name}={hash:x}").into(),
-            ));
-        }
-        finder.found
+
+        finder.headers(answer);
+        finder.finish()
     }
 
-    pub(crate) fn has_fields(&self) -> bool {
-        self.0.iter().any(|(_, pairing, _)| *pairing == Pairing::Field)
+    /// The places and texts of one kind of entry.
+    pub(crate) fn entries(&self, kind: Pairing) -> impl Iterator<Item = (Place, &Bytes)> {
+        self.0.iter().filter(move |(_, pairing, _)| *pairing == kind).map(|(place, _, text)| (*place, text))
+    }
+
+    fn has(&self, kind: Pairing) -> bool {
+        self.entries(kind).next().is_some()
     }
 
     /// The values, each at a place that includes what the items around it say. Two values have the same place
@@ -132,6 +163,7 @@ impl Values {
                     open.push((*place, values.len()));
                     None
                 }
+                Pairing::Spelling | Pairing::IdSum | Pairing::Base64Hashes => None,
                 _ => {
                     values.push((*place, *pairing, text));
                     None
@@ -162,6 +194,9 @@ impl Values {
                 Pairing::ItemStart => 0x40,
                 Pairing::Evidence => 0x50,
                 Pairing::ItemEnd => 0x60,
+                Pairing::Spelling => 0x70,
+                Pairing::IdSum => 0x80,
+                Pairing::Base64Hashes => 0x90,
             });
             out.extend_from_slice(&(text.len() as u16).to_le_bytes());
             out.extend_from_slice(text);
@@ -186,6 +221,9 @@ impl Values {
                 Pairing::ItemStart,
                 Pairing::Evidence,
                 Pairing::ItemEnd,
+                Pairing::Spelling,
+                Pairing::IdSum,
+                Pairing::Base64Hashes,
             ]
             .get(usize::from(code >> 4))?;
             Some((Place(u64::from_le_bytes(*place)), pairing, stored.slice_ref(text)))
@@ -194,12 +232,48 @@ impl Values {
     }
 }
 
-impl Finder<'_> {
+impl<'a> Finder<'a> {
+    fn new(selection: &'a Selection, table: &'a Table, has_base64_hashes: bool) -> Self {
+        Self {
+            selection,
+            table,
+            found: Values::default(),
+            item: None,
+            unlisted: BTreeMap::new(),
+            ids: NamedIds::default(),
+            has_base64_hashes,
+        }
+    }
+
+    fn finish(mut self) -> (Values, NamedIds) {
+        for (name, Place(hash)) in self.unlisted {
+            let text = format!("{name}={hash:x}");
+            self.found.0.push((Place::ROOT.then("?").then(&name), Pairing::Unlisted, text.into()));
+        }
+        (self.found, self.ids)
+    }
+
+    /// Adds a candidate, whatever its characters are. Only its counterpart shows which part of it was generated.
     fn add(&mut self, place: Place, pairing: Pairing, text: &[u8]) {
         let is_cookie = pairing == Pairing::Whole(Kind::Cookie);
-        if text.len() <= LONGEST_TOKEN && (is_cookie || !tokens(text, self.selection.shortest).is_empty()) {
+        if text.len() <= LONGEST_TOKEN && (is_cookie || text.len() >= self.selection.shortest) {
             self.found.0.push((place, pairing, Bytes::copy_from_slice(text)));
         }
+    }
+
+    /// Notes a value that clients may send back, whether or not it can be paired.
+    fn note_id(&mut self, name: &str, text: &[u8]) {
+        if !is_among(name, &self.selection.ignored_fields) {
+            self.ids.add(name, text);
+        }
+    }
+
+    /// The parts of a text that look generated.
+    fn generated_parts(&self, text: &[u8]) -> Vec<Vec<u8>> {
+        if self.has_base64_hashes {
+            return base64_words(&decoded(text), self.selection.shortest);
+        }
+        words(text, self.selection.shortest)
     }
 
     fn is_selected(&self, name: &str) -> bool {
@@ -233,13 +307,16 @@ impl Finder<'_> {
 
     /// A text as every equal node has it: with public values, and without times.
     fn comparable(&self, text: &[u8]) -> Vec<u8> {
+        let public = self.table.text(Direction::ToClient, text);
+        let public = if self.has_base64_hashes { decoded(&public) } else { public };
+
         let mut kept = Vec::new();
-        without_times(&self.table.text(Direction::ToClient, text), |part| kept.extend_from_slice(part));
+        without_times(&public, |part| kept.extend_from_slice(part));
         kept
     }
 
     fn watch(&mut self, name: &str, text: &[u8]) {
-        let words = words(text, self.selection.shortest);
+        let words = self.generated_parts(text);
         let has_capacity = self.unlisted.len() < MAX_UNLISTED || self.unlisted.contains_key(name);
         if !words.is_empty() && name.len() <= 64 && has_capacity {
             self.unlisted
@@ -250,14 +327,12 @@ impl Finder<'_> {
     }
 
     /// Adds the value of a selected field.
-    fn field(&mut self, place: Place, name: &str, text: &str) {
+    fn field(&mut self, place: Place, text: &[u8]) {
         if text.len() > LONGEST_TOKEN {
-            let hash = Place::ROOT.then(self.comparable(text.as_bytes()));
+            let hash = Place::ROOT.then(self.comparable(text));
             self.unlisted.entry(String::new()).or_insert(Place::ROOT).include(hash);
-        } else if text.len() >= self.selection.shortest && is_among(name, &self.selection.fields) {
-            self.found.0.push((place, Pairing::Field, Bytes::copy_from_slice(text.as_bytes())));
         } else {
-            self.add(place, Pairing::Field, text.as_bytes());
+            self.add(place, Pairing::Field, text);
         }
     }
 
@@ -271,7 +346,7 @@ impl Finder<'_> {
             self.watch(name, &comparable);
         }
         let Some(start) = self.item else { return };
-        if is_selected && text.len() >= shortest || !words(text.as_bytes(), shortest).is_empty() {
+        if is_selected && text.len() >= shortest || !self.generated_parts(text.as_bytes()).is_empty() {
             self.found.0.push((place.then(comparable), Pairing::Evidence, Bytes::new()));
         } else {
             self.found.0[start].0.include(place.then(comparable));
@@ -279,6 +354,10 @@ impl Finder<'_> {
     }
 
     fn json(&mut self, place: Place, name: &str, json: &Json) {
+        if json.is_number() && self.is_selected(name) {
+            self.note_id(name, json.to_string().as_bytes());
+        }
+
         match json {
             Json::Array(items) => items.iter().for_each(|item| self.item(place, name, item)),
             Json::Object(fields) => {
@@ -297,7 +376,8 @@ impl Finder<'_> {
             }
             Json::String(text) => {
                 if self.is_selected(name) {
-                    self.field(place, name, text);
+                    self.note_id(name, text.as_bytes());
+                    self.field(place, text.as_bytes());
                 }
                 self.scalar(place, name, text);
             }
@@ -321,10 +401,16 @@ impl Finder<'_> {
         self.found.0.truncate(start);
     }
 
+    fn headers(&mut self, answer: &Answer<'_>) {
+        for (name, value) in &answer.headers {
+            self.header(&String::from_utf8_lossy(name).to_ascii_lowercase(), value);
+        }
+    }
+
     fn header(&mut self, name: &str, value: &[u8]) {
         let place = Place::ROOT.then(":").then(name);
         match name {
-            "location" | "content-location" => self.url(place, value),
+            "location" | "content-location" => self.url(place, name, value),
             // A time. With its quotes it is no token, so it is replaced only as a whole header, and never in data.
             "etag" if is_long_number(value, self.selection.shortest) => {
                 self.found.0.push((place, Pairing::Whole(Kind::Validator), Bytes::copy_from_slice(value)));
@@ -341,24 +427,54 @@ impl Finder<'_> {
                     self.add(place, Pairing::Whole(Kind::Cookie), cookie);
                 }
             }
-            _ if self.is_selected(name) => self.field(place, name, &String::from_utf8_lossy(value)),
+            _ if self.is_selected(name) => {
+                self.note_id(name, value);
+                self.field(place, value);
+            }
             _ => {}
         }
     }
 
-    fn url(&mut self, place: Place, url: &[u8]) {
+    fn url(&mut self, place: Place, header: &str, url: &[u8]) {
         let mut parts = without_origin(url).splitn(2, |byte| *byte == b'?');
-        self.add(place, Pairing::Tokens(Kind::Id), parts.next().unwrap_or_default());
-        for parameter in parts.next().unwrap_or_default().split(|byte| *byte == b'&') {
-            let (name, value) = parameter.split_at(after_equals(parameter));
-            let value = Cow::from(percent_decode(value));
-            let is_whole = is_signed(&value)
-                && !words(&value, self.selection.shortest).is_empty()
-                && !is_id(&String::from_utf8_lossy(name));
-            let pairing = if is_whole { Pairing::Whole(Kind::Validator) } else { Pairing::Tokens(Kind::Id) };
-            self.add(place.then(name), pairing, &value);
+        let path = parts.next().unwrap_or_default();
+        self.note_id(header, path);
+        self.add(place, Pairing::Tokens(Kind::Id), path);
+
+        let query = parts.next().unwrap_or_default();
+        for parameter in query.split(|byte| *byte == b'&').filter(|parameter| !parameter.is_empty()) {
+            self.parameter(place, header, parameter);
         }
     }
+
+    fn parameter(&mut self, url_place: Place, header: &str, parameter: &[u8]) {
+        let (name, value) = parameter.split_at(after_equals(parameter));
+        let place = url_place.then(name);
+        let text_name = String::from_utf8_lossy(name);
+        let value = decoded(value);
+
+        if value.is_empty() {
+            // A query may be nothing but an id.
+            return self.note_id(header, name);
+        }
+        if is_id(&text_name) {
+            self.note_id(header, &value);
+            return self.field(place, &value);
+        }
+
+        if !is_volatile(&text_name) && !is_only_a_time(&value) {
+            self.note_id(header, &value);
+        }
+        let is_whole = is_signed(&value) && !words(&value, self.selection.shortest).is_empty();
+        let pairing = if is_whole { Pairing::Whole(Kind::Validator) } else { Pairing::Tokens(Kind::Id) };
+        self.add(place, pairing, &value);
+    }
+}
+
+fn is_only_a_time(text: &[u8]) -> bool {
+    let mut rest = 0;
+    without_times(text, |part| rest += part.len());
+    rest == 0
 }
 
 /// A hash of the keys of an object.

@@ -2,7 +2,9 @@
 
 #![expect(clippy::unwrap_used, reason = "a test that meets what it did not expect has failed")]
 
+mod base64_ids;
 mod items;
+mod unpaired;
 mod whole;
 
 use bytes::Bytes;
