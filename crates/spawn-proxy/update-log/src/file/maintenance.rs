@@ -27,6 +27,7 @@ impl Writer {
     pub(super) fn maintain(&mut self) {
         let now_ms = self.clock.now_ms();
         self.write_divergences();
+        self.sync_deliveries();
 
         if self.sync_answers().is_ok() && self.is_answers_file_old(now_ms) {
             self.answers.end();

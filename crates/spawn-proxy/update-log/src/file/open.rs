@@ -18,7 +18,7 @@ use super::frame;
 use super::journal::Journal;
 use super::recover;
 use super::shared::Shared;
-use super::writer::{LastExit, Limits, Writer};
+use super::writer::{Boot, LastExit, Limits, Writer};
 use crate::LogError;
 use crate::disk::{Disk, RealDisk};
 use crate::format::record::FileEnd;
@@ -55,6 +55,9 @@ pub struct FileLogOptions {
     pub outcome_delay: Duration,
     /// Identifies this run of the kernel; empty if unknown. While it stays the same, no unsynced record is lost.
     pub boot: String,
+    /// The caller [syncs](crate::FileLog::sync_records) each announcement before it makes the attempt. A power cut then
+    /// leaves no more doubt than a kill.
+    pub syncs_attempts: bool,
 }
 
 impl FileLogOptions {
@@ -71,6 +74,7 @@ impl FileLogOptions {
             cache_bytes: 64 << 20,
             outcome_delay: Duration::from_millis(20),
             boot: std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default(),
+            syncs_attempts: false,
         }
     }
 }
@@ -241,7 +245,8 @@ fn recover_writer(
     let log = segment_journal(disk.clone(), recovered.last_segment, limits);
     let answers = Journal::new(disk.clone(), ANSWERS, recovered.next_answers, None);
     let shared = Arc::new(Shared::new(core, disk, options.max_pending_bytes, options.max_keys));
-    let mut writer = Writer::new(shared, log, answers, clock, limits, options.boot.clone());
+    let boot = Boot { id: options.boot.clone(), syncs_attempts: options.syncs_attempts };
+    let mut writer = Writer::new(shared, log, answers, clock, limits, boot);
     writer.pages = recovered.pages;
 
     let was_interrupted = recovered.last_segment.is_some() && !recovered.clean;

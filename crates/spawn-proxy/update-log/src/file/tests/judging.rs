@@ -54,6 +54,61 @@ fn a_kill_leaves_only_the_attempt_in_flight_in_doubt_and_a_power_cut_the_backlog
     assert_eq!((unjudged(&log, "a"), unjudged(&log, "b")), (vec![3, 4, 5], vec![1, 2, 3, 4, 5]));
 }
 
+fn open_in_boot(disk: &MemDisk, boot: &str, syncs_attempts: bool) -> Arc<FileLog> {
+    // In one segment, since the end of a segment causes a sync.
+    let options = FileLogOptions { boot: boot.into(), syncs_attempts, ..FileLogOptions::new("/log") };
+    FileLog::open_on(Arc::new(disk.clone()), options, None).unwrap()
+}
+
+/// Five writes, of which node `a` has got two. The announcement of the third is synced.
+fn with_third_write_in_flight(disk: &MemDisk, syncs_attempts: bool) -> Arc<FileLog> {
+    let log = open_in_boot(disk, "before", syncs_attempts);
+    ["a", "b"].iter().for_each(|name| wait(log.subscribe(&node(name))).unwrap());
+    for _ in 0..5 {
+        append(&log, new_write("w", 1));
+    }
+
+    (1..=2).for_each(|sequence| deliver(&log, "a", sequence));
+    send(&log, "a", 3);
+    wait(log.sync_records()).unwrap();
+    log
+}
+
+#[test]
+fn with_synced_attempts_a_power_cut_leaves_only_the_announced_ones_in_doubt() {
+    let disk = MemDisk::default();
+    let _running = with_third_write_in_flight(&disk, true);
+
+    // What counts is the run that has written the log.
+    for syncs_attempts in [true, false] {
+        let log = open_in_boot(&disk.synced_only(), "after", syncs_attempts);
+        assert_eq!(sequences(&log, "a"), [3, 4, 5]);
+        assert_eq!((unjudged(&log, "a"), unjudged(&log, "b")), (vec![3], vec![]));
+    }
+}
+
+#[test]
+fn a_log_that_was_written_without_synced_attempts_doubts_its_backlog_after_a_power_cut() {
+    let disk = MemDisk::default();
+    let _running = with_third_write_in_flight(&disk, false);
+
+    let log = open_in_boot(&disk.synced_only(), "after", true);
+    assert_eq!((unjudged(&log, "a"), unjudged(&log, "b")), (vec![3, 4, 5], vec![1, 2, 3, 4, 5]));
+}
+
+#[test]
+fn the_last_delivery_of_a_quiet_log_is_synced_unasked() {
+    let disk = MemDisk::default();
+    let log = with_third_write_in_flight(&disk, true);
+    log.record_outcome(&node("a"), &get(&log, "a", 3), delivered(1));
+
+    let after_power_cut = until("the delivery to be synced", || {
+        let log = open_in_boot(&disk.synced_only(), "after", true);
+        (sequences(&log, "a") == [4, 5]).then_some(log)
+    });
+    assert!(unjudged(&after_power_cut, "a").is_empty());
+}
+
 #[test]
 fn a_power_cut_repeats_a_bounded_number_of_writes_and_leaves_each_in_doubt() {
     const MOST_REPEATED: usize = 16_384;

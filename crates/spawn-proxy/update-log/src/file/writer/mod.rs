@@ -66,12 +66,32 @@ pub(super) enum LastExit {
     Unclean,
 }
 
+/// What decides whether a power cut can hide attempts of this run. See [`FileLogOptions`](crate::FileLogOptions).
+pub(crate) struct Boot {
+    pub(crate) id: String,
+    pub(crate) syncs_attempts: bool,
+}
+
+impl Boot {
+    /// Stands in [`Record::Boot`] for a run that syncs its attempts. Earlier releases take it for another boot.
+    const ANY: &str = "attempts are synced";
+
+    fn to_store(&self) -> String {
+        if self.syncs_attempts { Self::ANY.to_owned() } else { self.id.clone() }
+    }
+
+    /// Whether the log has every attempt of the run that has stored this. While the kernel keeps running, its page cache
+    /// has all that a killed process wrote.
+    fn has_kept_attempts_of(&self, stored: &str) -> bool {
+        stored == Self::ANY || !stored.is_empty() && stored == self.id
+    }
+}
+
 pub(crate) struct Writer {
     pub(super) shared: Arc<Shared>,
     pub(super) clock: LogClock,
     pub(super) limits: Limits,
-    /// See [`Record::Boot`].
-    boot: String,
+    boot: Boot,
     /// The log was closed or dropped, so nothing more may be written.
     pub(super) ended: bool,
 
@@ -110,7 +130,7 @@ impl Writer {
         answers: Journal,
         clock: LogClock,
         limits: Limits,
-        boot: String,
+        boot: Boot,
     ) -> Self {
         Self {
             shared,
@@ -137,12 +157,11 @@ impl Writer {
     /// Begins the first segment of this run. It records what the last exit may have lost, so that every later
     /// recovery draws the same conclusions.
     pub(super) fn start(&mut self, last_exit: LastExit) -> Result<(), LogError> {
-        // While the kernel keeps running, its page cache has all that a killed process wrote.
-        let is_same_boot = !self.boot.is_empty() && self.shared.core().state.boot == self.boot;
+        let has_all_attempts = self.boot.has_kept_attempts_of(&self.shared.core().state.boot);
 
         let records = match last_exit {
             LastExit::Clean => Vec::new(),
-            LastExit::Unclean if is_same_boot => vec![Record::Reopened],
+            LastExit::Unclean if has_all_attempts => vec![Record::Reopened],
             LastExit::Unclean => vec![Record::Reopened, Record::PowerCut],
         };
         self.begin_segment(records)
@@ -274,6 +293,15 @@ impl Writer {
         self.shared.core().unwritten_records.splice(..0, self.unsynced.drain(..).chain(failed));
     }
 
+    /// Syncs the records that no write has taken along, so that a power cut leaves a quiet service without doubts.
+    pub(super) fn sync_deliveries(&mut self) {
+        if !self.unsynced.is_empty()
+            && let Err(error) = self.sync_log()
+        {
+            self.requeue_after_failure(&error, Vec::new());
+        }
+    }
+
     fn sync_log(&mut self) -> Result<(), LogError> {
         if self.log.is_dirty() {
             let begun = Instant::now();
@@ -300,7 +328,7 @@ impl Writer {
         // The snapshot says where the previous segment ends, so that one is closed first.
         self.log.end();
         let snapshot = Record::Snapshot(self.shared.core().state.snapshot(self.log.previous()));
-        records.push(Record::Boot(self.boot.clone()));
+        records.push(Record::Boot(self.boot.to_store()));
 
         let frame = frame::of([&snapshot].into_iter().chain(&records));
         let (number, file) = self.log.begin(frame, self.clock.now_ms())?;
