@@ -53,7 +53,7 @@ pub(crate) async fn check_nothing_is_left_behind(
     if !dir.exists() || !redis.look(None).await.is_ok_and(|observation| observation.is_unused()) {
         return Ok(());
     }
-    let log = storage::open_log(&dir, config.log)?;
+    let log = storage::open_log(&dir, config)?;
     let has_pairs = !dictionary::nodes_with_tables(&log).is_empty();
     log.close().await?;
     let advice = format!(

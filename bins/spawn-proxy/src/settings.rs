@@ -198,12 +198,12 @@ static SETTINGS: &[Setting] = &[
     .value_name("NAME"),
     Setting::new(
         "mode",
-        Kind::Choice(&["broadcast", "primary"]),
-        "Send each write to all nodes at once (broadcast), or to one node first and translate its ids for \
-         the others (primary)",
+        Kind::Choice(&["primary", "broadcast"]),
+        "Whether the service may generate ids and must get each write once (primary), or is deterministic and \
+         tolerates repeats (broadcast)",
     )
     .flag("mode")
-    .default("broadcast")
+    .default("primary")
     .at_start(),
     Setting::new(
         "traceparent",
@@ -283,7 +283,8 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "query-mode.by-priority",
         Kind::Switch,
-        "Send reads to the node with the best priority: 1 is best, then 2, 3, ..., then 0, then -1, -2, ...",
+        "Send reads to the node with the best priority: 1 is best, then 2, 3, ..., then 0, then -1, -2, ... In \
+         primary mode only with --round-robin",
     )
     .flag("by-priority")
     .group(READS),
@@ -306,7 +307,7 @@ static SETTINGS: &[Setting] = &[
     .default("strong"),
     Setting::new("reads.methods", Kind::Texts, "Methods that count as reads, and go to one node")
         .group(READS)
-        .default("GET HEAD OPTIONS TRACE PURGE PROPFIND REPORT SEARCH QUERY"),
+        .default("GET HEAD OPTIONS TRACE PROPFIND REPORT SEARCH QUERY"),
     Setting::new(
         "reads.match",
         Kind::Tables(MATCH),
@@ -353,12 +354,12 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "health-check.seconds",
         SECONDS,
-        "Time between two health checks of a node. In primary mode, the default is 1s",
+        "Time between two health checks of a node",
     )
     .flag("check-sec")
     .bare(BareUnit::Seconds)
     .group(HEALTH)
-    .default("10s"),
+    .default("1s"),
     Setting::new(
         "health-check.url",
         Kind::Text,

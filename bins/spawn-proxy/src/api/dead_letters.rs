@@ -44,6 +44,12 @@ async fn requeue(
     let mut done = RetrySummary { back: Vec::new(), refused: Vec::new() };
     let found = log.dead_letters(Some(&node)).await.map_err(|error| Fault::log(&error))?;
     for letter in found.into_iter().filter(|letter| only.is_none_or(|only| letter.sequence == only)) {
+        if may_be_doubled_by_retry(&shared, &letter) {
+            let fault = Fault::may_be_applied(letter.sequence);
+            done.refused.push((letter, fault));
+            continue;
+        }
+
         match log.retry_dead_letter(&node, letter.sequence, reorder).await {
             Ok(RetryResult::Back) => done.back.push(letter),
             Ok(RetryResult::Unknown) => {}
@@ -63,6 +69,20 @@ async fn requeue(
     Ok(done)
 }
 
+/// Whether the node may have this write already, and would serve with a second copy. A node that is out of sync for its
+/// server errors is compared again first.
+fn may_be_doubled_by_retry(shared: &Shared, letter: &DeadLetter) -> bool {
+    let is_out_of_sync =
+        shared.table.load().get(&letter.node).is_some_and(|entry| entry.node_state.role.is_out_of_sync());
+    let may_be_applied = match letter.status {
+        0 => true,
+        503 => false,
+        status => status >= 500 && !is_out_of_sync,
+    };
+
+    may_be_applied && !shared.config.load().is_repeatable(&letter.method, &letter.target)
+}
+
 async fn retry_on(
     nodes: &Arc<Nodes>,
     node: &NodeId,
@@ -78,7 +98,7 @@ async fn retry_on(
 /// Puts one dead letter back into the queue of its node.
 ///
 /// # Errors
-/// 404 if there is no such dead letter; 409 if a later write overtook it, or the node is not active.
+/// 404 if there is no such dead letter; 409 if the node may have it, a later write overtook it, or the node is not active.
 pub(super) async fn retry(
     nodes: &Arc<Nodes>,
     node: NodeId,

@@ -115,6 +115,14 @@ impl Fault {
         Self::new(StatusCode::CONFLICT, "A later write was already delivered there", info)
     }
 
+    /// 409: a retry could give the node a second copy of this write.
+    pub(super) fn may_be_applied(sequence: Sequence) -> Self {
+        let info = format!(
+            "Write {sequence} is not idempotent, so it is not sent again: delete the dead letter, and if the service lacks the write, send it through the proxy again"
+        );
+        Self::new(StatusCode::CONFLICT, "The node may have applied the write", info)
+    }
+
     /// 503: the maximum number of event streams is open.
     pub(super) fn too_many_streams(most: usize) -> Self {
         let info = format!("At most {most} event streams can be open at once: close one, or poll the lists");

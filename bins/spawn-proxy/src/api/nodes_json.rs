@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use common::node::{Node, NodeId};
 use common::queue::QueueState;
-use replication::{NodeReport, OutOfSync, Reason, Status, api_path};
+use replication::{NodeReport, OutOfSync, Reason, Status};
 use serde::Serialize;
 use update_log::NodeQueue;
 
@@ -65,7 +65,7 @@ impl SyncView {
     pub(super) fn of<L>(shared: &Shared<L>, entry: &NodeEntry) -> Option<Self> {
         let id = &entry.node.id;
         let driver = shared.local_driver()?;
-        let NodeReport { status: state, out_of_sync, may_have_lost_data, newcomer_since, doubt } =
+        let NodeReport { status: state, out_of_sync, may_have_lost_data, is_unvouched, doubt } =
             driver.inspect(|group| group.report(id))?;
         if let Some(OutOfSync { finding, found_ms, .. }) = out_of_sync {
             let answers = finding
@@ -85,16 +85,12 @@ impl SyncView {
         }
         let message = match state {
             Status::InDoubt => {
-                "It serves no clients until its response to a write has been compared with another node's"
+                "It may or may not have applied a write, or its response to one has yet to be compared with another node's"
             }
             _ if !entry.serves_reads() => return None,
-            Status::Probation if newcomer_since.is_some() => {
-                "It is new, and serves no clients until it has been compared with another node"
+            Status::Probation if is_unvouched => {
+                "It was unavailable, and nothing shows that it has kept its data, so it serves no clients"
             }
-            Status::Unchecked if let Some(first) = newcomer_since => &format!(
-                "It is unchecked: it is new, was sent none of the writes before write {first}, and nothing shows that it has them, so reads prefer other nodes. Fill it with a clone, or if it has all data: POST {}/in-sync",
-                api_path(id)
-            ),
             Status::Probation => {
                 "It was unavailable, and serves no clients until it has caught up and agreed with another \
                  node"

@@ -17,9 +17,6 @@ pub(super) async fn assign(nodes: &Nodes, id: &NodeId, command: Command) -> Resu
     if let Some(Decision::Deny(error)) = shared.driver().send(Event::Operator(id, command)) {
         return Err(match error {
             CommandError::Inactive => Fault::inactive(id),
-            CommandError::NoPrimary => {
-                conflict("There is no primary in broadcast mode", "Start the proxy with --mode primary")
-            }
             CommandError::NotServing => conflict(
                 "The node does not serve clients",
                 "It must be healthy and in sync, and neither drained, copied nor in maintenance: see /queues",

@@ -80,7 +80,7 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
     let state = storage::open_data_dir(&config)?;
     match &config.log_location {
         LogLocation::Files(dir) => {
-            let log = storage::open_log(dir, config.log)?;
+            let log = storage::open_log(dir, &config)?;
             control.block_on(run_alone(Listeners::bind(&start, files)?, state, log))
         }
         LogLocation::Redis(options) => {

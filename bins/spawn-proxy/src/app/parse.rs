@@ -104,7 +104,7 @@ fn warn_if_turns_end(
     let would_take_turns = config.mode == Mode::Primary && matches!(log, Some(LogLocation::Redis(_)));
     if would_take_turns && config.writes.ordering_rules.has_separate_orders() {
         let message = "with any row of updates.order, the nodes no longer take turns at writes, so the loss of the leader can \
-                       apply a write twice on all of them: run a proxy beside each node, or remove the rows";
+                       leave all of them in doubt: run a proxy beside each node, or remove the rows";
         problems.warn(values, key!("updates.order"), message);
     }
 }
@@ -140,6 +140,7 @@ fn reloadable(values: &Values, problems: &mut Problems) -> Option<ReloadableConf
         mode: if values.opt_choice(key!("mode"))? == "primary" { Mode::Primary } else { Mode::Broadcast },
         strong_reads: values.opt_choice(key!("reads.consistency"))? == "strong",
         takes_out: values.opt_choice(key!("updates.on-divergence"))? == "out-of-sync",
+        trusts_new_nodes: values.switch(key!("trust-new-nodes")),
         compared_bodies: compared_bodies?,
         safe_reads: safe_reads?,
         compared: replication::ComparedFields {

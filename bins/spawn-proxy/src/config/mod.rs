@@ -104,6 +104,8 @@ pub struct ReloadableConfig {
     pub strong_reads: bool,
     /// Whether a node that differs is taken out of service, and not only reported.
     pub takes_out: bool,
+    /// Whether a node has all data by the time that it is added.
+    pub trusts_new_nodes: bool,
     /// Which fields of answers are compared.
     pub compared: ComparedFields,
     /// The writes in whose answers the matches of a pattern count as ids do. The first match wins.
@@ -301,5 +303,12 @@ impl Config {
             local_users: self.local_users.clone(),
             cors_origin: self.cors_origin.clone(),
         }
+    }
+}
+
+impl ReloadableConfig {
+    /// Whether a node may get this write again although it may have applied it.
+    pub fn is_repeatable(&self, method: &http::Method, target: &str) -> bool {
+        self.mode == Mode::Broadcast || self.rules.is_idempotent(method, target)
     }
 }

@@ -26,7 +26,7 @@ pub struct Rules {
     pub writes: Vec<Method>,
     /// Whether the writes that match are harmless twice. The first match wins.
     pub idempotent: Vec<(bool, RequestRule)>,
-    /// Whether all other writes are, and not only PUT and DELETE.
+    /// Whether all other writes are, and not only PUT, DELETE and PURGE.
     pub all_idempotent: bool,
 }
 
@@ -47,8 +47,8 @@ impl Rules {
     /// Whether a node that applies this write twice has the same data as one that applies it once.
     pub fn is_idempotent(&self, method: &Method, target: &str) -> bool {
         let declared = self.idempotent.iter().find(|(_, rule)| rule.matches(method, target, Class::Write));
-        declared
-            .map_or(self.all_idempotent || method == Method::PUT || method == Method::DELETE, |(is, _)| *is)
+        let by_method = matches!(method.as_str(), "PUT" | "DELETE" | "PURGE");
+        declared.map_or(self.all_idempotent || by_method, |(is, _)| *is)
     }
 }
 

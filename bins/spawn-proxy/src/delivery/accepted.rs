@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use http::Method;
+use http1::Fields;
 use replication::{Answer, Decision, Event, Exchange, Fingerprint, Probe, Turn};
 use update_log::{DeliveryOutcome, Report, Write, WriteBody, WriteResponse};
 
@@ -12,7 +13,6 @@ use super::attempt::{Attempt, AttemptResult, RECORD_RETRY_DELAY, is_lasting};
 use super::receive::{Ending, Receiver};
 use super::retry::AttemptOutcome;
 use crate::config::Mode;
-use crate::config::ordering::Ordering;
 use crate::config::rules::{Class, path};
 use crate::driver::probes;
 
@@ -61,47 +61,56 @@ impl Attempt {
         self.write.tracker.as_ref()?.look(is_ours)
     }
 
-    async fn report(&self, receiver: &mut Receiver, streamed: Option<WriteResponse>) {
-        let has_primary = self.config.mode == Mode::Primary;
-        let broken = receiver.ending == Ending::BrokeOff;
-        let status = receiver.status.as_u16();
-        let leads =
-            has_primary && (broken && self.node_state.role.is_primary() || self.leads_in_the_end().await);
+    /// Lets the state machine hold back a response whose id has been given out before.
+    pub(super) fn report_new_resource(&self, receiver: &Receiver) {
+        let exchange = self.exchange_with(receiver.status.as_u16(), &receiver.headers, receiver.own_body());
+        let made =
+            (self.write.method == Method::POST).then(|| Probe::made_by(self.write.sequence.0, exchange));
 
-        // While the role moves, both primaries may think that they lead. Only one of them may set the public ids.
-        let _alone = leads.then(|| self.shared().driver().lock_write(self.write.sequence));
-        let sets_public_ids = leads && !self.has_had_a_primary();
-        if has_primary && !sets_public_ids && status < 400 {
-            self.learn(receiver);
+        if let Some(made) = made.flatten() {
+            self.shared().driver().send_from(&self.node_state, Event::Made(self.delivery(), &made), drop);
         }
+    }
+
+    async fn report(&self, receiver: &mut Receiver, streamed: Option<WriteResponse>) {
+        let driver = self.shared().driver();
+        let status = receiver.status.as_u16();
+        let leads = self.leads_in_the_end().await;
+
+        // While the role moves, two nodes may think that they lead. Only one of them may set the public ids.
+        let _alone =
+            (!driver.is_accepted(self.write.sequence)).then(|| driver.lock_write(self.write.sequence));
+        let has_ids = self.config.mode == Mode::Primary && status < 400;
+        let learns_ids = has_ids && driver.is_accepted(self.write.sequence);
+
+        let has_unpaired_ids = learns_ids && !self.learn(receiver);
+        let unread_body = (has_ids && self.has_unread_body(receiver)).then_some(receiver.checksum);
         let (answer, body) = receiver.take_answer();
-        if sets_public_ids && status < 400 && !broken {
+        if has_ids && !learns_ids && !self.node_state.role.is_out_of_sync() {
             self.keep_reference(&answer.headers, body.as_deref());
         }
 
-        let is_for_client =
-            if has_primary { leads } else { self.is_streamed().unwrap_or_else(|| self.may_answer_client()) };
-        let is_endless = receiver.ending == Ending::Endless;
+        let fingerprint =
+            self.fingerprint(&answer, body.as_deref()).with_endless(receiver.ending == Ending::Endless);
+        let exchange = self.exchange_with(status, &answer.headers, body.as_deref());
         let answered = Answer {
             method: self.write.method.as_str(),
             path: path(&self.write.target),
             status,
-            fingerprint: self.fingerprint(&answer, body.as_deref()).with_endless(is_endless),
-            made: self.made(&answer, body.as_deref()),
-            broken,
+            fingerprint: unread_body.map_or(fingerprint, |checksum| fingerprint.with_unread_body(checksum)),
+            made: self.made(exchange, leads),
+            has_new_number: self.number > 1 && exchange.has_new_number(),
+            has_unpaired_ids,
+            is_repeatable: self.is_repeatable(),
             age: self.age(),
-            is_for_client,
         };
 
-        if broken {
-            self.node_state.ask_for_check();
-        }
         if leads && status >= 500 {
             self.shared().metrics.rejected.inc();
         }
 
         let event = Event::Answered(self.delivery(), answered);
-        self.shared().driver().send_from(&self.node_state, event, |decision| {
+        driver.send_from(&self.node_state, event, |decision| {
             let is_for_client = decision == Some(Decision::Deliver { is_for_client: true });
             self.record(streamed.unwrap_or(answer), is_for_client);
         });
@@ -118,6 +127,10 @@ impl Attempt {
     }
 
     fn fingerprint(&self, answer: &WriteResponse, body: Option<&[u8]>) -> Fingerprint {
+        if self.is_cache_purge() {
+            return Fingerprint::OF_CACHE_PURGE;
+        }
+
         let Write { method, target, .. } = &*self.write;
         let fingerprint = Fingerprint::of(answer.headers.get("location"), body, &self.config.compared)
             .of_write(self.is_idempotent(), method == Method::DELETE);
@@ -132,25 +145,30 @@ impl Attempt {
         }
     }
 
-    /// The resource that the write has made.
-    fn made(&self, answer: &WriteResponse, body: Option<&[u8]>) -> Option<Probe> {
+    fn exchange_with<'a>(&'a self, status: u16, headers: &'a Fields, body: Option<&'a [u8]>) -> Exchange<'a> {
         let write = &self.write;
-        let exchange = Exchange {
+        Exchange {
             method: write.method.as_str(),
             path: path(&write.target),
             request: if let WriteBody::Memory(request) = &write.body { Some(request) } else { None },
-            status: answer.status.as_u16(),
-            location: answer.headers.get("location"),
+            status,
+            location: headers.get("location"),
             answer: body,
-        };
-        let probe = Probe::made_by(write.sequence.0, exchange)?;
+        }
+    }
 
-        // Only the first answer adds the probe. In the other orders, a later write may have raised the floor.
-        let is_known = self.ordering == Ordering::Global
-            && write.appended.is_some()
-            && write.sequence.0 <= self.shared().floor.sequence();
+    /// The resource that the write has made or deleted. Of the nodes that follow, only a repeat may add its probe.
+    fn made(&self, exchange: Exchange<'_>, leads: bool) -> Option<Probe> {
+        // With a query, a DELETE need not remove what is at its path.
+        let is_partial_deletion = self.write.method == Method::DELETE && self.write.target.contains('?');
+        if is_partial_deletion || !leads && self.number == 1 {
+            return None;
+        }
+
+        let mut probe = Probe::made_by(self.write.sequence.0, exchange)?;
+        probe.is_harmless = probes::is_declared_safe(&self.config, &probe.target);
         probes::is_allowed(&self.config, probe.kind, &probe.target)
-            .then(|| if is_known { probe } else { probes::with_fields(probe, &write.headers) })
+            .then(|| probes::with_fields(probe, &self.write.headers))
     }
 
     /// Whether this is the answer that the client gets. A primary that was replaced while it worked waits for the
@@ -169,11 +187,11 @@ impl Attempt {
     }
 
     fn record(&self, answer: WriteResponse, caught_up: bool) {
-        // In primary mode the answers differ by design, in ways that only a fingerprint sees through.
-        let digest = if self.number == 1 && self.config.mode == Mode::Broadcast {
-            answers::digest(&answer)
-        } else {
-            0
+        let digest = match self.config.mode {
+            _ if self.number > 1 || self.is_cache_purge() => 0,
+            Mode::Broadcast => answers::digest(&answer),
+            // The rest differs by design, in ways that only a fingerprint sees through.
+            Mode::Primary => answers::digest_of_status(answer.status),
         };
 
         if self.number > 1 && answer.status.is_client_error() {

@@ -1,19 +1,8 @@
-//! Decides whether a node's answer may go to the client, and digests answers to detect divergence.
-
-use std::time::Duration;
+//! Finds the answer that a client gets as a stream, and digests answers to detect divergence.
 
 use common::node::NodeId;
+use http::StatusCode;
 use update_log::{Report, ResponseBody, WriteResponse};
-
-use crate::upstream::table::{NodeEntry, NodeTable};
-
-/// Whether the client may get this node's answer: not while the node is behind and another one is not.
-pub fn may_answer_client(table: &NodeTable, node: &NodeId, max_lag: Duration) -> bool {
-    let is_behind = |entry: &NodeEntry| entry.node_state.lag() > max_lag;
-    let mut serving = table.entries().iter().filter(|entry| entry.serves_clients());
-
-    !table.get(node).is_some_and(is_behind) || serving.all(is_behind)
-}
 
 /// The node whose answer is streamed to the client. Several may begin one before the client picks.
 pub fn streaming_node(reports: &[Report]) -> Option<&NodeId> {
@@ -25,11 +14,11 @@ pub fn streaming_node(reports: &[Report]) -> Option<&NodeId> {
 pub fn digest(answer: &WriteResponse) -> u64 {
     let ResponseBody::Whole(body) = &answer.body else { return 0 };
 
-    let mut head = crc32c::crc32c(&[u8::try_from(answer.status.as_u16() / 100).unwrap_or_default()]);
     if !answer.status.is_success() {
-        return u64::from(head) << 32 | 1;
+        return digest_of_status(answer.status);
     }
 
+    let mut head = checksum_of_class(answer.status);
     for name in ["location", "etag"] {
         let value = answer.headers.get(name).unwrap_or_default();
         head = crc32c::crc32c_append(crc32c::crc32c_append(head, value), b"\0");
@@ -37,10 +26,18 @@ pub fn digest(answer: &WriteResponse) -> u64 {
     (u64::from(head) << 32 | u64::from(crc32c::crc32c(body))).max(1)
 }
 
+/// A digest that covers only the status class.
+pub fn digest_of_status(status: StatusCode) -> u64 {
+    u64::from(checksum_of_class(status)) << 32 | 1
+}
+
+fn checksum_of_class(status: StatusCode) -> u32 {
+    crc32c::crc32c(&[u8::try_from(status.as_u16() / 100).unwrap_or_default()])
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use http::StatusCode;
     use http1::Fields;
 
     #[test]

@@ -12,7 +12,6 @@ use tokio::sync::OwnedMutexGuard;
 use tracing::Instrument;
 use update_log::{DeliveryOutcome, DeliveryState, LogError, Report, Tracker, Write, WriteResponse};
 
-use super::answers;
 use super::dead_letters::SequenceList;
 use super::lockstep::Lockstep;
 use super::receive::{Ending, Receiver};
@@ -108,9 +107,11 @@ impl Attempt {
         }
 
         self.take_baton().await;
-        let leads =
-            self.config.mode == Mode::Primary && self.turn() == Turn::Leads && !self.has_had_a_primary();
-        let sent_before = self.announce().await;
+        let leads = self.turn() == Turn::Leads;
+        let sent_before = match self.announce().await {
+            Ok(sent_before) => sent_before,
+            Err(sent_before) => return self.unrecorded(sent_before).await,
+        };
 
         let sent = Instant::now();
         let exchanged = tokio::select! {
@@ -133,7 +134,7 @@ impl Attempt {
         let result = if self.is_refusal(receiver.status, leads) {
             self.end_with_refusal(&mut receiver, large_refusal, leads, sent_before).await
         } else {
-            self.end_with_response(&mut receiver, sent_before).await
+            self.end_with_response(&mut receiver, leads, sent_before).await
         };
         receiver.release(&shared, &node_state);
         result
@@ -164,9 +165,16 @@ impl Attempt {
         self.refused(refusal, sent_before).await
     }
 
-    async fn end_with_response(self, receiver: &mut Receiver, sent_before: u64) -> AttemptResult {
+    async fn end_with_response(
+        self,
+        receiver: &mut Receiver,
+        leads: bool,
+        sent_before: u64,
+    ) -> AttemptResult {
         let status = receiver.status;
-        if receiver.ending == Ending::BrokeOff && self.is_worth_repeating() {
+
+        // The status alone proves nothing: Git, for example, sends 200 first and stores the data afterwards.
+        if receiver.ending == Ending::BrokeOff && status.as_u16() < 400 {
             let error = ExchangeError::Broken {
                 node: self.node_state.id.clone(),
                 reason: format!("its response ({status}) broke off"),
@@ -178,35 +186,31 @@ impl Attempt {
 
         tracing::debug!(status = status.as_u16(), "delivered");
         self.node_state.answered(RequestKind::of_write(&self.write.method));
+        if leads {
+            self.report_new_resource(receiver);
+        }
         self.accepted(receiver, None).await
     }
 
     fn is_refusal(&self, status: http::StatusCode, leads: bool) -> bool {
-        let is_denial = self.config.mode == Mode::Primary && replication::is_denial(status.as_u16());
-        !is_final(status) || is_denial || leads && self.is_failed_condition(status)
+        let is_denial = replication::is_denial(status.as_u16()) && !self.is_cache_purge();
+        let is_still_at_work = status == http::StatusCode::CONFLICT && self.is_in_doubt();
+
+        !is_final(status) || is_denial || is_still_at_work || leads && self.is_failed_condition(status)
+    }
+
+    /// A cache responds with 404 if it did not have the page, which each node decides for itself.
+    pub(super) fn is_cache_purge(&self) -> bool {
+        self.write.method == "PURGE"
     }
 
     pub(super) fn delivery(&self) -> Delivery<'_> {
         Delivery { node: &self.node_state.id, sequence: self.write.sequence.0 }
     }
 
-    /// The node's turn at the write, in primary mode.
+    /// What becomes of the node's response.
     pub(super) fn turn(&self) -> Turn {
         self.shared().driver().turn(self.delivery())
-    }
-
-    /// Whether a former primary has decided the write's conditions, and set its public ids. The node's turn does not
-    /// say so if that primary has left the list since, or is just getting another address.
-    pub(super) fn has_had_a_primary(&self) -> bool {
-        let log = &self.shared().log;
-        let mut is_answered = log.is_answered_by_absent_node(self.write.sequence);
-
-        log.outcomes(self.write.sequence, &mut |other| {
-            let is_reference =
-                other.progress.state == DeliveryState::Delivered && other.progress.evidence.votes;
-            is_answered |= is_reference && *other.node != self.node_state.id;
-        });
-        is_answered
     }
 
     pub(super) fn is_in_doubt(&self) -> bool {
@@ -217,14 +221,13 @@ impl Attempt {
         self.config.rules.is_idempotent(&self.write.method, &self.write.target)
     }
 
-    /// Whether a write whose answer broke off is sent again: once, because its answer may break off on every node.
-    fn is_worth_repeating(&self) -> bool {
-        self.is_idempotent() && !self.is_in_doubt()
+    pub(super) fn is_repeatable(&self) -> bool {
+        self.config.is_repeatable(&self.write.method, &self.write.target)
     }
 
     /// Puts on record that the write goes out, and with it the results of earlier ones. Returns the newest write
-    /// that the node may have applied before.
-    async fn announce(&self) -> u64 {
+    /// that the node may have applied before; as an error, if the write must not be sent.
+    async fn announce(&self) -> Result<u64, u64> {
         let log = &self.shared().log;
         log.announce_attempt(&self.node_state.id, self.write.sequence);
 
@@ -232,23 +235,15 @@ impl Attempt {
         let is_one_order = self.config.writes.ordering_rules.is_one_order();
         let newest_sent = if is_one_order { self.write.sequence.0 } else { 0 };
         let sent_before = self.node_state.role.sent.fetch_max(newest_sent, SeqCst);
-        let written = log.write_records();
+        let written = if self.shared().syncs_attempts() { log.sync_records() } else { log.write_records() };
 
         // A node that waits for its turn would let the commit that it has reserved wait in vain.
         let term = self.shared().term.as_deref().filter(|_| is_one_order && !self.takes_turns());
         self.lockstep.announced(term);
 
-        // A full disk must not stop deliveries: they are what lets the log free space.
-        if let Err(error) = written.await {
-            self.shared().hints.once("unrecorded deliveries", || {
-                tracing::error!(
-                    %error,
-                    "cannot record deliveries in the log, delivering anyway: a crash now would repeat them \
-                     without notice"
-                );
-            });
-        }
-        sent_before
+        // Where repeats do no harm, a full disk need not stop the deliveries, which are what lets the log free space.
+        let is_recorded = written.await.is_ok();
+        if is_recorded || self.config.mode == Mode::Broadcast { Ok(sent_before) } else { Err(sent_before) }
     }
 
     /// Sends the write and reads the answer. A refusal that is too large to keep comes back as a stream.
@@ -263,7 +258,7 @@ impl Attempt {
             if is_refusal {
                 large_refusal = Some(answer);
             } else {
-                tracker.report(self.beginning_of(answer, status.as_u16(), leads));
+                tracker.report(self.beginning_of(answer, status.as_u16()));
             }
             true
         };
@@ -277,27 +272,22 @@ impl Attempt {
     /// `None` unless a client waits for the write, and may get this node's answer.
     fn tracker_of_waiting_client(&self, leads: bool) -> Option<&Tracker> {
         let tracker = self.write.tracker.as_deref().filter(|tracker| tracker.is_awaited(true))?;
-        let may_answer = self.config.mode != Mode::Primary || leads && self.turn() != Turn::Follows;
-        may_answer.then_some(tracker)
+        (leads && self.turn() != Turn::Follows).then_some(tracker)
     }
 
     /// The report of an answer that goes on as a stream.
-    fn beginning_of(&self, answer: WriteResponse, status: u16, leads: bool) -> Report {
+    fn beginning_of(&self, answer: WriteResponse, status: u16) -> Report {
         Report {
             node: self.node_state.id.clone(),
             attempt: self.number,
             status,
             finished: true,
             begun: true,
-            caught_up: self.node_state.role.is_trusted() && (leads || self.may_answer_client()),
+            caught_up: self.node_state.role.is_trusted(),
             rejected: false,
             digest: 0,
             answer: Some(Arc::new(answer)),
         }
-    }
-
-    pub(super) fn may_answer_client(&self) -> bool {
-        answers::may_answer_client(&self.shared().table.load(), &self.node_state.id, self.config.max_lag)
     }
 
     /// Whether it is no use to wait for the end of a stream: its client has left, and it has not ended on any node.

@@ -1,7 +1,7 @@
-//! With a log in Redis and a primary, lets only one node at a time work on a write that must not be applied twice.
+//! With a log in Redis, lets only one node at a time work on a write that must not be applied twice.
 //!
 //! The machine of the leader often has a node too. When it is lost, each other node that was working is in doubt, and
-//! has to get its write again. So one of any two must be idle, or the node that serves afterwards has a write twice.
+//! may lack an acknowledged write. So one of any two must be idle, or none could serve afterwards.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 use super::attempt::Attempt;
-use crate::config::Mode;
 
 /// The number of nodes that take turns: one may be lost, one in doubt, and the third serves.
 const NODES: usize = 3;
@@ -33,9 +32,8 @@ impl Attempt {
 
     pub(super) fn takes_turns(&self) -> bool {
         let may_be_doubled = self.shared().term.is_some()
-            && self.config.mode == Mode::Primary
             && self.config.writes.ordering_rules.is_one_order()
-            && !self.is_idempotent();
+            && !self.is_repeatable();
         may_be_doubled && self.is_among_best_nodes()
     }
 

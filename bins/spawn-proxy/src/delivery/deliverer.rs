@@ -384,7 +384,6 @@ impl Deliverer {
             received,
             last_status: progress.status,
             last_error: String::new(),
-            is_kept: false,
         });
         self.read_from = sequence.next();
     }

@@ -26,7 +26,12 @@ impl Attempt {
         let mut resumed = driver.resumed.subscribe();
         loop {
             let client_waits = self.client_still_waits();
-            let event = Event::Refused { delivery: self.delivery(), status: status.as_u16(), client_waits };
+            let event = Event::Refused {
+                delivery: self.delivery(),
+                status: status.as_u16(),
+                client_waits,
+                is_repeatable: self.is_repeatable(),
+            };
             match driver.send_from(&self.node_state, event, identity) {
                 Some(Decision::Wait) => drop(resumed.changed().await),
                 decision => return decision == Some(Decision::Final),
@@ -44,13 +49,12 @@ impl Attempt {
         let error = format!("{} responded with {status}", self.node_state.id);
         let decision = self.record_failure(status.as_u16(), error.clone(), Some(answer.clone())).await;
 
-        let overrules = self.config.mode == Mode::Primary;
         let is_rejected = decision == Some(Decision::Reject)
-            && self.shared().driver().reject(self.write.sequence, answer, overrules).await;
+            && self.shared().driver().reject(self.write.sequence, answer).await;
 
         let outcome = if is_rejected {
             AttemptOutcome::Finished
-        } else if status == StatusCode::TOO_MANY_REQUESTS {
+        } else if matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::CONFLICT) {
             AttemptOutcome::Throttled { retry_after }
         } else {
             AttemptOutcome::Failed { retry_after }
@@ -99,6 +103,18 @@ impl Attempt {
             node_state.unreachable();
             shared.nodes_changed();
         }
+        self.result(AttemptOutcome::Unsent, 0, String::new())
+    }
+
+    /// The log cannot store that the write goes out, so after a crash the node would get it again unnoticed.
+    pub(super) async fn unrecorded(self, sent_before: u64) -> AttemptResult {
+        self.pass_baton();
+        self.take_back(sent_before);
+        self.shared().log.end_attempt(&self.node_state.id, self.write.sequence);
+        self.node_state
+            .set_queue_error(Some("the update log cannot be written, so deliveries wait".to_owned()));
+
+        tokio::time::sleep(RECORD_RETRY_DELAY).await;
         self.result(AttemptOutcome::Unsent, 0, String::new())
     }
 

@@ -4,11 +4,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use http1::Fields;
 use replication::Event;
+use translate::names::{ends_with, is_among};
 use translate::{Answer, Comparison, Content, Kind, Pair, Values};
 use update_log::WriteBody;
 
 use super::attempt::Attempt;
-use super::receive::Receiver;
+use super::receive::{Ending, Receiver};
 
 /// The advice where no setting helps.
 const ONE_COPY: &str = "run this service as one copy whose files are replicated (standby-runner)";
@@ -17,11 +18,20 @@ fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
+fn may_have_ids(headers: &Fields) -> bool {
+    let has_fields = |kind| matches!(Content::of(kind), Some(Content::Json | Content::Xml));
+    headers.get("content-type").is_none_or(has_fields)
+}
+
 impl Attempt {
+    /// Whether the answer has a body that may hold ids, and that is too large or compressed to learn them from.
+    pub(super) fn has_unread_body(&self, answer: &Receiver) -> bool {
+        answer.ending == Ending::Complete && answer.own_body().is_none() && may_have_ids(&answer.headers)
+    }
+
     /// What can be read of an answer. Warns if that lacks a body which may have ids.
     fn readable<'a>(&self, headers: &'a Fields, body: Option<&'a [u8]>) -> Answer<'a> {
-        let has_fields = |kind| matches!(Content::of(kind), Some(Content::Json | Content::Xml));
-        if body.is_none() && headers.get("content-type").is_none_or(has_fields) {
+        if body.is_none() && may_have_ids(headers) {
             self.warn_once(if headers.has("content-encoding") {
                 "cannot learn ids from a compressed response: if the nodes generate any, turn off their \
                  compression, or"
@@ -61,21 +71,25 @@ impl Attempt {
         translate::learn(&table, public, own, &request, &self.config.translate.selection, now())
     }
 
-    /// Adds the pairs that the node's answer shows, and warns of what differs and cannot be paired.
-    pub(super) fn learn(&self, answer: &Receiver) {
+    /// Adds the pairs that the node's answer shows, and warns of what differs and cannot be paired. Returns whether
+    /// the node now knows every id that the client got.
+    pub(super) fn learn(&self, answer: &Receiver) -> bool {
         self.renew_cookies();
 
-        let Some(reference) = self.shared().log.reference(self.write.sequence) else { return };
-        // After an attempt in doubt, a new id may be that of a second copy.
-        if !self.is_idempotent() && self.is_in_doubt() {
-            return;
-        }
+        let Some(reference) = self.shared().log.reference(self.write.sequence) else { return true };
 
         let public = Values::decode(&reference);
         let own = self.readable(&answer.headers, answer.own_body());
         let comparison = self.compare(&public, &own);
+
+        // After an attempt in doubt, a new id may be that of a second copy.
+        if !self.is_idempotent() && self.is_in_doubt() {
+            return comparison.pairs.is_empty() && comparison.unpaired_ids.is_empty();
+        }
         self.add_pairs(&comparison.pairs);
 
+        let unpaired =
+            comparison.unpaired_ids.iter().find(|name| self.names_resources(name, &answer.headers)).cloned();
         let differs =
             comparison.has_unmatched || comparison.has_unselectable || !comparison.unlisted.is_empty();
         if differs && answer.own_body().is_some() && self.node_state.role.is_trusted() {
@@ -84,6 +98,29 @@ impl Attempt {
                 if comparison.pairs.is_empty() { comparison } else { self.compare(&public, &own) };
             self.warn_of(unexplained);
         }
+
+        if let Some(field) = &unpaired {
+            self.warn_of_unpaired(field);
+        }
+        unpaired.is_none()
+    }
+
+    /// Whether clients find resources by this field or header. Other headers tend to name the server, and a token that a
+    /// node does not know costs only a new login.
+    fn names_resources(&self, name: &str, headers: &Fields) -> bool {
+        let is_other_header = headers.has(name) && !name.ends_with("location");
+        is_among(name, &self.config.translate.selection.fields)
+            || !is_other_header && !ends_with(name, &["token"])
+    }
+
+    fn warn_of_unpaired(&self, field: &str) {
+        self.shared().hints.once(&format!("unpaired {field}"), || {
+            tracing::warn!(
+                node = %self.node_state.id, sequence = %self.write.sequence, field,
+                "the node has another id than the client got, and the two cannot be paired: if the nodes generate it, \
+                 lower translate.min-length, and if clients never send it back, add it to updates.ignore-fields"
+            );
+        });
     }
 
     fn renew_cookies(&self) {

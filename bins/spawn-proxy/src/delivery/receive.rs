@@ -60,6 +60,8 @@ pub(super) struct Receiver {
     body: Option<NodeBody>,
     /// The body so far; `None` once it is too large.
     held: Option<BytesMut>,
+    /// The CRC-32C of the body so far.
+    pub(super) checksum: u32,
     trailers: Option<HeaderMap>,
     error: Option<io::Error>,
     /// Set in primary mode.
@@ -131,6 +133,7 @@ impl Receiver {
             ending,
             body: None,
             held: None,
+            checksum: 0,
             trailers: None,
             error: None,
             translation: None,
@@ -170,6 +173,7 @@ impl Receiver {
 
             if let Some(Some(data)) = next {
                 clock.last_data = Instant::now();
+                self.checksum = crc32c::crc32c_append(self.checksum, &data);
                 if let Some(held) = &mut self.held {
                     held.extend_from_slice(&data);
                 }

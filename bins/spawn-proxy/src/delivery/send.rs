@@ -73,11 +73,10 @@ impl Attempt {
         }
     }
 
-    /// Whether this status says, in primary mode, that a validator did not match. Not after an attempt in doubt,
+    /// Whether this status says that a validator did not match. Not after an attempt in doubt,
     /// which may have changed it.
     pub(super) fn is_failed_condition(&self, status: StatusCode) -> bool {
         status == StatusCode::PRECONDITION_FAILED
-            && self.config.mode == Mode::Primary
             && CONDITIONS.iter().any(|name| self.write.headers.has(name))
             && (self.is_idempotent() && !self.node_state.role.is_primary() || !self.is_in_doubt())
     }
@@ -125,8 +124,7 @@ impl Attempt {
 
     /// Where the node's 1xx responses go: to the client, if that may get this node's response.
     fn interim_responses(&self, leads: bool) -> Early {
-        let may_answer = leads || self.config.mode == Mode::Broadcast && self.node_state.role.is_trusted();
-        let Some(tracker) = self.write.tracker.clone().filter(|_| may_answer) else { return Early::NONE };
+        let Some(tracker) = self.write.tracker.clone().filter(|_| leads) else { return Early::NONE };
 
         let node_state = self.node_state.clone();
         Early::to(move |head| tracker.report_interim(&node_state.id, head))
@@ -138,6 +136,11 @@ impl Attempt {
         fields.push(SPAWN_ATTEMPT, self.number.to_string());
         if let Some(term) = &self.shared().term {
             fields.push(SPAWN_TERM, term.number().to_string());
+        }
+
+        // The node closes first, so that its side waits out the connection, and the proxy does not run out of ports.
+        if !self.is_repeatable() {
+            fields.push("connection", "close");
         }
 
         if self.config.host_of_node || !fields.has("host") {

@@ -17,8 +17,6 @@ pub(super) struct WindowEntry {
     pub(super) received: Instant,
     pub(super) last_status: u16,
     pub(super) last_error: String,
-    /// It has failed too often, but must not become a dead letter.
-    pub(super) is_kept: bool,
 }
 
 impl WindowEntry {
@@ -71,11 +69,6 @@ impl Window {
             entry.last_status = status;
             entry.last_error = error;
         }
-    }
-
-    /// Sets [`WindowEntry::is_kept`], and returns whether that is news.
-    pub(super) fn note_kept(&mut self, sequence: Sequence) -> bool {
-        self.writes.get_mut(&sequence).is_some_and(|entry| !std::mem::replace(&mut entry.is_kept, true))
     }
 
     /// The dead letter to record for a write that failed `attempts` times.

@@ -56,8 +56,8 @@ impl Ledger for LogLedger<'_> {
         self.0.tail().borrow().0
     }
 
-    fn queue_count(&self) -> usize {
-        self.0.nodes().len()
+    fn has_node_besides(&self, node: &NodeId) -> bool {
+        self.0.nodes().iter().chain(&self.0.absent_nodes()).any(|other| other != node)
     }
 
     fn cursor(&self, node: &NodeId) -> u64 {
@@ -79,8 +79,8 @@ impl Ledger for LogLedger<'_> {
         }
     }
 
-    fn response_of_absent_node(&self, sequence: u64) -> Option<(NodeId, Progress)> {
-        self.0.response_of_absent_node(Sequence(sequence))
+    fn response_of_ended_queue(&self, sequence: u64) -> Option<(NodeId, Progress)> {
+        self.0.response_of_ended_queue(Sequence(sequence))
     }
 
     fn can_send_once(&self, node: &NodeId, from: u64) -> bool {

@@ -19,7 +19,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use update_log::{DeliveryOutcome, FileLog, Write, WriteResponse};
 
-use crate::config::{Ack, Mode, ReloadableConfig};
+use crate::config::{Mode, ReloadableConfig};
 use crate::metrics::Metrics;
 use crate::upstream::state::NodeState;
 use crate::upstream::table::{NodeEntry, NodeTable};
@@ -48,6 +48,7 @@ pub struct Driver {
     /// Changes when a delivery that was told to wait should ask again.
     pub resumed: watch::Sender<()>,
     config: Arc<ArcSwap<ReloadableConfig>>,
+    is_only_proxy: bool,
     floor: Arc<Floor>,
     signals: Arc<Signals>,
     metrics: Metrics,
@@ -110,6 +111,7 @@ impl Driver {
     /// Without nodes: [`set_nodes`](Self::set_nodes) adds them.
     pub fn new(
         log: Arc<FileLog>,
+        is_only_proxy: bool,
         config: Arc<ArcSwap<ReloadableConfig>>,
         floor: Arc<Floor>,
         signals: Arc<Signals>,
@@ -124,6 +126,7 @@ impl Driver {
             log,
             resumed,
             config,
+            is_only_proxy,
             floor,
             signals,
             metrics,
@@ -193,6 +196,19 @@ impl Driver {
         self.send_from(node_state, event, |_| self.log.record_outcome(&node_state.id, write, dead));
     }
 
+    /// Makes a write in doubt a dead letter of a node, if it is never to be sent again. Returns whether it has.
+    pub fn withhold_repeat(&self, node_state: &NodeState, write: &Arc<Write>, dead: DeliveryOutcome) -> bool {
+        let event = Event::RepeatWithheld(Delivery { node: &node_state.id, sequence: write.sequence.0 });
+
+        self.send_from(node_state, event, |decision| {
+            let gives_up = decision == Some(Decision::GiveUp);
+            if gives_up {
+                self.log.record_outcome(&node_state.id, write, dead);
+            }
+            gives_up
+        })
+    }
+
     /// Looks at the state, without changing it.
     pub fn inspect<T>(&self, look: impl FnOnce(&Group) -> T) -> T {
         look(&self.lock().group)
@@ -214,30 +230,24 @@ impl Driver {
     }
 
     /// See [`Group::may_send`].
-    pub fn may_send(&self, delivery: Delivery<'_>) -> bool {
-        self.inspect(|group| group.may_send(self.clock.now(), delivery, &LogLedger(&self.log)))
+    pub fn may_send(&self, delivery: Delivery<'_>, is_repeatable: bool) -> bool {
+        self.inspect(|group| group.may_send(self.clock.now(), delivery, is_repeatable, &LogLedger(&self.log)))
     }
 
-    /// See [`Group::may_give_up`].
-    pub fn may_give_up(&self, delivery: Delivery<'_>) -> bool {
-        self.inspect(|group| group.may_give_up(delivery, &LogLedger(&self.log)))
+    /// See [`Group::is_accepted`].
+    pub fn is_accepted(&self, sequence: Sequence) -> bool {
+        self.inspect(|group| group.is_accepted(sequence.0, &LogLedger(&self.log)))
     }
 
-    /// Rejects a write. With `overrules` also if a node may yet apply it, which is then in doubt.
-    pub async fn reject(&self, sequence: Sequence, refusal: Arc<WriteResponse>, overrules: bool) -> bool {
-        let members = self.lock().members.clone();
-        let despite = members.iter().filter(|_| overrules).map(|entry| entry.node.id.clone()).collect();
+    /// Rejects a write. The state machine takes out any node that may have applied it meanwhile.
+    pub async fn reject(&self, sequence: Sequence, refusal: Arc<WriteResponse>) -> bool {
+        let despite = self.lock().members.iter().map(|entry| entry.node.id.clone()).collect();
         if !self.log.reject_despite(sequence, refusal, despite).await {
             return false;
         }
 
         self.metrics.rejected.inc();
         self.send(Event::Rejected(sequence.0));
-
-        // Their deliverers may be in a long back-off.
-        if overrules && self.config.load().mode == Mode::Broadcast {
-            members.iter().for_each(|entry| entry.node_state.refresh());
-        }
         true
     }
 
@@ -252,7 +262,7 @@ impl Driver {
         let config = self.config.load();
         if state.config.as_ref().is_none_or(|known| !Arc::ptr_eq(known, &config)) {
             state.config = Some(config.clone());
-            self.step(&mut state, Event::Configured(policy(&config)));
+            self.step(&mut state, Event::Configured(policy(&config, self.is_only_proxy)));
         }
 
         self.observe(&mut state, false);
@@ -357,11 +367,12 @@ fn observation(entry: &NodeEntry, max_lag: Duration) -> Observation {
     }
 }
 
-fn policy(config: &ReloadableConfig) -> Policy {
+fn policy(config: &ReloadableConfig, is_only_proxy: bool) -> Policy {
     Policy {
-        has_primary: config.mode == Mode::Primary,
+        is_only_proxy,
+        trusts_new_nodes: config.trusts_new_nodes,
+        translates: config.mode == Mode::Primary,
         is_one_order: config.writes.ordering_rules.is_one_order(),
-        first_answers: matches!(config.writes.ack, Ack::First | Ack::Queued),
         takes_out: config.takes_out,
         fails_writes: config.writes.unanimous_answer,
         rejecting_statuses: config.writes.rejecting_statuses.clone(),

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures_util::{StreamExt, stream};
 use http::Method;
 use http_body_util::BodyExt;
 use http1::Fields;
@@ -15,6 +16,8 @@ use crate::upstream::pool::{NodeAnswer, NodeRequest, Pool};
 use crate::upstream::state::NodeState;
 use crate::upstream::translation::Translation;
 
+/// Probes in flight to one node. Small services drop connections beyond a backlog of 5.
+const AT_A_TIME: usize = 4;
 /// Of a larger body, only the state page's is read.
 const MAX_BODY: usize = 1024 * 1024;
 
@@ -63,10 +66,8 @@ pub(super) fn state_page(health: &HealthConfig) -> Option<Probe> {
 pub fn is_allowed(config: &ReloadableConfig, kind: ProbeKind, target: &str) -> bool {
     let is_declared = match kind {
         ProbeKind::State => return true,
-        ProbeKind::Made => true,
-        ProbeKind::Read => {
-            config.safe_reads.iter().any(|rule| rule.matches(&Method::GET, target, Class::Read))
-        }
+        ProbeKind::Made | ProbeKind::Missing => true,
+        ProbeKind::Read => is_declared_safe(config, target),
         ProbeKind::Verified => config.verify.share > 0.0,
     };
     is_declared
@@ -74,8 +75,49 @@ pub fn is_allowed(config: &ReloadableConfig, kind: ProbeKind, target: &str) -> b
         && config.rules.classify(&Method::GET, target) == Some(Class::Read)
 }
 
-/// Asks one node; `None` if there is no answer.
-pub async fn ask(
+/// Whether `reads.safe` says that a GET of this target has no effect.
+pub fn is_declared_safe(config: &ReloadableConfig, target: &str) -> bool {
+    config.safe_reads.iter().any(|rule| rule.matches(&Method::GET, target, Class::Read))
+}
+
+/// Asks one node for each probe; `None` where there is no answer.
+pub async fn ask_all(
+    pool: &Pool,
+    config: &ReloadableConfig,
+    node_state: &Arc<NodeState>,
+    probes: &[Probe],
+) -> Vec<Option<Seen>> {
+    if probes.iter().any(Probe::needs_trial) {
+        return try_in_turn(pool, config, node_state, probes).await;
+    }
+
+    let answers = stream::iter(probes).map(|probe| ask(pool, config, node_state, probe));
+    answers.buffered(AT_A_TIME).collect().await
+}
+
+/// Asks twice for each resource that the node has, and stops at the first that is then gone.
+async fn try_in_turn(
+    pool: &Pool,
+    config: &ReloadableConfig,
+    node_state: &Arc<NodeState>,
+    probes: &[Probe],
+) -> Vec<Option<Seen>> {
+    let mut answers = Vec::new();
+    for probe in probes {
+        let mut answer = ask(pool, config, node_state, probe).await;
+        if let Some(first) = answer.filter(Seen::exists) {
+            answer = ask(pool, config, node_state, probe).await.map(|second| first.followed_by(second));
+        }
+
+        answers.push(answer);
+        if answer.is_none_or(|seen| seen.is_used_up) {
+            break;
+        }
+    }
+    answers
+}
+
+async fn ask(
     pool: &Pool,
     config: &ReloadableConfig,
     node_state: &Arc<NodeState>,

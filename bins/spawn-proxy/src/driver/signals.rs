@@ -37,8 +37,8 @@ impl Signals {
         self.waiting.load(SeqCst) > 0
     }
 
-    /// Waits until `is_over`, which is asked after each change of either kind, or until the deadline, which may move.
-    pub async fn wait(&self, deadline: impl Fn() -> Instant, is_over: impl Fn() -> bool) {
+    /// Waits until `is_over`, which is asked after each change of either kind, or until the deadline.
+    pub async fn wait(&self, deadline: Instant, is_over: impl Fn() -> bool) {
         struct Waiting<'a>(&'a AtomicUsize);
         impl Drop for Waiting<'_> {
             fn drop(&mut self) {
@@ -49,10 +49,10 @@ impl Signals {
         let _waiting = Waiting(&self.waiting);
         loop {
             let progress = self.progress.notified();
-            if is_over() || Instant::now() >= deadline() {
+            if is_over() || Instant::now() >= deadline {
                 return;
             }
-            let _ = timeout_at(deadline(), progress).await;
+            let _ = timeout_at(deadline, progress).await;
         }
     }
 }

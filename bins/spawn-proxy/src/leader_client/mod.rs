@@ -132,6 +132,15 @@ impl LeaderClient {
         is_in_time && self.is_current()
     }
 
+    /// Like [`Self::catch_up`], but goes on until there is such a view.
+    pub async fn await_leader(&self) {
+        let mut looked = self.looked.subscribe();
+        while !self.catch_up().await {
+            // The sender lives as long as `self`.
+            let _ = looked.changed().await;
+        }
+    }
+
     /// Has the next look begin at once.
     pub fn want_look(&self) {
         self.look_wanted.notify_one();

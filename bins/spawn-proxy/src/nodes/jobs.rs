@@ -5,7 +5,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use common::node::NodeId;
-use futures_util::{StreamExt, stream};
 use replication::{Event, Probe};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep_until};
@@ -14,9 +13,6 @@ use super::Nodes;
 use crate::driver::{Job, probes};
 use crate::state::worker::Worker;
 use crate::upstream::state::NodeState;
-
-/// Probes in flight to one node. Small services drop connections beyond a backlog of 5.
-const AT_A_TIME: usize = 4;
 
 /// Runs as long as its worker.
 pub async fn run(worker: Rc<Worker>, nodes: Arc<Nodes>) {
@@ -53,8 +49,7 @@ pub async fn run(worker: Rc<Worker>, nodes: Arc<Nodes>) {
 
 async fn probe(worker: Rc<Worker>, node_state: Arc<NodeState>, round: u64, probes: Vec<Probe>) {
     let config = worker.config();
-    let answers = stream::iter(&probes).map(|probe| probes::ask(&worker.pool, &config, &node_state, probe));
-    let responses = answers.buffered(AT_A_TIME).collect().await;
+    let responses = probes::ask_all(&worker.pool, &config, &node_state, &probes).await;
     worker.shared.driver().send_from(
         &node_state,
         Event::Probed { node: &node_state.id, round, responses },

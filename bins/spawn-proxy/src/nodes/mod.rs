@@ -31,7 +31,7 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use common::node::{Node, NodeId};
-use replication::{Command, Delivery, Event};
+use replication::{Delivery, Event};
 use tokio::sync::Mutex;
 use update_log::LogError;
 
@@ -358,10 +358,6 @@ impl Nodes {
         let editor = self.editor.lock().await;
         self.note_skipped_writes(id, false);
         let discarded = self.shared.log.discard(id).await?;
-        if discarded > 0 || self.shared.table.load().get(id).is_some_and(|entry| entry.node_state.is_parked())
-        {
-            self.shared.driver().send(Event::Operator(id, Command::Discard));
-        }
         self.publish_queues();
         editor.tasks.refresh(id);
         Ok(discarded)
@@ -405,7 +401,7 @@ impl Nodes {
         self.shared.driver().send(Event::Paused(true));
         if !is_in_time {
             tracing::warn!(
-                "deliveries were still in flight: they will be repeated; a longer --drain-timeout avoids that"
+                "deliveries were still in flight, so their nodes will be in doubt at the next start: a longer --drain-timeout avoids that"
             );
         }
         is_in_time

@@ -7,8 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use common::node::{Node, NodeId, NodeName};
-use common::queue::Sequence;
-use update_log::{Arrival, LogError};
+use update_log::LogError;
 
 use super::identity::{self, KnownNode, Relocation};
 use super::{Editor, Nodes};
@@ -89,15 +88,11 @@ impl Nodes {
         Ok(())
     }
 
-    /// Gives the log the names of the listed nodes. Call it before the state machine sees a new node.
+    /// Gives the log the names of the listed nodes.
     pub(super) async fn record_names(&self, listed: &[Node]) {
         let log = &self.shared.log;
         let mut has_changed = false;
         for node in listed.iter().filter(|node| log.knows(&node.id) && log.name(&node.id) != node.name) {
-            if let Some(name) = node.name.as_ref().filter(|_| self.has_joined_late(&node.id)) {
-                log.set_first_missed(&node.id, Some(Sequence::FIRST));
-                tracing::warn!(node = %node.id, name = name.as_str(), "the log does not know this name, so the node lacks all earlier writes: it serves once another node is cloned to it, or you declare it in sync");
-            }
             log.set_name(&node.id, node.name.as_ref());
             has_changed = true;
         }
@@ -105,12 +100,5 @@ impl Nodes {
         if has_changed && let Err(error) = log.sync_records().await {
             tracing::warn!(%error, "cannot store the names of the nodes yet: the log stores them with its next write");
         }
-    }
-
-    /// Whether a node has just got its first queue, and that begins after the first write.
-    fn has_joined_late(&self, id: &NodeId) -> bool {
-        let log = &self.shared.log;
-        log.arrival(id) == Some(Arrival::New)
-            && log.queue(id).is_some_and(|queue| queue.cursor.low() > Sequence::FIRST)
     }
 }

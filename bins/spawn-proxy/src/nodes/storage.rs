@@ -7,7 +7,7 @@ use daemon::Failure;
 use daemon::state_dir::{StateDir, StateDirError};
 use update_log::{FileLog, FileLogOptions};
 
-use crate::config::{Config, LogConfig};
+use crate::config::{Config, LogConfig, Mode};
 use crate::nodes::store::{self, StoredNodes};
 
 /// The format version of the data directory. The log has its own.
@@ -50,8 +50,9 @@ pub(crate) fn log_options(dir: &Path, config: LogConfig) -> FileLogOptions {
 ///
 /// # Errors
 /// As [`open_data_dir`], and if the log is damaged.
-pub(crate) fn open_log(dir: &Path, config: LogConfig) -> anyhow::Result<Arc<FileLog>> {
-    Ok(FileLog::open(log_options(dir, config))
+pub(crate) fn open_log(dir: &Path, config: &Config) -> anyhow::Result<Arc<FileLog>> {
+    let syncs_attempts = config.reloadable.mode == Mode::Primary;
+    Ok(FileLog::open(FileLogOptions { syncs_attempts, ..log_options(dir, config.log) })
         .map_err(|error| Failure::code(error.exit_code(), error.to_string()))?)
 }
 

@@ -118,14 +118,14 @@ pub fn watch_nodes<L>(shared: &Shared<L>, condition: &ConditionHandle) {
         .iter()
         // A last resort serves, but this condition is where operators see that the checks fail.
         .filter(|entry| {
-            !entry.is_in_service() || !entry.node_state.is_healthy() || entry.node_state.role.is_out_of_sync()
+            !entry.is_in_service() || !entry.node_state.is_healthy() || !entry.node_state.role.is_trusted()
         })
         .map(|entry| entry.node.id.as_str())
         .collect();
     match table.entries().len() {
         0 => condition.set(false, "no node is configured"),
         all if unusable.len() == all => {
-            condition.set(false, "no node is active, out of maintenance and healthy")
+            condition.set(false, "no node is active, out of maintenance, healthy and in sync")
         }
         all => {
             let without = if unusable.is_empty() {

@@ -8,7 +8,7 @@ use replication::ack::{Acks, Recipient, Reply, Stage};
 use smallvec::SmallVec;
 use update_log::{Report, Tracker};
 
-use crate::config::{Ack, Mode, ReloadableConfig};
+use crate::config::{Ack, ReloadableConfig};
 use crate::state::Shared;
 use crate::upstream::table::NodeTable;
 
@@ -20,7 +20,6 @@ pub(super) struct RequiredAcks {
     /// The nodes when it was stored. What one answered does not become right when a clone takes its name.
     table: Arc<NodeTable>,
     needs_all: bool,
-    has_primary: bool,
 }
 
 impl RequiredAcks {
@@ -35,12 +34,7 @@ impl RequiredAcks {
             let copied = shared.log.clones().into_iter().filter_map(|clone| clone.from);
             resting.map(|entry| entry.node.id.clone()).chain(copied).collect()
         });
-        Self {
-            table,
-            excluded,
-            needs_all: config.writes.ack == Ack::All,
-            has_primary: config.mode == Mode::Primary,
-        }
+        Self { table, excluded, needs_all: config.writes.ack == Ack::All }
     }
 
     pub(super) fn are_several(&self) -> bool {
@@ -71,12 +65,7 @@ impl RequiredAcks {
         };
         let nodes: SmallVec<[_; 4]> = tracker.nodes.iter().map(recipient).collect();
         let replies: SmallVec<[_; 4]> = reports.iter().map(reply).collect();
-        decide(Acks {
-            nodes: &nodes,
-            replies: &replies,
-            needs_all: self.needs_all,
-            has_primary: self.has_primary,
-        })
+        decide(Acks { nodes: &nodes, replies: &replies, needs_all: self.needs_all })
     }
 }
 

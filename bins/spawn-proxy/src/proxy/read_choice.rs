@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use common::node::NodeId;
 use common::queue::Sequence;
-use http::StatusCode;
-use replication::{Event, Level, Role, may_show_loss};
-use tokio::time::Instant;
+use replication::{Level, Role};
+use tokio::time::{Instant, timeout_at};
 
 use super::min_sequence;
 use crate::config::{Mode, ReloadableConfig};
@@ -26,16 +25,14 @@ const BRIEFLY: Duration = Duration::from_millis(20);
 pub(super) struct ReadChoice<'a, L> {
     shared: &'a Shared<L>,
     config: &'a ReloadableConfig,
-    /// `None` with eventual consistency, and if the read is stale.
+    /// `None` with eventual consistency.
     level: Option<Level>,
     /// The leader's term, within which the numbers of the level count.
     term: u64,
-    /// Whether the read may miss answered writes, because the leader's view is not to be had.
+    /// With eventual consistency: whether the leader's view is not to be had.
     pub(super) is_stale: bool,
     min_sequence: Option<Sequence>,
     failed: Vec<NodeId>,
-    /// The first node, if it lacked a target that should exist.
-    lacking: Option<Arc<NodeState>>,
     /// The checked nodes have kept the read waiting for too long.
     takes_unchecked: bool,
     /// Set when the read first has to wait.
@@ -57,27 +54,48 @@ impl<'a, L> ReadChoice<'a, L> {
             is_stale: false,
             min_sequence,
             failed: Vec::new(),
-            lacking: None,
             takes_unchecked: false,
             deadline: None,
         }
     }
 
     /// With several proxies: learns what clients have been shown at any of them. Call it before the read.
-    pub(super) async fn begin_with(&mut self, peers: &LeaderClient) {
-        self.catch_up(peers, self.config.strong_reads).await;
+    ///
+    /// # Errors
+    /// 503 if there is no leader to say that.
+    pub(super) async fn begin_with(&mut self, peers: &LeaderClient) -> Result<(), Refusal> {
+        self.catch_up(peers, true).await?;
         self.term = peers.view.load().term;
         self.level = self.level.map(|_| self.shared.floor.level());
+        Ok(())
     }
 
     /// With several proxies: learns which writes the node may have shown. Call it after the read.
-    pub(super) async fn end_with(&mut self, peers: &LeaderClient) {
-        self.catch_up(peers, self.level.is_some() && self.config.writes.ordering_rules.is_one_order()).await;
+    ///
+    /// # Errors
+    /// As [`Self::begin_with`].
+    pub(super) async fn end_with(&mut self, peers: &LeaderClient) -> Result<(), Refusal> {
+        self.catch_up(peers, self.config.writes.ordering_rules.is_one_order()).await
     }
 
-    async fn catch_up(&mut self, peers: &LeaderClient, waits: bool) {
-        self.is_stale |= !if waits { peers.catch_up().await } else { peers.is_current() };
-        self.level.take_if(|_| self.is_stale);
+    /// Waits for a view that can be relied on, and for one from after this call if it `needs_new_view`.
+    async fn catch_up(&mut self, peers: &LeaderClient, needs_new_view: bool) -> Result<(), Refusal> {
+        if self.level.is_none() {
+            self.is_stale |= !peers.is_current();
+            return Ok(());
+        }
+        if !needs_new_view && peers.is_current() || peers.catch_up().await {
+            return Ok(());
+        }
+
+        let patience = peers.patience(self.config.timeout);
+        let deadline = *self.deadline.get_or_insert_with(|| Instant::now() + patience);
+        timeout_at(deadline, peers.await_leader()).await.map_err(|_| {
+            Refusal::unavailable(
+                "It is not known which nodes are current",
+                "This proxy has no contact with the leader of the proxies: try again, or at another proxy",
+            )
+        })
     }
 
     /// The nodes that may serve it now, best first. Each call that finds any turns the round robin.
@@ -148,53 +166,10 @@ impl<'a, L> ReadChoice<'a, L> {
         self.failed.push(node.clone());
     }
 
-    /// Whether the next node is to be asked too. A node that lacks a target among the probes may have returned empty
-    /// between two health checks. Its 404 is replaced only if all others have the target, since it may have expired.
-    pub(super) fn wants_another_opinion(
-        &mut self,
-        node_state: &Arc<NodeState>,
-        target: &str,
-        status: StatusCode,
-    ) -> bool {
-        let goes_on = match self.lacking {
-            Some(_) => status.is_success(),
-            None => {
-                may_show_loss(status.as_u16())
-                    && self.config.takes_out
-                    && self.failed.is_empty()
-                    && self.shared.is_probed(target)
-            }
-        };
-        goes_on && self.turn_to_next(node_state)
-    }
-
-    fn turn_to_next(&mut self, node_state: &Arc<NodeState>) -> bool {
-        self.exclude(&node_state.id);
-        let table = self.shared.table.load();
-        if table.entries().iter().any(|entry| entry.serves_reads() && self.fits(&table)(entry)) {
-            self.lacking.get_or_insert_with(|| node_state.clone());
-            return true;
-        }
-        self.failed.clear();
-        match (self.lacking.take(), self.shared.local_driver()) {
-            (Some(first), Some(driver)) => drop(driver.send(Event::Suspected(&first.id))),
-            (Some(first), None) => {
-                // The next report tells the leader.
-                first.role.went_away();
-                self.shared.nodes_changed();
-            }
-            (None, _) => {}
-        }
-        false
-    }
-
-    /// Waits until `is_over`, the deadline, or the loss of the leader.
+    /// Waits until `is_over`, or the deadline.
     async fn wait_until(&self, deadline: Instant, is_over: impl Fn() -> bool) {
-        let peers =
-            self.shared.peers.as_ref().inspect(|peers| peers.want_look()).filter(|_| self.level.is_some());
-        let until =
-            || peers.and_then(|peers| peers.current_until()).map_or(deadline, |until| until.min(deadline));
-        self.shared.signals.wait(until, || self.has_lost_leader() || is_over()).await;
+        self.shared.peers.iter().for_each(|peers| peers.want_look());
+        self.shared.signals.wait(deadline, is_over).await;
     }
 
     fn deadline(&mut self) -> Instant {
@@ -226,20 +201,12 @@ impl<'a, L> ReadChoice<'a, L> {
         }
         self.wait_until(deadline, || is_ready() || !has_hope()).await;
         if has_hope() && Instant::now() < deadline {
-            if self.has_lost_leader() {
-                (self.is_stale, self.level) = (true, None);
-            }
             return Ok(());
         }
         if Instant::now() < deadline && self.shared.table.load_full().has_node_returned(&self.failed).await {
             return Ok(());
         }
         Err(last.take().unwrap_or_else(|| self.unavailable(has_hope())))
-    }
-
-    /// Whether the level is that of a leader whose view no longer moves.
-    fn has_lost_leader(&self) -> bool {
-        self.level.is_some() && self.shared.peers.as_ref().is_some_and(|peers| !peers.is_current())
     }
 
     fn unavailable(&self, has_waited: bool) -> Refusal {
@@ -288,10 +255,6 @@ impl<'a, L> ReadChoice<'a, L> {
         };
         self.wait_until(until, is_free).await;
         match is_free() {
-            false if self.has_lost_leader() => {
-                (self.is_stale, self.level) = (true, None);
-                Ok(self.may_show(node_state))
-            }
             false if Instant::now() >= deadline => Err(self.unavailable(true)),
             is_free => Ok(is_free),
         }

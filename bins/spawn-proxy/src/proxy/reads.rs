@@ -11,7 +11,7 @@ use http_body::Body;
 use http_body_util::BodyExt;
 use http1::server::{Early, Request, Upgrade};
 use http1::{AnswerHead, Fields, Incoming, RequestHead, framing};
-use replication::{Probe, ProbeKind};
+use replication::{Probe, ProbeKind, may_show_loss};
 use tracing::Span;
 use translate::Direction;
 
@@ -73,7 +73,7 @@ pub(super) async fn serve<L: 'static>(
         is_plain && Sample::is_due(&config.verify, &outgoing.request.method, path(&outgoing.request.target));
     let (mut choice, mut last) = (ReadChoice::new(&worker.shared, &config, min_sequence), None);
     if let Some(peers) = &worker.shared.peers {
-        Box::pin(choice.begin_with(peers)).await;
+        Box::pin(choice.begin_with(peers)).await?;
     }
     let mut attempt = 0u32;
     loop {
@@ -85,7 +85,7 @@ pub(super) async fn serve<L: 'static>(
         };
         let request_to = |second: &NodeState| outgoing.request_to(second, config.host_of_node);
         let sample = std::mem::take(&mut compared)
-            .then(|| Sample::begin(worker, &config, &choices, request_to))
+            .then(|| Sample::begin(worker, &config, &table, node_state, request_to))
             .flatten();
         attempt += 1;
         span.record("node", node_state.id.as_str());
@@ -129,13 +129,11 @@ pub(super) async fn serve<L: 'static>(
             node_state.failed(RequestKind::Get)
         }
         let is_plain_get = is_plain && outgoing.request.method == Method::GET;
-        if is_plain_get
-            && choice.wants_another_opinion(node_state, &outgoing.request.target, answer.head.status)
-        {
-            continue;
+        if may_show_loss(answer.head.status.as_u16()) && worker.shared.is_probed(&outgoing.request.target) {
+            worker.shared.offer_probe(Probe::new(ProbeKind::Missing, &outgoing.request.target, 0));
         }
         if let Some(peers) = &worker.shared.peers {
-            Box::pin(choice.end_with(peers)).await;
+            Box::pin(choice.end_with(peers)).await?;
         }
         if !choice.may_show(node_state) && !Box::pin(choice.hold(node_state, outgoing.can_go_again())).await?
         {
@@ -185,11 +183,7 @@ async fn translated(
         return Ok(ClientBody::Translated(TranslatedBody::new(body, translator)));
     }
     let Ok(Ok(whole)) = tokio::time::timeout(timeout, body.collect()).await else {
-        return Err(Refusal::new(
-            StatusCode::BAD_GATEWAY,
-            "The node broke the connection",
-            "Its response is incomplete",
-        ));
+        return Err(Refusal::unavailable("The node broke the connection", "Its response is incomplete"));
     };
     Ok(ClientBody::Whole(Some(translation.body(Direction::ToClient, fields, &whole.to_bytes()))))
 }
@@ -210,12 +204,12 @@ fn classify_failure(
         ExchangeError::Connect { .. } => {
             node_state.failed(RequestKind::Get);
             node_state.unreachable();
-            (Refusal::new(StatusCode::BAD_GATEWAY, "The node could not be reached", info), replayable)
+            (Refusal::unavailable("The node could not be reached", info), replayable)
         }
         ExchangeError::Broken { .. } => {
             node_state.failed(RequestKind::Get);
             node_state.ask_for_check();
-            (Refusal::new(StatusCode::BAD_GATEWAY, "The node broke the connection", info), replayable)
+            (Refusal::unavailable("The node broke the connection", info), replayable)
         }
         ExchangeError::TimedOut { connecting, .. } => {
             node_state.failed(RequestKind::Get);

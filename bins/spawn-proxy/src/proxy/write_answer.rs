@@ -11,14 +11,14 @@ use http1::{AnswerHead, Version, framing};
 use replication::ack::Ack as Decided;
 use serde_json::json;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::timeout;
 
 use update_log::{Report, ResponseBody, Tracker, WriteResponse};
 
 use super::ack::{RequiredAcks, decided};
 use super::body::ClientBody;
 use super::reply::{self, Answer, json_answer};
-use crate::config::{Ack, Mode, ReloadableConfig};
+use crate::config::{Ack, ReloadableConfig};
 use crate::refusal::Refusal;
 use crate::state::Shared;
 use crate::upstream::headers::{SPAWN_NODE, SPAWN_REASON, SPAWN_SEQUENCE};
@@ -47,7 +47,7 @@ pub struct StoredWrite {
     pub(super) tracker: Option<AwaitedTracker>,
     pub(super) required: RequiredAcks,
     pub(super) repeated: bool,
-    /// Whether the client can be expected to understand a 202 from the proxy.
+    /// Whether the client or the owner has asked for a 202 in place of a late response.
     pub(super) takes_202: bool,
     pub(super) early: Early,
 }
@@ -58,14 +58,9 @@ impl StoredWrite {
         span.record("sequence", self.sequence.0);
         let mut given = match (&self.answer, &self.tracker) {
             (None, Some(AwaitedTracker(tracker))) => self.await_nodes(shared, tracker).await,
-            // The leader that had the answer is gone.
-            (None, None) if !self.takes_202 => self.refused(
-                shared,
-                StatusCode::GATEWAY_TIMEOUT,
-                "The write is stored, but its outcome is not known",
-            ),
+            // There is none if the leader that had it is gone, or if it was too large to keep.
             (answer, _) => {
-                answer.as_deref().and_then(to_client).unwrap_or_else(|| self.accepted(shared, &[]))
+                answer.as_deref().and_then(to_client).unwrap_or_else(|| self.without_answer(shared, &[]))
             }
         };
         given.head.fields.set(SPAWN_SEQUENCE, self.sequence.0.to_string());
@@ -83,28 +78,19 @@ impl StoredWrite {
     async fn await_nodes(&self, shared: &Arc<Shared>, tracker: &Arc<Tracker>) -> Answer {
         let (config, metrics) = (&self.config, &shared.metrics);
         if config.writes.ack == Ack::Queued {
-            metrics.accepted.inc();
             // The client does not wait for a node.
             return self.accepted(shared, &tracker.wait_for(|reports| Some(reports.to_vec())).await);
         }
         let answer = match self.await_decision(shared, tracker).await {
             Ok(answer) => answer,
-            Err(reports) if self.takes_202 && !is_given_up(&reports) => {
-                metrics.accepted.inc();
-                return self.accepted(shared, &reports);
-            }
-            Err(_) => {
-                return self.refused(
-                    shared,
-                    StatusCode::GATEWAY_TIMEOUT,
-                    "The write is stored, but its outcome is not known",
-                );
-            }
+            Err(reports) if is_given_up(&reports) => return self.outcome_unknown(shared),
+            Err(reports) => return self.without_answer(shared, &reports),
         };
-        if config.mode == Mode::Primary && shared.term.is_none() {
-            // Without the primary's answer, the other nodes could not learn the ids that the client is about to get.
-            // A leader commits before any answer.
-            shared.commit().await;
+
+        // If a crash lost this response, another node would respond again, with other ids than the client has. A
+        // leader has committed it already.
+        if shared.term.is_none() && shared.log.sync_records().await.is_err() {
+            return self.outcome_unknown(shared);
         }
         metrics.answered.inc();
         match to_client(&answer) {
@@ -115,12 +101,7 @@ impl StoredWrite {
                 Answer { head, body: ClientBody::Relayed { chunks, length }, upgrade }
             }
             Some(given) => given,
-            None if self.takes_202 => self.accepted(shared, &tracker.reports()),
-            None => self.refused(
-                shared,
-                StatusCode::BAD_GATEWAY,
-                "The node's response to the write cannot be read",
-            ),
+            None => self.without_answer(shared, &tracker.reports()),
         }
     }
 
@@ -131,12 +112,8 @@ impl StoredWrite {
         tracker: &Tracker,
     ) -> Result<Arc<WriteResponse>, Vec<Report>> {
         let config = &self.config;
-        let deadline = Instant::now()
-            + match config.mode {
-                Mode::Broadcast => config.timeout,
-                Mode::Primary if self.takes_202 => config.timeout.min(config.writes.timeout),
-                Mode::Primary => config.writes.timeout,
-            };
+        let patience =
+            if self.takes_202 { config.timeout.min(config.writes.timeout) } else { config.writes.timeout };
         let decide =
             |reports: &[Report]| match self.required.weigh(shared, tracker, reports, |acks| acks.decide()) {
                 Decided::Answer(at) => Some(Ok(reports[at].answer.clone()?)),
@@ -145,21 +122,9 @@ impl StoredWrite {
             };
         // It lives to the end, because the tracker keeps answers only while a client waits.
         let mut decision = std::pin::pin!(tracker.wait_with_interim(|head| self.early.send(head), decide));
-        if let Ok(decided) = timeout_at(deadline, decided(shared, tracker, &mut decision)).await {
-            return decided;
-        }
-        let reports = tracker.reports();
-        if config.mode == Mode::Broadcast
-            && config.writes.unanimous_answer
-            && let Some(at) =
-                self.required.weigh(shared, tracker, &reports, |acks| acks.refusal_of_majority())
-            && !is_from_starting_node(shared, &reports[at])
-            && let Some(refusal) = reports[at].answer.clone()
-            && shared.driver().reject(self.sequence, refusal.clone(), true).await
-        {
-            return Ok(refusal);
-        }
-        Err(reports)
+        timeout(patience, decided(shared, tracker, &mut decision))
+            .await
+            .unwrap_or_else(|_| Err(tracker.reports()))
     }
 
     /// Passes a streamed answer on, but its end only when enough nodes have finished with the same class of status.
@@ -214,6 +179,7 @@ impl StoredWrite {
 
     /// 202: the write is stored, and `Location` reports its progress.
     fn accepted(&self, shared: &Shared, reports: &[Report]) -> Answer {
+        shared.metrics.accepted.inc();
         let location = self.location(shared);
         let answered: serde_json::Map<String, serde_json::Value> = reports
             .iter()
@@ -228,14 +194,19 @@ impl StoredWrite {
         given
     }
 
-    /// An error instead of a 202, which clients would take for success.
-    fn refused(&self, shared: &Shared, status: StatusCode, message: &str) -> Answer {
+    /// Clients take 202 for success, so only those get it that expect it.
+    fn without_answer(&self, shared: &Shared, reports: &[Report]) -> Answer {
+        if self.takes_202 { self.accepted(shared, reports) } else { self.outcome_unknown(shared) }
+    }
+
+    fn outcome_unknown(&self, shared: &Shared) -> Answer {
         shared.metrics.refused.inc();
+        let message = "The write is stored, but its outcome is not known";
         let info = format!(
             "It may have been applied, or may yet be, so a retry could apply it twice: see {}",
             self.location(shared)
         );
-        reply::refused(&Refusal::new(status, message, info))
+        reply::refused(&Refusal::new(StatusCode::GATEWAY_TIMEOUT, message, info))
     }
 }
 
@@ -275,9 +246,4 @@ fn to_client(answer: &WriteResponse) -> Option<Answer> {
         body,
         upgrade: None,
     })
-}
-
-/// Whether a refusal only says that its node is not ready, which is no reason to reject the write.
-fn is_from_starting_node(shared: &Shared, refusal: &Report) -> bool {
-    shared.table.load().get(&refusal.node).is_some_and(|entry| entry.node_state.is_starting(refusal.status))
 }

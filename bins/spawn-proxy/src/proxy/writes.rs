@@ -12,6 +12,7 @@ use http1::server::Request;
 use http1::{Fields, Incoming};
 use rand::RngExt;
 use sha2::{Digest as _, Sha256};
+use tokio::time::Instant;
 use update_log::{AppendError, Appended, Digest, NewWrite, Spool, WriteBody};
 
 use super::ack::RequiredAcks;
@@ -20,6 +21,7 @@ use super::write_answer::{AwaitedTracker, StoredWrite};
 use crate::config::{Ack, Mode, ReloadableConfig};
 use crate::nodes::Nodes;
 use crate::refusal::Refusal;
+use crate::state::Shared;
 use crate::upstream::headers::{IDEMPOTENCY_KEY, prepare_trailers};
 use crate::upstream::table::NodeEntry;
 use crate::upstream::trailers;
@@ -55,7 +57,6 @@ pub async fn store(
         forwarded.as_ref().map_or_else(|| identify(&head.fields), |own| Ok((own.id.clone(), false)))?;
     let takes_202 = config.mode == Mode::Broadcast
         || config.writes.ack == Ack::Queued
-        || own_key
         || head.fields.list("prefer").any(|preference| preference.eq_ignore_ascii_case("respond-async"));
     if let Some(since) = forwarded.and_then(|own| own.since)
         && let Some(Appended::Known { sequence, answer, tracker }) =
@@ -80,20 +81,8 @@ pub async fn store(
             early,
         });
     }
-    let may_lead = |entry: &NodeEntry| {
-        let NodeEntry { node, node_state, .. } = entry;
-        node.active
-            && !node.maintenance
-            && node_state.is_usable()
-            && !node_state.is_parked()
-            && !node_state.role.is_out_of_sync()
-    };
-    if !takes_202
-        && !shared.table.load().entries().iter().any(may_lead)
-        && !Box::pin(shared.table.load_full().has_node_returned(&[])).await
-    {
-        let info = "No node can be primary: each is inactive, in maintenance, out of sync or down";
-        return Err(Refusal::unavailable("The write was not stored, and no node got it", info).closing());
+    if !takes_202 {
+        await_serving_node(shared, &config).await?;
     }
     let mut reserved = shared.buffer.reserve();
     let received = receive(nodes, &config, body, own_key, &mut reserved).await?;
@@ -137,6 +126,32 @@ pub async fn store(
         takes_202,
         early,
     })
+}
+
+/// A write that no node can take is better refused than stored, since its client then knows that nothing was done.
+async fn await_serving_node(shared: &Shared, config: &ReloadableConfig) -> Result<(), Refusal> {
+    let any = |test: fn(&NodeEntry) -> bool| {
+        let is_up = |entry: &&NodeEntry| {
+            let NodeEntry { node, node_state, .. } = entry;
+            node.active && !node.maintenance && node_state.is_usable() && !node_state.is_parked()
+        };
+        shared.table.load().entries().iter().filter(is_up).any(test)
+    };
+    let has_serving_node = || any(|entry| entry.node_state.role.is_trusted());
+    let has_hope = || any(|entry| !entry.node_state.role.is_out_of_sync());
+    if has_serving_node() {
+        return Ok(());
+    }
+
+    if has_hope() || Box::pin(shared.table.load_full().has_node_returned(&[])).await {
+        let deadline = Instant::now() + config.timeout;
+        Box::pin(shared.signals.wait(deadline, || has_serving_node() || !has_hope())).await;
+    }
+
+    let info = "No node can be primary: each is inactive, in maintenance, down, or not known to be in sync";
+    has_serving_node()
+        .then_some(())
+        .ok_or_else(|| Refusal::unavailable("The write was not stored, and no node got it", info).closing())
 }
 
 /// The key of a write, and whether the client chose it.

@@ -19,8 +19,8 @@ pub(super) static SETTINGS: &[Setting] = &[
     Setting::new(
         "updates.idempotent",
         Kind::Switch,
-        "Declare that it is harmless to apply any write twice. Otherwise the proxy assumes that only of PUT \
-         and DELETE",
+        "Declare that it is harmless to apply any write twice. Otherwise the proxy assumes that only of PUT, \
+         DELETE and PURGE",
     )
     .group(COMPARING),
     Setting::new(
@@ -48,6 +48,14 @@ pub(super) static SETTINGS: &[Setting] = &[
         "Rules for GET requests that have no side effects. The proxy may repeat them to detect a node that \
          has lost data",
     )
+    .group(COMPARING),
+    Setting::new(
+        "trust-new-nodes",
+        Kind::Switch,
+        "Declare that you fill each node with all data before you add it to the list. Otherwise a new node serves \
+         only after a clone, or once you declare it in sync",
+    )
+    .flag("trust-new-nodes")
     .group(COMPARING),
     Setting::new(
         "heal",

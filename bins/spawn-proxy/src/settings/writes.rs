@@ -38,7 +38,7 @@ pub(super) static SETTINGS: &[Setting] = &[
         .group(WRITES)
         .default(
             "POST PUT PATCH DELETE PROPPATCH MKCOL COPY MOVE LOCK UNLOCK MKCALENDAR ACL BIND UNBIND REBIND \
-             ORDERPATCH",
+             ORDERPATCH PURGE",
         ),
     Setting::new(
         "updates.match",
@@ -61,8 +61,8 @@ pub(super) static SETTINGS: &[Setting] = &[
     Setting::new(
         "updates.timeout",
         Kind::WAIT,
-        "How long a node may work on a write before the proxy checks its health. After ten times as long, \
-         the delivery is cut off",
+        "How long a node may work on a write before the proxy checks its health, and a client in primary mode \
+         gets 504. After ten times as long, the delivery is cut off",
     )
     .group(WRITES)
     .default("60s"),

@@ -144,7 +144,10 @@ fn set_leader(peers: &LeaderClient, found: Result<u64, String>) {
             (Ok(address), _) => Leader::At(address),
             (Err(why), Leader::Missing { since, .. }) => Leader::Missing { since: *since, why },
             (Err(why), Leader::At(_)) => {
-                tracing::warn!(reason = why, "writes wait for a leader, and reads may be stale");
+                tracing::warn!(
+                    reason = why,
+                    "writes wait for a leader, and so do reads unless reads.consistency is eventual"
+                );
                 Leader::Missing { since: Instant::now(), why }
             }
         };

@@ -15,6 +15,8 @@ use crate::leader_client::message::{Call, Message, Report, pack, unpack};
 use crate::state::Shared;
 
 const INTERVAL: Duration = Duration::from_millis(500);
+/// Marks a read of a probed target that got 404.
+const MISSING: &str = "missing";
 /// Marks a read that nodes answered differently.
 const DIFFERS: &[u8] = b"differs";
 
@@ -84,7 +86,11 @@ pub(super) async fn send(follower: Arc<Follower>) {
         }
         let targets = peers.reads_for(peers.view.load().term);
         let encode = |one: Probe| {
-            let data = if one.kind == ProbeKind::Verified { DIFFERS.into() } else { Bytes::new() };
+            let data = match one.kind {
+                ProbeKind::Verified => DIFFERS.into(),
+                ProbeKind::Missing => MISSING.into(),
+                _ => Bytes::new(),
+            };
             Message { fields: probes::fields(&one), what: (one.target, one.sequence), data }.encode()
         };
         let targets: Vec<Vec<u8>> = targets.into_iter().map(encode).collect();
@@ -151,7 +157,13 @@ pub(super) fn take(shared: &Shared, led: Duration, report: &Report, targets: Byt
     for Message { what: (target, sequence), fields, data } in
         unpack(targets).filter_map(Message::<(String, u64)>::decode)
     {
-        let kind = if data == DIFFERS { ProbeKind::Verified } else { ProbeKind::Read };
+        let kind = if data == DIFFERS {
+            ProbeKind::Verified
+        } else if data == MISSING {
+            ProbeKind::Missing
+        } else {
+            ProbeKind::Read
+        };
         shared.offer_probe(probes::with_fields(Probe::new(kind, &target, sequence), &fields));
     }
 }

@@ -17,7 +17,7 @@ use replication::{Event, Floor, Probe};
 use tokio::sync::Notify;
 use update_log::{FileLog, LogUsage, NodeQueue, Term};
 
-use crate::config::{Config, ReloadableConfig};
+use crate::config::{Config, Mode, ReloadableConfig};
 use crate::driver::signals::Signals;
 use crate::driver::{Driver, probes};
 use crate::leader_client::LeaderClient;
@@ -124,6 +124,7 @@ impl Shared<()> {
             log: log.clone(),
             driver: Some(Driver::new(
                 log,
+                term.is_none(),
                 self.config.clone(),
                 floor.clone(),
                 signals.clone(),
@@ -152,6 +153,12 @@ impl Shared {
     /// The driver of the log.
     pub fn driver(&self) -> &Driver {
         self.driver.as_ref().expect("`with_log` gives every log a driver")
+    }
+
+    /// Whether an attempt must be on the disk before it is made. Otherwise a power cut would hide which writes a node has
+    /// had. A leader's commits are durable anyway.
+    pub fn syncs_attempts(&self) -> bool {
+        self.term.is_none() && self.config.load().mode == Mode::Primary
     }
 
     /// Waits until all records so far outlive this process, and other proxies can see them.

@@ -121,6 +121,12 @@ impl NodeRequest {
     }
 }
 
+/// A write that does harm twice has a connection to itself. If a node closed an idle one just as the write went out,
+/// nobody could tell whether the node has it.
+fn wants_new_connection(request: &NodeRequest) -> bool {
+    !request.again && request.fields.get("connection") == Some(b"close")
+}
+
 /// A node's answer.
 pub struct NodeAnswer {
     /// Its head.
@@ -375,7 +381,7 @@ impl Pool {
         let logs_in = headers::logs_in_connection(&request.fields);
         let idle = self.idle(&node_state.id);
         // Neither an upgraded connection nor one with a login returns to a shared pool, so open a new one.
-        let mut taken = if upgrade || logs_in && !self.0.of_one_client {
+        let mut taken = if upgrade || logs_in && !self.0.of_one_client || wants_new_connection(request) {
             None
         } else {
             idle.take(node_state, now, request.again)

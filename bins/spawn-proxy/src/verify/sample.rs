@@ -9,6 +9,7 @@ use http::{HeaderName, Method};
 use http1::AnswerHead;
 use http1::server::Early;
 use rand::RngExt;
+use rand::seq::IteratorRandom;
 use replication::{Probe, ProbeKind};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
@@ -20,8 +21,8 @@ use crate::state::Shared;
 use crate::state::comparisons::Summary;
 use crate::state::worker::Worker;
 use crate::upstream::pool::{NodeBody, NodeRequest};
-use crate::upstream::route::Choice;
 use crate::upstream::state::NodeState;
+use crate::upstream::table::NodeTable;
 
 /// Timeout of a comparison.
 pub(super) const LONGEST: Duration = Duration::from_secs(60);
@@ -43,19 +44,21 @@ impl Sample {
             && config.covers(path)
     }
 
-    /// Sends `request` to a node other than the first choice. `None` if there is no other, if a write is
-    /// pending for one of the two, if one has other ids, or if too many comparisons are running.
+    /// Sends `request` to a serving node other than `first`, although that one may be the only choice for the client.
+    /// `None` if there is no other, if a write is pending for one of the two,
+    /// if one has other ids, or if too many comparisons are running.
     pub fn begin<L: 'static>(
         worker: &Rc<Worker<L>>,
         config: &ReloadableConfig,
-        choices: &[Choice<'_>],
+        table: &NodeTable,
+        first: &Arc<NodeState>,
         request: impl FnOnce(&NodeState) -> NodeRequest,
     ) -> Option<Self> {
         let shared = &worker.shared;
         let ready = || {
-            let (first, others) = choices.split_first()?;
-            let second = others.get(rand::rng().random_range(0..others.len().max(1)))?;
-            let nodes = [first, second].map(|choice| choice.entry.node_state.clone());
+            let serving = table.entries().iter().filter(|entry| entry.serves_clients());
+            let second = serving.filter(|entry| entry.node.id != first.id).choose(&mut rand::rng())?;
+            let nodes = [first.clone(), second.node_state.clone()];
             if nodes.iter().any(|node_state| node_state.dictionary.is_in_use()) {
                 return None;
             }

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use testkit::{Act, RecorderNode, Rule};
+use testkit::http::ask;
+use testkit::{Act, RecorderNode, Rule, TempDir};
 
 use crate::harness::{Flags, Proxy};
 
@@ -40,7 +41,7 @@ async fn quorum_means_that_most_have_answered_and_waits_for_no_more() {
 async fn missing_acks_after_timeout_are_202_with_the_nodes_that_answered() {
     let (mut nodes, proxy) = staggered("all", Duration::ZERO, "5s").await;
     nodes[2].stop();
-    let answer = proxy.put("/k", "1").await;
+    let answer = ask("PUT", "/k").header("Prefer", "respond-async").body("1").of(proxy.addr).await;
     assert_eq!(answer.status, 202, "{}", answer.text());
     let location = answer.header("location").unwrap();
     assert!(location.ends_with("/updates/1"), "{location}");
@@ -54,4 +55,17 @@ async fn missing_acks_after_timeout_are_202_with_the_nodes_that_answered() {
     // A node in maintenance does not count.
     assert_eq!(proxy.change(nodes[2].addr(), r#"{"maintenance":true}"#).await, 202);
     assert_eq!(proxy.put("/k", "2").await.status, 200);
+}
+
+#[tokio::test]
+async fn missing_acks_are_504_for_a_client_that_has_not_asked_for_202() {
+    let mut nodes = RecorderNode::start_many(2);
+    let dir = TempDir::new();
+    let flags = Flags::new().nodes(&nodes).and(&["--ack", "all"]);
+    let proxy = flags.settings(&dir, "updates.timeout = '1s'").start().await;
+    nodes[1].stop();
+
+    let response = proxy.put("/k", "1").await;
+    assert_eq!(response.status, 504, "{}", response.text());
+    assert!(response.text().contains("/updates/1"), "{}", response.text());
 }

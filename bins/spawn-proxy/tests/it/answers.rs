@@ -10,7 +10,7 @@ use crate::harness::{Flags, SOON};
 
 /// A write that every reachable node refuses blocks nothing, although another node is unreachable.
 #[tokio::test]
-async fn write_refused_by_all_reachable_nodes_is_rejected_everywhere() {
+async fn write_refused_by_all_reachable_nodes_is_rejected_unless_it_may_have_had_an_effect() {
     let mut nodes = RecorderNode::start_many(3);
     let proxy = Flags::new().nodes(&nodes).start().await;
     nodes[2].stop();
@@ -26,7 +26,8 @@ async fn write_refused_by_all_reachable_nodes_is_rejected_everywhere() {
     nodes[2].restart();
     proxy.caught_up().await;
     let got: Vec<_> = nodes[2].entries().iter().map(|entry| entry.path().to_owned()).collect();
-    assert_eq!(got, ["/fine"; 5]);
+    assert_eq!(got[0], "/refused/500");
+    assert_eq!(got[1..], ["/fine"; 5]);
 }
 
 /// The client already has a 202, so the write must not be dropped.
@@ -45,16 +46,19 @@ async fn an_accepted_write_is_not_rejected_while_a_node_is_unreachable() {
 }
 
 #[tokio::test]
-async fn an_accepted_write_is_not_rejected_while_a_node_is_in_maintenance() {
+async fn an_accepted_write_that_fails_is_stored_by_the_node_that_was_in_maintenance() {
     let nodes = RecorderNode::start_many(2);
     let proxy = Flags::new().nodes(&nodes).and(&["--ack", "queued"]).start().await;
     assert_eq!(proxy.change(nodes[1].addr(), r#"{"maintenance":true}"#).await, 202);
-    nodes[0].rule(Rule::new(Act::Status(500)).writes().times(2));
+    nodes[0].rule(Rule::new(Act::Status(500)).writes());
     assert_eq!(proxy.put("/kv/a", "x").await.status, 202);
-    eventually("the write to be taken", SOON, async || (nodes[0].applied() == 1).then_some(())).await;
+    eventually("the write to fail", SOON, async || (proxy.pending(nodes[0].addr()).await == 0).then_some(()))
+        .await;
+
     assert_eq!(proxy.change(nodes[1].addr(), r#"{"maintenance":false}"#).await, 202);
-    proxy.caught_up().await;
+    assert_eq!(proxy.out_of_sync(nodes[0].addr()).await["reason"], "status");
     assert_eq!(nodes[1].applied(), 1);
+    assert_eq!(proxy.get("/kv/a").await.header("spawn-node"), Some(&*nodes[1].addr().to_string()));
 }
 
 /// The node refuses the first attempts although its health check passes.
@@ -108,13 +112,13 @@ async fn says(
 }
 
 #[tokio::test]
-async fn the_status_counts_even_if_the_rest_cannot_be_read() {
-    let cases: [(&[u8], &[u16]); 4] = [
-        // A legacy space before the colon is tolerated. A truncated response may be partly relayed already.
-        (b"HTTP/1.1 201 Created\r\nX-Old : 1\r\nContent-Length: 2\r\nConnection: close\r\n\r\nok", &[201]),
-        (b"HTTP/1.1 201 Created\r\nContent-Length: many\r\n\r\nok", &[202]),
-        (b"HTTP/1.1 201 Created\r\nContent-", &[202]),
-        (b"HTTP/1.1 201 Created\r\nContent-Length: 100\r\n\r\nok", &[201, 202]),
+async fn a_response_that_cannot_be_read_is_504_and_its_write_is_not_repeated() {
+    let cases: [(&[u8], u16); 4] = [
+        // A legacy space before the colon is tolerated.
+        (b"HTTP/1.1 201 Created\r\nX-Old : 1\r\nContent-Length: 2\r\nConnection: close\r\n\r\nok", 201),
+        (b"HTTP/1.1 201 Created\r\nContent-Length: many\r\n\r\nok", 504),
+        (b"HTTP/1.1 201 Created\r\nContent-", 504),
+        (b"HTTP/1.1 201 Created\r\nContent-Length: 100\r\n\r\nok", 504),
     ];
     for (answer, expected) in cases {
         let (node, writes) = says(answer).await;
@@ -123,7 +127,7 @@ async fn the_status_counts_even_if_the_rest_cannot_be_read() {
         client.send("POST /x HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\nx").await;
         let head = String::from_utf8(client.read_until(b"\r\n\r\n").await.unwrap()).unwrap();
         let status: u16 = head.split(' ').nth(1).unwrap().parse().unwrap();
-        assert!(expected.contains(&status), "{head} for {}", String::from_utf8_lossy(answer));
+        assert_eq!(status, expected, "{head} for {}", String::from_utf8_lossy(answer));
         proxy.caught_up().await;
         tokio::time::sleep(Duration::from_millis(300)).await;
         assert_eq!(
@@ -135,15 +139,16 @@ async fn the_status_counts_even_if_the_rest_cannot_be_read() {
     }
 }
 
-/// The client gets each chunk as the node sends it, and the next write waits for the response to end.
+/// The client gets each chunk as the node sends it, and the next write waits for the response to end. Primary mode does
+/// that only for events, since it looks for ids in other responses.
 #[tokio::test]
-async fn answers_to_writes_stream() {
+async fn answers_to_writes_stream_in_broadcast_mode() {
     let nodes = RecorderNode::start_many(2);
     let parts = ["one ", "two ", "three"].map(bytes::Bytes::from).to_vec();
     for node in &nodes {
         node.rule(Rule::new(Act::Stream(parts.clone(), Duration::from_millis(700))).writes().path("/chat"));
     }
-    let proxy = Flags::new().nodes(&nodes).start().await;
+    let proxy = Flags::new().nodes(&nodes).and(&["--mode", "broadcast"]).start().await;
     // A stall can bunch the chunks once, but a proxy that buffers does so every time.
     for attempt in 1.. {
         let mut client = Raw::connect(proxy.addr).await;
@@ -177,7 +182,7 @@ async fn a_request_repeated_while_the_answer_streams_gets_all_of_it() {
     for node in &nodes {
         node.rule(Rule::new(Act::Stream(parts.clone(), Duration::from_millis(700))).writes());
     }
-    let proxy = Flags::new().nodes(&nodes).and(&["--ack", "all"]).start().await;
+    let proxy = Flags::new().nodes(&nodes).and(&["--mode", "broadcast", "--ack", "all"]).start().await;
     let mut first = Raw::connect(proxy.addr).await;
     first.send("POST /chat HTTP/1.1\r\nHost: h\r\nIdempotency-Key: k\r\nContent-Length: 2\r\n\r\nhi").await;
     first.read_until(b"one").await.unwrap();

@@ -18,7 +18,7 @@ mod primary;
 mod profiles;
 mod reads;
 mod real;
-mod service;
+pub(crate) mod service;
 mod takeover;
 mod translation;
 
@@ -32,12 +32,12 @@ use crate::harness::{Flags, Proxy, SOON};
 use service::Service;
 
 /// Three copies. With `generates`, each makes up its own ids.
-fn three(generates: bool) -> [Service; 3] {
+pub(crate) fn three(generates: bool) -> [Service; 3] {
     [(); 3].map(|()| Service::start(generates))
 }
 
 /// Flags for a proxy in front of these copies.
-fn in_front_of(copies: &[Service]) -> Flags {
+pub(crate) fn in_front_of(copies: &[Service]) -> Flags {
     copies.iter().fold(Flags::new(), |flags, copy| flags.node(copy.addr))
 }
 
@@ -45,17 +45,17 @@ fn primary_mode(copies: &[Service]) -> Flags {
     in_front_of(copies).and(&["--mode", "primary"])
 }
 
-fn post(target: &str, body: &str) -> Ask {
+pub(crate) fn post(target: &str, body: &str) -> Ask {
     ask("POST", target).header("Content-Type", "application/json").body(body)
 }
 
 impl Proxy {
-    async fn post(&self, target: &str, body: &str) -> Response {
+    pub(crate) async fn post(&self, target: &str, body: &str) -> Response {
         post(target, body).of(self.addr).await
     }
 
     /// Creates an item, and returns its path.
-    async fn create(&self, body: &str) -> String {
+    pub(crate) async fn create(&self, body: &str) -> String {
         let created = self.post("/items", body).await;
         assert_eq!(created.status, 201, "{}", created.text());
         created.header("location").unwrap().to_owned()
@@ -73,7 +73,7 @@ impl Proxy {
         self.change(copy.addr, r#"{"maintenance":false}"#).await;
     }
 
-    async fn queue(&self, node: SocketAddr) -> Value {
+    pub(crate) async fn queue(&self, node: SocketAddr) -> Value {
         self.results("/queues")
             .await
             .into_iter()
@@ -82,7 +82,7 @@ impl Proxy {
     }
 
     /// Waits until a node is out of sync, and returns why.
-    async fn out_of_sync(&self, node: SocketAddr) -> Value {
+    pub(crate) async fn out_of_sync(&self, node: SocketAddr) -> Value {
         eventually(format!("{node} to be out of sync"), SOON, async || {
             let queue = self.queue(node).await;
             (queue["state"] == "out-of-sync").then(|| queue["sync"].clone())
@@ -91,7 +91,7 @@ impl Proxy {
     }
 
     /// Waits until all three nodes have every write and serve clients.
-    async fn all_serve(&self) {
+    pub(crate) async fn all_serve(&self) {
         let serves = |queue: &Value| {
             assert_ne!(queue["state"], "out-of-sync", "{queue}");
             queue["state"] == "flowing"

@@ -1,7 +1,5 @@
 //! Dead letters: retrying and deleting them, also under faults.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -10,7 +8,7 @@ use testkit::recorder::inversions_per_path;
 use testkit::{Act, IncomingRequest, RecorderNode, Rng, Rule, eventually};
 
 use crate::faults::first_of_each;
-use crate::harness::{Flags, Proxy, ProxyProcess, SOON};
+use crate::harness::{Flags, Proxy, SOON};
 
 /// Path ordering, because with global ordering every later write overtakes a dead letter.
 const GIVE_UP_SOON: [&str; 6] = ["--max-attempts", "1", "--retry-max", "20ms", "--ordering", "path"];
@@ -105,67 +103,6 @@ async fn dead_letter_is_retried_unless_overtaken() {
     sick.heal();
     assert_eq!(post(&proxy, &format!("{letter}?reorder=true")).await.status, 202);
     eventually("it to be sent", SOON, async || taken(sick).contains(&3).then_some(())).await;
-}
-
-/// Leaves the keeper with the only copy of a form, and failing a note that the other node has acknowledged.
-async fn with_only_copy_and_a_failing_write(keeper: &RecorderNode, other: &RecorderNode) -> ProxyProcess {
-    let flags = Flags::new().nodes([keeper, other]).and(&GIVE_UP_SOON).and(&["--timeout", "3s"]);
-    let mut proxy = flags.spawn().await;
-
-    // The keeper asks to wait with the note, which the other node acknowledges.
-    let is_disk_full = Arc::new(AtomicBool::new(false));
-    let fails = is_disk_full.clone();
-    keeper.rule(Rule::new(Act::Status(500)).writes().path("/note").when(move |_| fails.load(SeqCst)));
-    keeper.rule(Rule::new(Act::Status(429)).writes().path("/note"));
-    assert_eq!(proxy.put("/note", "1").await.status, 200);
-
-    // The keeper acknowledges the form, and only then does the other node refuse it.
-    let has_form = Arc::new(AtomicBool::new(false));
-    let refuses = has_form.clone();
-    other.rule(Rule::new(Act::Status(409)).writes().path("/form").when(move |_| refuses.load(SeqCst)));
-    other.rule(Rule::new(Act::Status(429)).writes().path("/form"));
-    assert_eq!(proxy.put("/form", "2").await.status, 200);
-    has_form.store(true, SeqCst);
-    eventually("the other node to be in doubt", SOON, async || {
-        proxy.status_detail(other.addr()).await.contains("compared with another node's").then_some(())
-    })
-    .await;
-
-    is_disk_full.store(true, SeqCst);
-    proxy.process.logs("has the only copy of another one").await;
-    proxy
-}
-
-#[tokio::test]
-async fn the_node_with_the_only_copy_of_a_write_gives_up_no_acknowledged_one() {
-    let nodes = RecorderNode::start_many(2);
-    let keeper = &nodes[0];
-    let proxy = with_only_copy_and_a_failing_write(keeper, &nodes[1]).await;
-
-    // This one must follow the note, so it would show that the node works and the note is at fault.
-    proxy.put("/note/later", "3").await;
-
-    let attempts = || keeper.entries().iter().filter(|entry| entry.sequence == Some(1)).count();
-    let before = attempts();
-    eventually("many more attempts", SOON, async || (attempts() > before + 20).then_some(())).await;
-    assert_eq!(letters(&proxy, keeper).await, [0; 0]);
-    assert!(keeper.entries().iter().all(|entry| entry.sequence != Some(3)));
-
-    keeper.heal();
-    takes(keeper, &[2, 1, 3]).await;
-}
-
-#[tokio::test]
-async fn the_node_with_the_only_copy_of_a_write_serves_once_its_queue_is_discarded() {
-    let nodes = RecorderNode::start_many(2);
-    let keeper = &nodes[0];
-    let proxy = with_only_copy_and_a_failing_write(keeper, &nodes[1]).await;
-    assert_eq!(proxy.get("/form").await.status, 503);
-
-    assert_eq!(delete(&proxy, &format!("/queues/{}", keeper.addr())).await.status, 200);
-    eventually("a read to be served", SOON, async || (proxy.get("/form").await.status == 200).then_some(()))
-        .await;
-    assert_eq!(taken(keeper), [2]);
 }
 
 #[tokio::test]

@@ -151,7 +151,7 @@ async fn a_queued_write_waits_until_a_failing_node_passes_again() {
 
 #[tokio::test]
 async fn a_node_that_loses_its_data_behind_one_failed_check_is_found_out() {
-    let nodes = RecorderNode::start_many(2);
+    let nodes = RecorderNode::start_many(3);
     let proxy = Flags::new().nodes(&nodes).and(&THREE_FAILURES).spawn().await;
     assert_eq!(proxy.put("/page", "v").await.status, 200);
     proxy.caught_up().await;

@@ -136,11 +136,12 @@ async fn a_service_that_is_starting_loses_no_acknowledged_write() {
 }
 
 #[tokio::test]
-async fn a_write_waits_for_nodes_that_answer_503_to_everything() {
+async fn a_write_in_broadcast_mode_waits_for_nodes_that_answer_503_to_everything() {
     let nodes = RecorderNode::start_many(2);
     nodes.iter().for_each(|node| node.rule(Rule::new(Act::Status(503))));
     let dir = TempDir::new();
-    let flags = Flags::new().nodes(&nodes).and(&["--timeout", "1s", "--max-attempts", "1"]);
+    let flags =
+        Flags::new().nodes(&nodes).and(&["--mode", "broadcast", "--timeout", "1s", "--max-attempts", "1"]);
     let proxy = flags.settings(&dir, LAST_RESORT).start().await;
     all_become(false, &proxy, &nodes).await;
 
@@ -181,7 +182,7 @@ async fn nodes_that_say_that_they_are_not_ready_get_no_request_until_they_are() 
         all_become(false, &proxy, &nodes).await;
 
         assert_eq!(proxy.get("/a").await.status, 503, "{settings}");
-        assert_eq!(proxy.put("/a", "v").await.status, 202, "{settings}");
+        assert_eq!(proxy.put("/a", "v").await.status, 503, "{settings}");
         assert_eq!([nodes[0].count(), nodes[1].count()], [0, 0], "{settings}");
     }
 }

@@ -76,21 +76,24 @@ async fn a_client_never_sees_what_was_there_before_it_wrote() {
 #[tokio::test]
 async fn a_read_waits_for_a_node_that_has_it_and_then_is_503() {
     let mut nodes = RecorderNode::start_many(2);
-    let proxy = Flags::new().nodes(&nodes).and(&["--timeout", "5s"]).start().await;
+    let proxy = Flags::new().nodes(&nodes).and(&["--timeout", "5s", "--round-robin"]).start().await;
     assert_eq!(proxy.put("/k", "1").await.status, 200);
     proxy.caught_up().await;
-    nodes[0].keep_headers();
+    nodes.iter().for_each(RecorderNode::keep_headers);
     assert_eq!(read(&proxy, "1").await.status, 200);
-    let received = &nodes[0].read_entries()[0];
+    let received =
+        nodes.iter().flat_map(RecorderNode::read_entries).find(|entry| entry.target == "/k").unwrap();
     assert!(received.header("spawn-min-sequence").is_none(), "not for nodes");
     for bad in ["x", "-1", "1.5"] {
         assert_eq!(read(&proxy, bad).await.status, 400, "{bad}");
     }
-    // The first node is preferred, but only the second has the write.
-    nodes[0].rule(Rule::new(Act::Hang).writes());
+    // The nodes take turns, but only the first has the write.
+    nodes[1].rule(Rule::new(Act::Hang).writes());
     assert_eq!(proxy.put("/k", "2").await.status, 200);
-    let answer = read(&proxy, "2").await;
-    assert_eq!(answer.header("spawn-node"), Some(nodes[1].addr().to_string().as_str()));
+    for _ in 0..2 {
+        let answer = read(&proxy, "2").await;
+        assert_eq!(answer.header("spawn-node"), Some(nodes[0].addr().to_string().as_str()));
+    }
     // No node has a sequence that was never written.
     let begun = Instant::now();
     let late = read(&proxy, "9").await;

@@ -110,12 +110,13 @@ async fn sync_from_a_trimmed_sequence_is_refused() {
     std::fs::write(&file, "[updates]\nretain = \"0s\"\nretain-bytes = \"0B\"\n").unwrap();
     let file = file.to_str().unwrap().to_owned();
     let mut proxy = Flags::new().nodes(&nodes).and(&["--config", &file]).spawn_in(dir).await;
+    // Once it holds writes, it may go at any time.
+    let old = proxy.dir.join("data/log/log/0000000000000001.log");
+    assert!(old.exists());
     for _ in 0..5 {
         assert_eq!(proxy.put("/k", "x").await.status, 200);
     }
     proxy.caught_up().await;
-    let old = proxy.dir.join("data/log/log/0000000000000001.log");
-    assert!(old.exists());
     // A restart begins a new segment, so the old one can be deleted.
     assert!(proxy.process.stop().await.success());
     proxy.restart().await;
@@ -293,7 +294,7 @@ async fn drained_node_gets_its_queue_then_maintenance() {
             assert_eq!(proxy.get("/x").await.status, 200);
         }
     }
-    assert!(nodes[1].read_entries().iter().all(|entry| entry.target == "/"), "a read came");
+    assert!(nodes[1].read_entries().iter().all(|entry| entry.target != "/x"), "a client's read came");
     // Changing the priority keeps the drain; setting `maintenance` to false cancels it.
     assert_eq!(proxy.change(nodes[1].addr(), r#"{"priority":3}"#).await, 202);
     assert_eq!(record(&proxy).await["draining"], true);

@@ -35,21 +35,25 @@ async fn round_robin_takes_turns_and_one_node_alone_serves_all() {
 }
 
 #[tokio::test]
-async fn by_priority_prefers_and_fails_over_and_comes_back() {
-    let mut nodes = RecorderNode::start_many(3);
-    let flag = |node: &RecorderNode, priority: i32| format!("{},priority={priority}", node.addr());
-    let (a, b, c) = (flag(&nodes[0], 0), flag(&nodes[1], 1), flag(&nodes[2], 2));
-    let proxy = Flags::new().and(&["--by-priority", "--node", &a, "--node", &b, "--node", &c]).start().await;
-    let best = nodes[1].addr().to_string();
-    assert_eq!(served(&proxy, 5).await[&best], 5);
-    nodes[1].stop();
-    // Even the first read after the node dies succeeds, on the next best node.
-    assert_eq!(served(&proxy, 5).await[&nodes[2].addr().to_string()], 5);
-    nodes[1].restart();
-    eventually("reads to come back to the best", SOON, async || {
-        (proxy.get("/thing").await.header("spawn-node") == Some(&best)).then_some(())
-    })
-    .await;
+async fn by_priority_prefers_and_fails_over_and_comes_back_only_in_broadcast_mode() {
+    for (mode, serves_in_the_end) in [("primary", 2), ("broadcast", 1)] {
+        let mut nodes = RecorderNode::start_many(3);
+        let flag = |node: &RecorderNode, priority: i32| format!("{},priority={priority}", node.addr());
+        let (a, b, c) = (flag(&nodes[0], 0), flag(&nodes[1], 1), flag(&nodes[2], 2));
+        let flags = ["--mode", mode, "--by-priority", "--node", &a, "--node", &b, "--node", &c];
+        let proxy = Flags::new().and(&flags).start().await;
+        assert_eq!(served(&proxy, 5).await[&nodes[1].addr().to_string()], 5);
+
+        // Even the first read after the node dies succeeds, on the next best node.
+        nodes[1].stop();
+        assert_eq!(served(&proxy, 5).await[&nodes[2].addr().to_string()], 5);
+
+        // The primary keeps its role while it can serve.
+        nodes[1].restart();
+        proxy.healthy(nodes[1].addr(), true).await;
+        proxy.all_serve().await;
+        assert_eq!(served(&proxy, 5).await[&nodes[serves_in_the_end].addr().to_string()], 5, "{mode}");
+    }
 }
 
 #[tokio::test]
@@ -177,7 +181,7 @@ async fn a_read_passes_over_a_node_that_breaks_and_fails_when_it_is_the_only_one
     assert_eq!((answer.status, answer.header("spawn-node")), (200, Some(&*nodes[1].addr().to_string())));
     nodes[1].rule(Rule::new(Act::CloseBefore).path("/broken"));
     let answer = proxy.get("/broken").await;
-    assert_eq!(answer.status, 502);
+    assert_eq!(answer.status, 503);
     assert!(
         answer.json()["info"].as_str().unwrap().contains(&nodes[1].addr().to_string()),
         "{}",
@@ -218,8 +222,9 @@ async fn a_node_that_is_behind_gets_no_reads() {
     let nodes = RecorderNode::start_many(2);
     nodes[0].rule(Rule::new(Act::Status(503)).writes());
     let dir = testkit::TempDir::new();
-    let proxy =
-        Flags::new().nodes(&nodes).and(&["--max-lag", "100ms"]).settings(&dir, EVENTUAL).start().await;
+    // In primary mode, reads would leave with the role, before the node is that far behind.
+    let flags = ["--max-lag", "100ms", "--mode", "broadcast"];
+    let proxy = Flags::new().nodes(&nodes).and(&flags).settings(&dir, EVENTUAL).start().await;
     assert_eq!(proxy.put("/k", "1").await.status, 200);
     let level = nodes[1].addr().to_string();
     eventually("reads to leave the node that is behind", SOON, async || {

@@ -11,6 +11,10 @@ const RARE_CHECKS: [&str; 2] = ["--check-sec", "3600"];
 
 /// Restarts the nodes one by one, twice over, without a pause between one's return and the next one's stop.
 async fn serves_through_a_rolling_restart(proxy: &Proxy, nodes: &mut [RecorderNode]) {
+    // A node that returns alone must show something that it had before it left, and `/page` is written again meanwhile.
+    assert_eq!(proxy.put("/old", "v").await.status, 200);
+    proxy.caught_up().await;
+
     for at in (0..nodes.len()).cycle().take(nodes.len() * 2) {
         nodes[at].stop();
         assert_eq!(proxy.get("/page").await.status, 200, "a read while node {at} is down");
@@ -49,7 +53,6 @@ async fn the_first_request_after_the_return_of_the_only_node_is_served() {
     assert_eq!(proxy.put("/page", "v").await.status, 200);
 
     node.stop();
-    assert_eq!(proxy.get("/page").await.status, 502);
     assert_eq!(proxy.get("/page").await.status, 503);
     node.restart();
     assert_eq!(proxy.get("/page").await.status, 200);

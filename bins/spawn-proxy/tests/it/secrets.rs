@@ -11,6 +11,9 @@ use crate::harness::{Flags, Proxy, SOON};
 /// The routes that show requests of clients.
 const LISTS: [&str; 5] = ["/updates", "/updates/1", "/dead-letters", "/divergences", "/divergences/reads"];
 
+/// Only this mode lists the writes to which nodes respond with different bodies.
+const BROADCAST: [&str; 2] = ["--mode", "broadcast"];
+
 /// Two nodes that answer differently, with a secret. The second refuses `/dead`.
 fn differing_nodes() -> Vec<RecorderNode> {
     let nodes = RecorderNode::start_many(2);
@@ -50,7 +53,7 @@ async fn no_secret_leaks(flags: Flags) {
         (secret_file(&dir, "token"), "reads.verify = 1.0\nreads.verify-headers = ['set-cookie']");
     let config = dir.write("spawn.toml", format!("api.token-file = {token:?}\n{verify}"));
     let more = ["--config", config.to_str().unwrap(), "--max-attempts", "1", "--log-level", "debug"];
-    let proxy = flags.nodes(&nodes).and(&more).spawn_in(dir).await;
+    let proxy = flags.nodes(&nodes).and(&BROADCAST).and(&more).spawn_in(dir).await;
     let mut events = Raw::connect(proxy.api).await.within(SOON);
     events.send("GET /events HTTP/1.0\r\n\r\n").await;
     events.read_until(b"event: begin").await.unwrap();
@@ -155,8 +158,12 @@ async fn stored_answer_goes_only_to_the_same_credentials() {
 async fn secrets_leave_the_disk_of_a_quiet_proxy() {
     let (nodes, dir) = (differing_nodes(), TempDir::new());
     let config = dir.write("spawn.toml", "[updates]\nretain = '2s'\nremember = '2s'");
-    let mut proxy =
-        Flags::new().nodes(&nodes).and(&["--config", config.to_str().unwrap()]).spawn_in(dir).await;
+    let mut proxy = Flags::new()
+        .nodes(&nodes)
+        .and(&BROADCAST)
+        .and(&["--config", config.to_str().unwrap()])
+        .spawn_in(dir)
+        .await;
     let data = proxy.dir.join("data");
     for path in ["/first", "/after-a-restart"] {
         assert_eq!(marked("POST", path).of(proxy.addr).await.status, 200);

@@ -32,10 +32,11 @@ async fn an_offer_of_http2_is_dropped_and_writes_reach_all_nodes() {
     for node in &nodes {
         let writes = node.entries();
         assert_eq!(writes.len(), 2);
-        let headers = ["connection", "upgrade", "http2-settings"];
-        let received = writes.into_iter().chain(node.read_entries());
-        received
-            .for_each(|entry| assert!(headers.iter().all(|name| entry.header(name).is_none()), "{entry:?}"));
+        for entry in writes.into_iter().chain(node.read_entries()) {
+            assert_eq!((entry.header("upgrade"), entry.header("http2-settings")), (None, None), "{entry:?}");
+            // A write that does harm twice has a connection of its own.
+            assert_eq!(entry.header("connection"), (entry.method == "POST").then_some("close"), "{entry:?}");
+        }
     }
 }
 
@@ -97,6 +98,6 @@ async fn unrequested_protocol_switch_counts_as_a_broken_connection() {
     node.rule(Rule::new(Act::Echo).path("/odd"));
     let proxy = Flags::new().node(node.addr()).start().await;
     let answer = proxy.get("/odd").await;
-    assert_eq!(answer.status, 502);
+    assert_eq!(answer.status, 503);
     assert!(answer.text().contains("without being asked"), "{}", answer.text());
 }

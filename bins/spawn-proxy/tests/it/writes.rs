@@ -110,29 +110,24 @@ async fn the_first_answer_that_is_no_server_error_is_the_clients() {
 #[tokio::test]
 async fn a_client_error_is_an_answer_and_is_not_repeated() {
     let nodes = RecorderNode::start_many(2);
-    nodes.iter().for_each(|node| node.rule(Rule::new(Act::Status(404)).writes()));
+    nodes.iter().for_each(|node| node.rule(Rule::new(Act::Status(400)).writes()));
     let proxy = Flags::new().nodes(&nodes).start().await;
-    assert_eq!(proxy.put("/k", "1").await.status, 404);
+    assert_eq!(proxy.put("/k", "1").await.status, 400);
     proxy.caught_up().await;
     assert!(nodes.iter().all(|node| node.count() == 1));
 }
 
 #[tokio::test]
-async fn write_refused_by_all_nodes_is_answered_and_rejected() {
+async fn a_server_error_of_all_nodes_is_the_response_and_reaches_each_once() {
     let nodes = RecorderNode::start_many(3);
     nodes.iter().for_each(|node| node.rule(Rule::new(Act::Status(507)).path("/full")));
     let proxy = Flags::new().nodes(&nodes).start().await;
-    let answer = proxy.put("/full", "1").await;
-    assert_eq!(answer.status, 507);
-    proxy.caught_up().await;
-    let write = &proxy.results(&format!("/updates/{}", sequence(&answer))).await[0];
-    assert!(write["nodes"].as_object().unwrap().values().all(|node| node["state"] == "rejected"), "{write}");
-    // A node may have had a retry before the last one refused, but there are none after that.
-    let before: Vec<_> = nodes.iter().map(RecorderNode::count).collect();
+
+    assert_eq!(proxy.put("/full", "1").await.status, 507);
     assert_eq!(proxy.put("/other", "1").await.status, 200);
-    proxy.caught_up().await;
-    let after: Vec<_> = nodes.iter().map(|node| node.count() - 1).collect();
-    assert_eq!(after, before);
+
+    proxy.all_serve().await;
+    assert_eq!(nodes.iter().map(RecorderNode::count).collect::<Vec<_>>(), [2; 3]);
 }
 
 #[tokio::test]
@@ -181,11 +176,11 @@ async fn repetitions_in_flight_wait_for_the_one_answer() {
 }
 
 #[tokio::test]
-async fn a_late_answer_is_202_and_the_write_can_be_followed() {
+async fn a_late_answer_is_202_on_request_and_the_write_can_be_followed() {
     let mut node = RecorderNode::start("n");
     let proxy = Flags::new().node(node.addr()).and(&["--timeout", "200ms"]).start().await;
     node.pause();
-    let answer = proxy.put("/slow", "1").await;
+    let answer = ask("PUT", "/slow").header("Prefer", "respond-async").body("1").of(proxy.addr).await;
     assert_eq!(answer.status, 202);
     let location = answer.header("location").unwrap().to_owned();
     assert_eq!(location, format!("http://{}/updates/{}", proxy.api, sequence(&answer)));
@@ -397,8 +392,8 @@ async fn a_large_answer_that_another_client_has_is_replaced_by_its_location() {
     let first = keyed(&proxy, "k1", "/k", "x").await;
     assert_eq!((first.status, first.body.len()), (200, 1 << 20));
     let again = keyed(&proxy, "k1", "/k", "x").await;
-    assert_eq!((again.status, sequence(&again)), (202, sequence(&first)));
-    assert!(again.header("location").is_some());
+    assert_eq!((again.status, sequence(&again)), (504, sequence(&first)));
+    assert!(again.text().contains("/updates/1"), "{}", again.text());
     assert_eq!(node.count(), 1);
 }
 

@@ -65,8 +65,6 @@ pub struct Acks<'a> {
     pub replies: &'a [Reply<'a>],
     /// Whether all counted nodes must answer, and not just most.
     pub needs_all: bool,
-    /// Whether the answer for the client is that of a primary, which no majority replaces.
-    pub has_primary: bool,
 }
 
 impl Reply<'_> {
@@ -95,13 +93,8 @@ impl Acks<'_> {
             return ack;
         }
 
-        let class = self.winning_class();
-        if let Some(ack) = self.lack_of_quorum(class) {
-            return ack;
-        }
-
-        match self.best_answer(class) {
-            Some(answer) => Ack::Answer(answer),
+        match self.answer() {
+            Some(answer) => self.lack_of_quorum(self.replies[answer].class()).unwrap_or(Ack::Answer(answer)),
             None if self.have_all_given_up() => Ack::Impossible,
             None => Ack::Wait,
         }
@@ -120,55 +113,48 @@ impl Acks<'_> {
         })
     }
 
-    /// The class of the primary's response, or else that of most counted nodes. A tie goes to the one that accepts.
-    fn winning_class(&self) -> Option<u16> {
-        let of_primary = self.replies.iter().find(|reply| self.has_primary && self.is_first_choice(reply));
-        let of_most = || self.counted_classes().max_by_key(|class| (self.support(*class), *class < 4));
-        of_primary.map(Reply::class).or_else(of_most)
+    /// The index of the reply that the client gets: that of the node which has led the write. If that node was not in
+    /// service then, or has been taken out since, a node that serves has agreed with it or replaced it.
+    fn answer(&self) -> Option<usize> {
+        let has_led = |reply: &Reply<'_>| reply.is_for_client && self.access(reply) != Access::OutOfSync;
+        let serves =
+            |reply: &Reply<'_>| reply.stage == Stage::Finished && self.access(reply) == Access::Trusted;
+
+        self.find(|reply| reply.is_answer() && has_led(reply))
+            .or_else(|| self.find(|reply| reply.is_answer() && serves(reply)))
     }
 
     /// `None` if enough nodes have responded with this class, or as many as ever will.
-    fn lack_of_quorum(&self, class: Option<u16>) -> Option<Ack> {
+    fn lack_of_quorum(&self, class: u16) -> Option<Ack> {
         let needed = self.needed();
+        let responded = self.counted().filter_map(|recipient| self.class_of(recipient)).count();
         let awaited = self.counted().filter(|recipient| !self.is_done(recipient)).count();
-        if needed > self.counted_classes().count() + awaited {
+        if needed > responded + awaited {
             return Some(Ack::Impossible);
         }
 
         // Nodes that differ cease to count with their verdict. Where they stay in service, no class may ever have enough.
+        let alike = || self.counted().filter(|recipient| self.class_of(recipient) == Some(class));
         let is_undecided =
             awaited > 0 || self.counted().any(|recipient| recipient.access == Access::Unproven);
-        if class.map_or(0, |class| self.support(class)) < needed && is_undecided {
+        if alike().count() < needed && is_undecided {
             return Some(Ack::Wait);
         }
 
         // A response of the same class may still differ, so one without a verdict counts only if no other is to come.
-        let trusted = self.counted().filter(|recipient| recipient.access == Access::Trusted);
-        let proven = trusted.filter(|recipient| self.class_of(recipient) == class).count();
+        let proven = alike().filter(|recipient| recipient.access == Access::Trusted).count();
         let is_more_coming = self.counted().any(|recipient| self.is_coming(recipient));
         (proven < needed && is_more_coming).then_some(Ack::Wait)
     }
 
-    /// The index of the reply that the client gets.
-    fn best_answer(&self, class: Option<u16>) -> Option<usize> {
-        let fits = |reply: &Reply<'_>| reply.is_answer() && class.is_none_or(|class| reply.class() == class);
-        if let Some(first_choice) = self.find(|reply| fits(reply) && self.is_first_choice(reply)) {
-            return Some(first_choice);
-        }
-
-        // Any response of a node in service will do, once a quorum confirms it or no better one will come.
-        let is_last_word = self.needed() > 0 || !self.nodes.iter().any(|recipient| self.is_coming(recipient));
-        self.find(|reply| is_last_word && fits(reply) && self.access(reply) == Access::Trusted)
-    }
-
-    /// Whether every node that is up has tried the write and given up.
+    /// Whether every node that is up has ended the write without a response.
     fn have_all_given_up(&self) -> bool {
-        let up = || self.nodes.iter().filter(|recipient| recipient.is_up);
+        let up =
+            || self.nodes.iter().filter(|recipient| recipient.is_up && recipient.access != Access::OutOfSync);
         let are_all_done = up().next().is_some() && up().all(|recipient| self.is_done(recipient));
+        let has_answer = |reply: &Reply<'_>| reply.is_answer() && self.access(reply) != Access::OutOfSync;
 
-        are_all_done
-            && self.replies.iter().any(Reply::is_failure)
-            && !self.replies.iter().any(Reply::is_answer)
+        are_all_done && self.replies.iter().any(Reply::is_failure) && !self.replies.iter().any(has_answer)
     }
 
     /// Whether enough nodes have responded to the end with the class of this status; `None` while more may.
@@ -181,21 +167,6 @@ impl Acks<'_> {
         (are_enough || have_all_ended).then_some(are_enough)
     }
 
-    /// The 5xx with which most nodes failed their first attempt, unless a node has finished the write.
-    pub fn refusal_of_majority(&self) -> Option<usize> {
-        let in_sync = || self.nodes.iter().filter(|recipient| recipient.access != Access::OutOfSync);
-        let is_refusal = |reply: &Reply<'_>| {
-            reply.stage == Stage::Failed(1) && reply.status >= 500 && self.access(reply) != Access::OutOfSync
-        };
-
-        let is_majority =
-            self.replies.iter().filter(|reply| is_refusal(reply)).count() > in_sync().count() / 2;
-        if !is_majority || in_sync().any(|recipient| self.is_done(recipient)) {
-            return None;
-        }
-        self.find(|reply| is_refusal(reply) && reply.has_answer)
-    }
-
     fn counted(&self) -> impl Iterator<Item = &Recipient<'_>> {
         self.nodes.iter().filter(|recipient| recipient.is_counted && recipient.access != Access::OutOfSync)
     }
@@ -204,14 +175,6 @@ impl Acks<'_> {
     fn needed(&self) -> usize {
         let counted = self.counted().count();
         if self.needs_all { counted } else { counted.min(counted / 2 + 1) }
-    }
-
-    fn counted_classes(&self) -> impl Iterator<Item = u16> {
-        self.counted().filter_map(|recipient| self.class_of(recipient))
-    }
-
-    fn support(&self, class: u16) -> usize {
-        self.counted_classes().filter(|other| *other == class).count()
     }
 
     fn class_of(&self, recipient: &Recipient<'_>) -> Option<u16> {
@@ -230,10 +193,6 @@ impl Acks<'_> {
     /// Whether a response that the client could get is to be expected from the node.
     fn is_coming(&self, recipient: &Recipient<'_>) -> bool {
         recipient.is_up && recipient.access == Access::Trusted && !self.is_done(recipient)
-    }
-
-    fn is_first_choice(&self, reply: &Reply<'_>) -> bool {
-        reply.is_answer() && reply.is_for_client && self.access(reply) != Access::OutOfSync
     }
 
     /// Nothing is known against a node that has left since its reply.
@@ -280,8 +239,7 @@ mod tests {
         };
         let nodes: Vec<_> = ids.iter().zip(nodes.chars()).map(recipient).collect();
         let replies: Vec<_> = replies.iter().map(reply).collect();
-        Acks { nodes: &nodes, replies: &replies, needs_all: rule == "all", has_primary: rule == "primary" }
-            .decide()
+        Acks { nodes: &nodes, replies: &replies, needs_all: rule == "all" }.decide()
     }
 
     #[test]
@@ -295,20 +253,20 @@ mod tests {
 
     #[test]
     fn only_answers_of_one_class_from_nodes_in_sync_make_a_quorum() {
-        assert_eq!(decide("", "---x", &["3 404", "0 404", "1 201"]), Answer(1));
-        assert_eq!(decide("", "cccx", &["3 404", "0 404", "1 201"]), Wait);
+        assert_eq!(decide("", "---x", &["3 404", "1 201 behind"]), Answer(1));
+        assert_eq!(decide("", "cccx", &["3 201 behind", "1 201"]), Wait);
         assert_eq!(decide("", "cuc", &["0 201", "1 201"]), Wait);
         for rule in ["", "all"] {
-            assert_eq!(decide(rule, "cccx", &["3 404", "0 404", "1 201", "2 200"]), Answer(2));
+            assert_eq!(decide(rule, "cccx", &["3 404", "0 200 behind", "1 201", "2 200 behind"]), Answer(2));
         }
     }
 
     #[test]
     fn no_quorum_replaces_the_answer_of_the_primary() {
         let replies = ["0 401", "1 200 behind", "2 200 behind"];
-        assert_eq!(decide("primary", "cuu", &replies), Wait);
-        assert_eq!(decide("primary", "cxx", &replies), Answer(0));
-        assert_eq!(decide("primary", "xcc", &replies), Answer(1));
+        assert_eq!(decide("", "cuu", &replies), Wait);
+        assert_eq!(decide("", "cxx", &replies), Answer(0));
+        assert_eq!(decide("", "xcc", &replies), Answer(1));
     }
 
     #[test]
@@ -325,7 +283,7 @@ mod tests {
         assert_eq!(decide("", "ccc", &["0 000", "1 200"]), Wait);
         assert_eq!(decide("", "--", &["0 000 failed", "0 000", "1 000"]), Impossible);
         assert_eq!(decide("", "--", &["0 000", "1 000"]), Wait, "a renamed node may take it over");
-        assert_eq!(decide("", "---", &["0 200 behind", "1 200 behind"]), Wait);
+        assert_eq!(decide("", "uu-", &["0 200 behind", "1 200 behind"]), Wait);
         assert_eq!(decide("", "ccc", &["0 200 behind", "1 200 behind"]), Answer(0));
         assert_eq!(decide("all", "ccc", &["2 500 rejected"]), Answer(0));
         assert_eq!(decide("all", "---", &[]), Wait);

@@ -26,14 +26,23 @@ pub(crate) struct Comparison<'a> {
 /// What speaks for one version of the state page. Earlier fields count more, and the numbers are of nodes that have it.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct StateWeight {
-    /// Not only newcomers have it.
-    is_established: bool,
     /// All nodes had it, and no write has come since.
     is_unchanged: bool,
     checked_primaries: usize,
     checked: usize,
     all: usize,
     admitted: usize,
+}
+
+/// What an audit says about a node against which it has found no [`Difference`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Assessment {
+    /// It has kept its data.
+    Vouched,
+    /// There was nothing to compare.
+    Unknown,
+    /// It seems to have other data than before, and no other node explains that.
+    Doubtful,
 }
 
 impl<'a> Comparison<'a> {
@@ -43,9 +52,11 @@ impl<'a> Comparison<'a> {
         // Newest first, because a node from a backup lacks what is new, and may have what was deleted since.
         let differing = || self.rows.iter().rev().filter(|row| row.differs() && !row.is_refused());
 
-        // Lost data says who is wrong, so it comes before bodies that merely differ.
+        // Lost data says who is wrong, so it comes before bodies that merely differ. An empty node has no deleted resource
+        // either, and must not accuse a service that only marks what it deletes.
         let mut found = Vec::new();
-        for row in differing() {
+        let made = differing().filter(|row| !row.probe.is_deleted);
+        for row in made.chain(differing().filter(|row| row.probe.is_deleted)) {
             self.find_losses(row, &mut found);
         }
         for row in differing() {
@@ -70,9 +81,9 @@ impl<'a> Comparison<'a> {
 
         for &node in &credible {
             let (reason, right) = match row.probe.kind {
-                ProbeKind::State => (Reason::State, self.right_state(row, &credible, agreed_state)),
+                ProbeKind::State => (Reason::State, self.state_against(row, node, &credible, agreed_state)),
                 ProbeKind::Verified => (Reason::Body, self.majority_against(row, node, &credible)),
-                ProbeKind::Made | ProbeKind::Read => return,
+                ProbeKind::Made | ProbeKind::Read | ProbeKind::Missing => return,
             };
             found.extend(right.and_then(|right| self.difference(row, reason, node, right)));
         }
@@ -132,32 +143,54 @@ impl<'a> Comparison<'a> {
     /// would always lack the newest resource, and never be admitted.
     fn is_too_new(&self, probe: &Probe, node: usize) -> bool {
         let replica = &self.replicas[node];
-        let is_after_return = replica.checks.returned.is_some_and(|returned| probe.sequence > returned.floor);
-        replica.record.probation && probe.kind == ProbeKind::Made && is_after_return
+        let is_after_return =
+            replica.checks.returned.is_some_and(|returned| probe.sequence > returned.newest);
+        replica.is_returning() && probe.kind == ProbeKind::Made && is_after_return
     }
 
-    /// A node whose state page is the right one; `None` if nothing tells.
-    fn right_state(&self, row: &Row, credible: &[usize], agreed_state: Option<u32>) -> Option<usize> {
-        let weight = |node: usize| {
-            let alike = || {
-                credible.iter().filter(|other| row.agree(node, **other)).map(|other| &self.replicas[*other])
-            };
-            StateWeight {
-                is_established: alike().any(|replica| !replica.is_newcomer()),
-                is_unchanged: row.cells[node].found().is_some_and(|seen| Some(seen.content) == agreed_state),
-                checked_primaries: alike()
-                    .filter(|replica| replica.is_checked() && replica.record.primary)
-                    .count(),
-                checked: alike().filter(|replica| replica.is_checked()).count(),
-                all: alike().count(),
-                admitted: alike().filter(|replica| replica.is_admitted()).count(),
-            }
-        };
-
+    /// A node whose state page this one should have; `None` if nothing tells.
+    fn state_against(
+        &self,
+        row: &Row,
+        node: usize,
+        credible: &[usize],
+        agreed_state: Option<u32>,
+    ) -> Option<usize> {
+        let weight = |node: usize| self.state_weight(row, node, credible, agreed_state);
         let candidates = || credible.iter().copied().filter(|node| row.is_held_by(*node));
+
         let best = candidates().max_by_key(|node| weight(*node))?;
-        let is_tie = candidates().any(|other| !row.agree(best, other) && weight(other) == weight(best));
-        (!is_tie).then_some(best)
+        let rivals = || candidates().filter(|other| !row.agree(best, *other));
+        if rivals().any(|rival| weight(rival) == weight(best)) {
+            return None;
+        }
+        if !row.agree(node, best) {
+            return Some(best);
+        }
+
+        // A primary that most nodes contradict has lost data, or has the only copy of a write. So neither side may serve.
+        rivals().find(|rival| !weight(best).is_unchanged && weight(*rival).checked > weight(best).checked)
+    }
+
+    fn state_weight(
+        &self,
+        row: &Row,
+        node: usize,
+        credible: &[usize],
+        agreed_state: Option<u32>,
+    ) -> StateWeight {
+        let alike =
+            || credible.iter().filter(|other| row.agree(node, **other)).map(|other| &self.replicas[*other]);
+
+        StateWeight {
+            is_unchanged: row.cells[node].found().is_some_and(|seen| Some(seen.content) == agreed_state),
+            checked_primaries: alike()
+                .filter(|replica| replica.is_checked() && replica.record.primary)
+                .count(),
+            checked: alike().filter(|replica| replica.is_checked()).count(),
+            all: alike().count(),
+            admitted: alike().filter(|replica| replica.is_admitted()).count(),
+        }
     }
 
     /// One of the two or more other nodes, if they all agree. Bodies never outvote the primary, whose responses clients
@@ -168,19 +201,14 @@ impl<'a> Comparison<'a> {
         }
 
         let others = || credible.iter().copied().filter(|other| *other != node);
-        let second = others().filter(|other| !self.replicas[*other].is_newcomer()).nth(1)?;
+        let second = others().nth(1)?;
         others().all(|other| row.is_held_by(other) && row.agree(second, other)).then_some(second)
     }
 
-    /// Whether the node has a resource that no write after `sequence` can have given it. A probe shows only that
-    /// something exists, so it vouches for no node that may have made it anew: a newcomer, or one with a sign against it.
+    /// Whether the node has a resource that no write after `sequence` can have given it.
     fn has_resource_from(&self, node: usize, sequence: u64) -> bool {
-        let replica = &self.replicas[node];
-        let may_be_vouched_for = !replica.is_newcomer() && replica.record.sign().is_none();
-        let is_old_and_held =
-            |row: &Row| row.is_current && row.probe.sequence <= sequence && row.is_held_by(node);
-
-        may_be_vouched_for && self.rows.iter().any(is_old_and_held)
+        let is_old = |row: &&Row| row.is_current && !row.probe.is_deleted && row.probe.sequence <= sequence;
+        self.rows.iter().filter(is_old).any(|row| row.is_held_by(node))
     }
 
     /// The other nodes that are not out of sync.
@@ -189,45 +217,88 @@ impl<'a> Comparison<'a> {
             .filter(move |other| *other != node && !self.replicas[*other].is_out_of_sync())
     }
 
-    /// Whether a checked node responds as this one does, or else all others do. Newcomers may all be empty.
-    pub(crate) fn is_confirmed(&self, row: &Row, node: usize) -> bool {
-        let agrees = |peer: usize| row.is_answered_by(peer) && row.agree(node, peer);
-        let has_established_peer = self.peers(node).any(|peer| !self.replicas[peer].is_newcomer());
-
-        self.peers(node).any(|peer| self.replicas[peer].is_checked() && agrees(peer))
-            || has_established_peer && self.peers(node).all(agrees)
+    /// The peers that respond as this node does.
+    fn agreeing_peers(&self, row: &Row, node: usize) -> impl Iterator<Item = &Replica> {
+        let agreeing =
+            self.peers(node).filter(move |peer| row.is_answered_by(*peer) && row.agree(node, *peer));
+        agreeing.map(|peer| &self.replicas[peer])
     }
 
-    /// Whether a node that was away is known to have kept its data.
-    pub(crate) fn has_kept_data(&self, node: usize) -> bool {
-        let state_page = self.rows.last().filter(|row| row.is_state());
-        if state_page.is_some_and(|row| row.is_held_by(node) && self.is_confirmed(row, node)) {
-            return true;
+    /// Whether a checked node responds as this one does, or else all others do.
+    pub(crate) fn is_confirmed(&self, row: &Row, node: usize) -> bool {
+        let agreeing = self.agreeing_peers(row, node).count();
+        self.agreeing_peers(row, node).any(Replica::is_checked) || agreeing == self.peers(node).count().max(1)
+    }
+
+    /// The state page, if the node has returned one.
+    fn state_page_of(&self, node: usize) -> Option<&Row> {
+        self.rows.last().filter(|row| row.is_state() && row.is_held_by(node))
+    }
+
+    /// Whether the node has the same state page as one that serves.
+    pub(crate) fn has_state_of_admitted_node(&self, node: usize) -> bool {
+        self.state_page_of(node).is_some_and(|row| self.agreeing_peers(row, node).any(Replica::is_admitted))
+    }
+
+    /// `agreed_state` is as for [`Self::differences`].
+    pub(crate) fn assess(&self, node: usize, agreed_state: Option<u32>) -> Assessment {
+        let state_page = self.state_page_of(node);
+        if let Some(row) = state_page {
+            let own = row.cells[node].found().map(|seen| seen.content);
+            if own == agreed_state || self.agreeing_peers(row, node).any(Replica::is_checked) {
+                return Assessment::Vouched;
+            }
+            if agreed_state.is_some() || self.is_state_contested(row, node) {
+                return Assessment::Doubtful;
+            }
+        }
+
+        if self.rows.iter().any(|row| self.lacks_without_reason(row, node)) {
+            return Assessment::Doubtful;
         }
 
         // Later resources prove nothing, since an empty node gets them too.
         let left_at = self.replicas[node].record.left_at;
         let had_nothing_to_lose = left_at == Some(0);
         let has_old_data = had_nothing_to_lose || self.has_resource_from(node, left_at.unwrap_or(0));
+        let is_current = !self.rows.iter().any(|row| self.may_be_outdated(row, node));
 
-        has_old_data && !self.rows.iter().any(|row| self.raises_doubt(row, node))
+        if has_old_data && is_current || state_page.is_some_and(|row| self.is_confirmed(row, node)) {
+            Assessment::Vouched
+        } else {
+            Assessment::Unknown
+        }
+    }
+
+    /// Whether a peer has another state page, and nothing tells which is right. The peer's write in doubt explains a
+    /// difference.
+    fn is_state_contested(&self, row: &Row, node: usize) -> bool {
+        let contests = |peer: usize| {
+            let replica = &self.replicas[peer];
+            let is_credible = replica.first_doubt().is_none() && replica.checks.differences.is_empty();
+            is_credible && row.is_held_by(peer) && !row.agree(node, peer)
+        };
+        self.peers(node).any(contests)
+    }
+
+    /// Whether the node lacks a resource, and no peer shows that it has expired or been deleted. Two nodes that have both
+    /// returned empty show nothing to each other.
+    fn lacks_without_reason(&self, row: &Row, node: usize) -> bool {
+        if !row.is_current || !row.is_lacked_by(node) || self.is_too_new(&row.probe, node) {
+            return false;
+        }
+
+        let is_not_empty =
+            row.probe.is_deleted || self.has_resource_from(node, self.replicas[node].checks.left_at);
+        !self.agreeing_peers(row, node).any(|peer| peer.is_admitted() || is_not_empty)
     }
 
     /// Whether the node may lack the last version of a resource, although that is not proven.
-    fn raises_doubt(&self, row: &Row, node: usize) -> bool {
+    fn may_be_outdated(&self, row: &Row, node: usize) -> bool {
         let returned_by = |node: usize| row.cells[node].found().map(|seen| seen.content);
-        let returned = returned_by(node);
-        if row.has_other_version(node) {
-            // Two nodes with the same new version have both been upgraded.
-            return row.is_lacked_by(node) || !self.peers(node).any(|peer| returned_by(peer) == returned);
-        }
+        let is_unusual = row.has_other_version(node) || row.has_earlier_version(node);
 
-        // Only another node can tell an old version from a service that does not return what was stored.
-        let stored = row.probe.content;
-        let has_peers = self.peers(node).next().is_some();
-        let may_be_old =
-            has_peers && stored.zip(returned).is_some_and(|(stored, returned)| stored != returned);
-
-        (row.is_lacked_by(node) || may_be_old) && !self.is_confirmed(row, node)
+        // Two nodes with the same new version have both been upgraded.
+        is_unusual && !self.peers(node).any(|peer| returned_by(peer) == returned_by(node))
     }
 }

@@ -14,12 +14,10 @@ use crate::role::Assignment;
 /// The settings that decisions depend on.
 #[derive(Debug, Clone, Default)]
 pub struct Policy {
-    /// One node gets each write first.
-    pub has_primary: bool,
+    /// Each node has a table of the ids that it generates. Only the advice depends on that.
+    pub translates: bool,
     /// Every write waits for all earlier ones.
     pub is_one_order: bool,
-    /// The client gets the answer of one node, and not that of a majority.
-    pub first_answers: bool,
     /// A node that differs is taken out of service, and not only reported.
     pub takes_out: bool,
     /// A write that every node refuses fails, and is not retried.
@@ -28,6 +26,10 @@ pub struct Policy {
     pub rejecting_statuses: Vec<u16>,
     /// Nodes that are out of sync are overwritten.
     pub heals: bool,
+    /// A node has all data by the time that it is added to the list.
+    pub trusts_new_nodes: bool,
+    /// No other proxy watches the nodes while this one is stopped.
+    pub is_only_proxy: bool,
     /// The longest wait for another node's answer to a write.
     pub write_timeout: Duration,
     /// How long equal nodes may differ, since some services apply a write after they have answered it.
@@ -94,21 +96,19 @@ pub struct Answer<'a> {
     pub status: u16,
     /// What else it said.
     pub fingerprint: Fingerprint,
-    /// The resource that the write made.
+    /// The resource that the write made or deleted.
     pub made: Option<Probe>,
-    /// It broke off.
-    pub broken: bool,
+    /// See [`Exchange::has_new_number`](crate::Exchange::has_new_number).
+    pub has_new_number: bool,
+    /// It has ids that could not be paired with those of the reference.
+    pub has_unpaired_ids: bool,
+    /// The write does no harm twice.
+    pub is_repeatable: bool,
     /// The time since the write was received.
     pub age: Duration,
-    /// Nothing but the node's status would keep it from the client.
-    pub is_for_client: bool,
 }
 
 impl Answer<'_> {
-    pub(crate) fn is_accepted(&self) -> bool {
-        self.status < 400
-    }
-
     /// Whether it came so long after the write that it has other times in it than those of the other nodes.
     pub(crate) fn is_late(&self) -> bool {
         self.age > Duration::from_secs(1)
@@ -137,6 +137,8 @@ pub enum Event<'a> {
     Nodes(&'a [(NodeId, Observation)]),
     /// Whether all deliveries are held back. Nothing waits to be stored then, so it also comes before a stop.
     Paused(bool),
+    /// The node that leads a write has made this resource. Ask for its [`Turn`] again before reporting the answer.
+    Made(Delivery<'a>, &'a Probe),
     /// A node gave a final answer. Leads to [`Decision::Deliver`].
     Answered(Delivery<'a>, Answer<'a>),
     /// A node refused a write. Leads to [`Decision::Wait`] or [`Decision::Final`]; without a
@@ -148,9 +150,14 @@ pub enum Event<'a> {
         status: u16,
         /// Whether a client still waits for the write.
         client_waits: bool,
+        /// Whether the write does no harm twice.
+        is_repeatable: bool,
     },
-    /// An attempt was sent, and has ended without an answer.
+    /// An attempt was sent, and has ended without a whole answer.
     Unanswered(Delivery<'a>),
+    /// A write in doubt is due, but may not be sent because it does harm twice. After [`Decision::GiveUp`], record the
+    /// dead letter before the next event; without a decision, ask again after [`Effect::Resume`].
+    RepeatWithheld(Delivery<'a>),
     /// The log has recorded a failed attempt. Leads to [`Decision::Reject`] or [`Decision::GiveUp`]; without a
     /// decision, the write is sent again.
     Failed {
@@ -174,7 +181,7 @@ pub enum Event<'a> {
         /// Whether the settings allow that.
         is_safe: bool,
     },
-    /// A node lacked a target that the others had, or another proxy could not reach it.
+    /// Another proxy could not reach the node.
     Suspected(&'a NodeId),
     /// The result of an [`Effect::Probe`].
     Probed {
@@ -210,8 +217,6 @@ pub enum Command {
     MakePrimary,
     /// It gets the writes from this sequence on again; for `None`, its dead letters.
     Resend(Option<u64>),
-    /// Its pending writes were dropped.
-    Discard,
 }
 
 /// Why a command is denied.
@@ -219,8 +224,6 @@ pub enum Command {
 pub enum CommandError {
     /// The node is unknown or inactive.
     Inactive,
-    /// The mode is `broadcast`.
-    NoPrimary,
     /// The node does not serve clients, or is about to stop.
     NotServing,
 }
@@ -307,14 +310,14 @@ pub enum Decision {
     Deny(CommandError),
 }
 
-/// Whether a node may be sent a write.
+/// What becomes of a node's response to a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Turn {
-    /// Yes, before the other nodes, and the client gets its answer.
+    /// It is the reference, and the client gets it.
     Leads,
-    /// Yes.
+    /// It is compared with the reference.
     Follows,
-    /// Not before [`Effect::Resume`].
+    /// Another node is to give the reference. Ask again after [`Effect::Resume`].
     Waits,
 }
 
@@ -343,8 +346,8 @@ pub trait Ledger {
     /// The sequence of the next write.
     fn tail(&self) -> u64;
 
-    /// The number of nodes that get new writes, not counting the targets of clones.
-    fn queue_count(&self) -> usize;
+    /// Whether a node other than this one is in the list, or is absent and has not been forgotten.
+    fn has_node_besides(&self, node: &NodeId) -> bool;
 
     /// The first write that a node has not finished.
     fn cursor(&self, node: &NodeId) -> u64;
@@ -352,9 +355,9 @@ pub trait Ledger {
     /// What is stored for a node.
     fn stored(&self, node: &NodeId) -> Stored;
 
-    /// A node without a queue that finished a write while it had a vote, and how. The one whose response the client got
-    /// comes first.
-    fn response_of_absent_node(&self, sequence: u64) -> Option<(NodeId, Progress)>;
+    /// How a queue that has ended since had finished a write, if it had a vote. The response that the client got comes
+    /// first.
+    fn response_of_ended_queue(&self, sequence: u64) -> Option<(NodeId, Progress)>;
 
     /// Whether the log still has the writes from this sequence on, and none of them has been sent to the node.
     fn can_send_once(&self, node: &NodeId, from: u64) -> bool;

@@ -16,7 +16,8 @@ pub struct OutOfSync {
     pub(crate) first_wrong: Option<u64>,
     /// An operator has sent writes again: it is on probation once it has those before this sequence.
     pub(crate) retried_before: Option<u64>,
-    /// A write that it has acknowledged, and that the nodes in sync have refused.
+    /// A write that it has acknowledged, and that the nodes in sync have refused. Only releases up to 0.6.0 let those
+    /// stay in sync.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) sole_write: Option<u64>,
 }
@@ -24,24 +25,30 @@ pub struct OutOfSync {
 impl OutOfSync {
     pub(crate) fn new(finding: Finding, now: Duration) -> Self {
         Self {
+            first_wrong: finding.first_to_resend(),
             finding,
             found_ms: now.as_millis() as u64,
-            first_wrong: None,
             retried_before: None,
             sole_write: None,
         }
     }
 
-    /// Notes what a sync has to resend because of one more finding.
-    pub(crate) fn add(&mut self, finding: &Finding) {
-        // A dead letter can be retried by itself. An audit does not say since when a node differs.
-        if finding.reason != Reason::DeadLetter {
-            self.must_resend_from(finding.sequence.unwrap_or(1));
+    /// With one more finding. The first one stands, unless a repair by resending has begun since.
+    pub(crate) fn with(self, finding: Finding, now: Duration) -> Self {
+        let first_wrong = self.first_wrong.into_iter().chain(finding.first_to_resend()).min();
+
+        if self.retried_before.is_some() {
+            Self { first_wrong, sole_write: self.sole_write, ..Self::new(finding, now) }
+        } else {
+            Self { first_wrong, ..self }
         }
     }
 
-    pub(crate) fn must_resend_from(&mut self, sequence: u64) {
-        self.first_wrong = Some(self.first_wrong.map_or(sequence, |first| first.min(sequence)));
+    /// Resending repairs the node only if it covers the first write on which the node was wrong.
+    pub(crate) fn resending(mut self, from: Option<u64>, end: u64) -> Self {
+        self.first_wrong.take_if(|first_wrong| from.is_some_and(|from| from <= *first_wrong));
+        self.retried_before = self.first_wrong.is_none().then_some(end);
+        self
     }
 }
 
@@ -59,7 +66,7 @@ pub struct Finding {
     /// The ids in both answers are counters, and this one is lower or higher.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) is_counter_lower: Option<bool>,
-    /// It is the other node that may have the write twice.
+    /// It is the other node that may have the write twice. Only releases up to 0.6.0 let such a node serve.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_write_once: bool,
     /// What the log had concluded about the node cannot be read.
@@ -83,7 +90,7 @@ pub enum Reason {
     Repeated,
     /// It got a write twice, and its answer shows nothing.
     Unproven,
-    /// Its answer broke off.
+    /// Its answer broke off. Only releases up to 0.6.0 have stored this.
     BrokeOff,
     /// It may have applied a write that the others never will.
     Rejected,
@@ -97,6 +104,12 @@ pub enum Reason {
     Lost,
     /// Writes went to other nodes while it had no queue, or a clone to it did not finish.
     Missed,
+    /// It was not in the log's first list of nodes, and nothing has shown that it has the earlier data.
+    New,
+    /// A probe has used up a resource there.
+    UsedUp,
+    /// What it calls the ids in a response could not be learnt.
+    Unlearnt,
 }
 
 impl Finding {
@@ -110,6 +123,11 @@ impl Finding {
             has_write_once: false,
             is_record_unreadable: false,
         }
+    }
+
+    /// A dead letter can be retried by itself. An audit does not say since when a node differs.
+    fn first_to_resend(&self) -> Option<u64> {
+        (self.reason != Reason::DeadLetter).then(|| self.sequence.unwrap_or(1))
     }
 
     /// What happened, as a sentence.
@@ -156,6 +174,9 @@ impl Finding {
                 "It may have applied write {write} twice: its response ({status}) differs from that of \
                  {other} ({theirs})"
             ),
+            Reason::Unproven if self.status.is_none() || theirs == 0 => {
+                format!("Write {write} was in flight when the proxy stopped, and nothing shows that it and {other} agree on it")
+            }
             Reason::Unproven => format!(
                 "It may have applied write {write} twice, and its response ({status}) does not show whether \
                  it did"
@@ -163,7 +184,14 @@ impl Finding {
             Reason::BrokeOff => {
                 format!("Its response to write {write} broke off, while that of {other} was complete")
             }
+            Reason::Rejected if self.other.is_some() => format!(
+                "It has applied write {write}, to which {other} gave no response, so nothing shows whether \
+                 both have it"
+            ),
             Reason::Rejected => format!("It may have applied write {write}, which was rejected"),
+            Reason::Data if status < 300 && theirs >= 400 => {
+                format!("It still has a resource that was deleted, and {other} does not: it has old data")
+            }
             Reason::Data if status < 300 => {
                 format!("It lacks the last version of a resource, which {other} has: it has lost data")
             }
@@ -196,6 +224,15 @@ impl Finding {
                 "It was inactive or not in the list of nodes, and has missed the writes from {write} on"
             ),
             Reason::TableFull => format!("Its table of ids was full at write {write}"),
+            Reason::New => {
+                "It is new, and nothing shows that it has the data from before it was listed".to_owned()
+            }
+            Reason::UsedUp => format!(
+                "A probe has used up what write {write} has made there: the service gives it out only once"
+            ),
+            Reason::Unlearnt => format!(
+                "The ids in its response to write {write} could not be paired with those that the client got"
+            ),
         }
     }
 }

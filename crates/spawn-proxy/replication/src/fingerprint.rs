@@ -45,12 +45,14 @@ pub struct Fingerprint(pub u64);
 const PRESENT: u64 = 1;
 /// The body was small enough, and not compressed.
 const BODY_KNOWN: u64 = 1 << 1;
-/// It has an id, a location or a number, which would differ if the write were applied twice.
+/// It has an id, a location or a number. Only release 0.6.0 reads this and the next, as the leader during an upgrade.
 const TELLING: u64 = 1 << 2;
 /// An id or the location has a part that looks random.
 const RANDOM_IDS: u64 = 1 << 3;
 const IDEMPOTENT: u64 = 1 << 4;
 const DELETE: u64 = 1 << 5;
+/// Only in [`Fingerprint::OF_CACHE_PURGE`].
+const CACHE_PURGE: u64 = 1 << 6;
 /// The higher bits have the layout below. Without it they are two hashes of 28 bits, as earlier versions stored them.
 const LAYOUT_2: u64 = 1 << 7;
 /// Every id ends in a number, and the hash of the ids grows with these numbers.
@@ -65,7 +67,7 @@ const ID_FIELDS: Bits = Bits { first: 11, width: 3 };
 const FIELDS: Bits = Bits { first: 14, width: 4 };
 /// The hash of the ids and the location.
 const IDS: Bits = Bits { first: 18, width: 24 };
-/// The hash of the other fields.
+/// The hash of the other fields. Without [`BODY_KNOWN`], that of an [unread body](Fingerprint::with_unread_body), or 0.
 const BODY: Bits = Bits { first: 42, width: 22 };
 /// The hash of the ids, without [`LAYOUT_2`].
 const OLD_IDS: Bits = Bits { first: 36, width: 28 };
@@ -101,6 +103,9 @@ impl Sum {
 }
 
 impl Fingerprint {
+    /// For a write whose response says only what each node happened to have in its cache.
+    pub const OF_CACHE_PURGE: Self = Self(PRESENT | LAYOUT_2 | IDEMPOTENT | CACHE_PURGE);
+
     /// The fingerprint of an answer with this `Location` and body; `None` if the body cannot be compared.
     pub fn of(location: Option<&[u8]>, body: Option<&[u8]>, fields: &ComparedFields) -> Self {
         let flags = PRESENT | LAYOUT_2 | COUNTERS;
@@ -136,6 +141,22 @@ impl Fingerprint {
     #[must_use]
     pub fn with_strict<'a>(self, parts: impl Iterator<Item = &'a [u8]>) -> Self {
         Self(self.0 & !COUNTERS | STRICT).with(IDS, parts.fold(self.get(IDS), crc32c::crc32c_append))
+    }
+
+    /// Adds the checksum of a body that may have generated ids, and that is too large or compressed to learn them from.
+    #[must_use]
+    pub fn with_unread_body(self, checksum: u32) -> Self {
+        self.with(BODY, checksum | 1)
+    }
+
+    /// Whether an [unread body](Self::with_unread_body) is not known to equal the other.
+    pub(crate) fn has_other_unread_body_than(self, other: Self) -> bool {
+        let unread = |own: Self| (own.has(LAYOUT_2) && !own.has(BODY_KNOWN)).then(|| own.get(BODY));
+        match (unread(self), unread(other)) {
+            // An earlier release has stored no checksum.
+            (Some(0), _) | (_, Some(0)) => false,
+            (own, theirs) => own != theirs,
+        }
     }
 
     /// Adds whether the answer was still coming.
@@ -199,14 +220,6 @@ impl Fingerprint {
     pub(crate) fn is_counter_lower_than(self, other: Self) -> Option<bool> {
         let is_lower = self.counts_less_than(other);
         (is_lower || other.counts_less_than(self)).then_some(is_lower)
-    }
-
-    pub(crate) fn is_telling(self) -> bool {
-        self.has(TELLING)
-    }
-
-    pub(crate) fn has_random_ids(self) -> bool {
-        self.has(RANDOM_IDS)
     }
 
     /// Whether its write is harmless twice.
@@ -362,7 +375,7 @@ mod tests {
     #[test]
     fn a_fingerprint_of_the_first_layout_keeps_its_flags_and_contradicts_no_newer_one() {
         let (old, other) = (Fingerprint(0x1234_5678_9abc_df17), Fingerprint(0x2234_5678_9abc_df17));
-        assert!(old.is_idempotent() && old.is_telling() && !old.is_endless() && !old.is_strict());
+        assert!(old.is_idempotent() && !old.is_endless() && !old.is_strict());
         assert!(old.contradicts(other) && !old.contradicts(old) && !old.contradicts(of("/a/7", "")));
     }
 
@@ -373,12 +386,5 @@ mod tests {
             of("", r#"{"uuid":"3f2a9c1e-77b0"}"#).with_strict([&b"ok"[..]].into_iter()).0,
             0x9d_949c_0a8f
         );
-    }
-
-    #[test]
-    fn an_answer_without_an_id_or_a_number_says_nothing() {
-        assert!(["", "ok", r#"{"ok":true,"took":3}"#].iter().all(|body| !of("", body).is_telling()));
-        assert!(of("", r#"{"value":3}"#).is_telling() && !of("/comments/3", "").has_random_ids());
-        assert!(of("", r#"{"id":"3f2a9c1e-77b0"}"#).has_random_ids());
     }
 }

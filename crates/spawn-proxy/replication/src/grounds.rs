@@ -13,7 +13,6 @@ use crate::finding::{OutOfSync, Reason};
 use crate::holdings::Holdings;
 use crate::lineage::{CloneMark, Lineage};
 use crate::probe::Probe;
-use crate::record::Sign;
 use crate::replica::Replica;
 use crate::row::Row;
 
@@ -28,8 +27,6 @@ pub(crate) enum Obstacle {
     SourceLacksWrites,
     /// No node is known to have kept its data.
     NoCheckedSource,
-    /// There is a sign against the source.
-    SuspectSource(Sign),
     /// The target may have a probed resource that the source lacks.
     SourceLacksData,
     /// The target has acknowledged this write, and the other nodes have refused it.
@@ -61,9 +58,6 @@ impl Obstacle {
             }
             Self::SourceLacksWrites => "the log does not show that a node in sync has all that this one has".into(),
             Self::NoCheckedSource => "no other node is known to have kept its data".into(),
-            Self::SuspectSource(sign) => {
-                format!("the node that it would copy {}: compare their data first", sign.explanation())
-            }
             Self::SourceLacksData => "the nodes in sync lack data that this one may have".into(),
             Self::SoleCopy(sequence) => {
                 format!(
@@ -118,9 +112,6 @@ pub(crate) fn find(
     if !replicas[source].record.holdings.cover(&target.holdings) {
         return Err(Obstacle::SourceLacksWrites);
     }
-    if let Some(sign) = replicas[source].record.sign() {
-        return Err(Obstacle::SuspectSource(sign));
-    }
     if !replicas[source].may_be_source_against(&target.out_of_sync.finding) {
         return Err(Obstacle::NoCheckedSource);
     }
@@ -167,7 +158,7 @@ fn would_be_destroyed(comparison: &Comparison<'_>, row: &Row, source: usize, tar
 fn agree_against(comparison: &Comparison<'_>, pair: [usize; 2], target: Target<'_>) -> bool {
     let has_as_much = |node: &usize| {
         let replica = &comparison.replicas[*node];
-        replica.record.holdings.cover(&target.holdings) && !replica.is_newcomer()
+        replica.record.holdings.cover(&target.holdings)
     };
     let differs = |row: &Row| {
         let is_answered = pair.iter().all(|node| row.is_answered_by(*node));
@@ -220,14 +211,19 @@ fn has_lost_data_since(
     };
     let is_lost = |row: &Row| {
         let was_away = !comparison.replicas[node].has_been_present_since(&row.probe);
-        was_away && row.is_lacked_by(node) && pair.iter().all(|other| row.is_held_by(*other))
+        was_away
+            && !row.probe.is_deleted
+            && row.is_lacked_by(node)
+            && pair.iter().all(|other| row.is_held_by(*other))
     };
 
     comparison.rows.iter().any(|row| row.is_current && was_stored_by_all(&row.probe) && is_lost(row))
 }
 
 fn ground_for_lone_source(comparison: &Comparison<'_>, source: usize, target: Target<'_>) -> Option<Ground> {
-    if target.holdings.is_newcomer() || is_explained_by_log(comparison.replicas, source, target) {
+    // Before the first write, nothing says that the log's first node is not the empty one.
+    let lacks_writes = target.holdings.is_newcomer() && target.holdings.first_write() > 1;
+    if lacks_writes || is_explained_by_log(comparison.replicas, source, target) {
         return Some(Ground::ExplainedByLog);
     }
 
@@ -239,7 +235,7 @@ fn ground_for_lone_source(comparison: &Comparison<'_>, source: usize, target: Ta
 fn is_explained_by_log(replicas: &[Replica], source: usize, target: Target<'_>) -> bool {
     let finding = &target.out_of_sync.finding;
     let has_failed_alike = |(node, replica): (usize, &Replica)| {
-        let other = replica.record.out_of_sync.as_ref();
+        let other = replica.record.out_of_sync();
         Some(node) != target.node && other.is_some_and(|other| other.finding.sequence == finding.sequence)
     };
 
@@ -249,13 +245,14 @@ fn is_explained_by_log(replicas: &[Replica], source: usize, target: Target<'_>) 
     }
 
     match finding.reason {
-        Reason::Repeated | Reason::Unproven | Reason::Rejected | Reason::TableFull => true,
+        Reason::Repeated | Reason::Unproven | Reason::Rejected => true,
+        Reason::TableFull | Reason::Unlearnt | Reason::UsedUp => true,
         // Without a write, the log has lost the reason.
         Reason::Lost => finding.sequence.is_some(),
         // Two nodes that fail the same write agree with each other. Perhaps it conflicts with data that only they have.
         Reason::DeadLetter | Reason::BrokeOff => !replicas.iter().enumerate().any(has_failed_alike),
         // An operator has changed the nodes, and may have put an empty one in this one's place.
-        Reason::Missed => false,
+        Reason::Missed | Reason::New => false,
         Reason::Status | Reason::Ids | Reason::Body | Reason::Data | Reason::State => false,
     }
 }
@@ -267,7 +264,7 @@ fn is_plainly_empty(comparison: &Comparison<'_>, node: usize, source: usize) -> 
     let last_before = replicas[node].last_write_before_difference();
     let old_rows = || {
         let is_old = |row: &&Row| row.is_current && !row.is_state() && row.probe.sequence <= last_before;
-        comparison.rows.iter().filter(is_old).filter(|row| !row.is_refused())
+        comparison.rows.iter().filter(is_old).filter(|row| !row.is_refused() && !row.probe.is_deleted)
     };
 
     // The resource may have been deleted, and the source be a backup, if the source has been away since, or if a

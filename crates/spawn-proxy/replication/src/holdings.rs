@@ -12,9 +12,9 @@ use serde::{Deserialize, Serialize};
 #[serde(default)]
 pub(crate) struct Holdings {
     appeared: Option<Appearance>,
-    /// It has appeared, and its state page has not equalled that of an older node.
+    /// It has appeared, and nothing has shown that it has the earlier data.
     is_unproven: bool,
-    /// While it was a newcomer, clients could get its responses to writes.
+    /// Clients could get its responses while it was a newcomer, as releases up to 0.6.0 allowed.
     has_served: bool,
     /// The first write since then that it was never sent.
     first_skipped: Option<u64>,
@@ -48,20 +48,14 @@ impl Holdings {
         self.first_write() <= sequence && self.first_skipped.is_none_or(|first| sequence < first)
     }
 
-    /// Whether the node appeared after the first write, and nothing shows that it has the earlier ones. Newcomers agree
-    /// with each other when all are empty, so they vouch for nothing.
     pub(crate) fn is_newcomer(&self) -> bool {
-        self.is_unproven && self.first_write() > 1
+        self.is_unproven
     }
 
     /// Whether it may have acknowledged a write that a node with the earlier data refuses, such as a name that is taken.
     /// The other nodes then lack that write although they were sent it. No later audit rules that out.
     pub(crate) fn may_have_sole_writes(&self) -> bool {
         self.has_served
-    }
-
-    pub(crate) fn note_service(&mut self) {
-        self.has_served |= self.is_newcomer();
     }
 
     /// The first write that it was sent.
@@ -73,7 +67,7 @@ impl Holdings {
         self.first_skipped
     }
 
-    /// Its state page has equalled that of an older node. That lets it serve, but adds no write to the log's record.
+    /// It is taken to have the earlier data. That adds no write to the log's record.
     pub(crate) fn note_earlier_data(&mut self) {
         self.is_unproven = false;
     }

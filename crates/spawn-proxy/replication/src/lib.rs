@@ -9,22 +9,23 @@
 //! Comments cite these by number. `docs/design/agreement.md` explains them with examples, and `tests/simulation` checks
 //! them under faults.
 //!
-//! 1. **A response is never taken back,** unless there is evidence against the node that gave it (`verdict::reference`).
-//! 2. **The proxy generates no request that can have an effect** (`probe`).
+//! 1. **The response that a client got stands.** Every other node must match it, or stop serving (`group::judging`).
+//! 2. **The proxy's own requests have no effect that a client could notice** (`probe`, `group::audit::trial`).
 //! 3. **No copy is overwritten on a guess** (`holdings`, `grounds`).
-//! 4. **Unknown is not equal.** What cannot be compared proves nothing (`fingerprint`, `comparison`).
+//! 4. **Unknown is not equal.** What cannot be compared proves nothing (`verdict`, `comparison`).
 //! 5. **A bad request does not affect others** (`group::failures`).
+//! 6. **No node that serves gets a write twice,** unless that is harmless (`group::doubt`).
 //!
 //! # Names
 //!
 //! - A *replica* is the state machine's record of an active node. A variable named `node` is its index, and `id` its
 //!   address.
-//! - An *outcome* is how far one node is with one write. Its *vote* is that outcome as the rules see it, and all votes
-//!   on a write make a *case*. The *reference* is the vote that the others must match, and each vote gets a *verdict*.
+//! - An *outcome* is how far one node is with one write. The first node to finish a write *leads* it, and its response is
+//!   the *reference*. From then on, the write is *decided*.
 //! - An *audit* sends the same *probes* to all nodes. Each probe has a *row* of responses.
-//! - A *finding* says why a node is out of sync.
-//! - A node's *holdings* are the writes that it has by the log's record. A *newcomer* has appeared in the list after the
-//!   first write, and has shown no earlier data.
+//! - A node's *standing* says whether it may serve, and a *finding* why it is out of sync.
+//! - A node's *holdings* are the writes that it has by the log's record. A *newcomer* was not in the log's first list,
+//!   and has shown no earlier data.
 
 #![forbid(unsafe_code)]
 
@@ -45,7 +46,7 @@ mod replica;
 mod role;
 mod row;
 mod sample;
-mod stay;
+mod standing;
 mod verdict;
 
 pub use event::{
@@ -55,8 +56,9 @@ pub use event::{
 pub use finding::{Finding, OutOfSync, Reason};
 pub use fingerprint::{ComparedFields, Fingerprint};
 pub use floor::{Floor, Level};
-pub use group::{Group, NodeReport, Status, is_denial};
+pub use group::{Group, NodeReport, Status};
 pub use probe::{Exchange, Probe, ProbeKind, Seen, may_show_loss};
 pub use record::Record;
 pub use repair::{Advice, Repair, api_path};
+pub use replica::is_denial;
 pub use role::{Access, Assignment, Role};

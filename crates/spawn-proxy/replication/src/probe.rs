@@ -1,4 +1,5 @@
-//! Probes: the only requests that the proxy makes up. Each is a GET of something that is safe to read.
+//! Probes: the only requests that the proxy makes up. Each is a GET of something that a write has made or deleted, or that
+//! the settings declare safe to read.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,13 +13,15 @@ use crate::fingerprint::Fingerprint;
 /// Why a target may be read, and what is compared.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum ProbeKind {
-    /// A write made it, so it must exist.
+    /// A write made it, so it must exist, or deleted it, so it must not.
     #[default]
     Made,
     /// A client has read it, so it must exist.
     Read,
     /// Nodes have answered a client's read of it differently. The fingerprint of its body counts too.
     Verified,
+    /// It is among the probes, and a client has got 404 for it. That is only a reason for an audit.
+    Missing,
     /// It is the state page, of which every byte counts.
     State,
 }
@@ -31,8 +34,14 @@ pub struct Probe {
     pub target: String,
     /// The `Host` header.
     pub host: Option<String>,
-    /// It existed after the write with this sequence.
+    /// It existed, or was gone, after the write with this sequence.
     pub sequence: u64,
+    /// That write has deleted it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_deleted: bool,
+    /// Reading it does not use it up: a node has returned it twice, or the settings say so.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_harmless: bool,
     /// The CRC-32C of the body that a PUT stored there, unless a later write may have changed it.
     pub(crate) content: Option<u32>,
     /// The CRC-32C of the last bodies that it had before, oldest first.
@@ -70,24 +79,59 @@ pub struct Exchange<'a> {
     pub answer: Option<&'a [u8]>,
 }
 
+impl Exchange<'_> {
+    /// Whether the service has created a resource, and has given it a number that the client has not chosen.
+    pub fn has_new_number(self) -> bool {
+        let made = Probe::made_by(0, self).filter(|made| made.number().is_some());
+        self.method == "POST" && self.status == 201 && made.is_some_and(|made| self.is_new(made.place().1))
+    }
+
+    /// Whether the request is known not to name this id.
+    fn is_new(self, id: &str) -> bool {
+        let names_it = |text: &[u8]| text.split(|byte| !is_plain(byte)).any(|word| word == id.as_bytes());
+        self.request.is_some_and(|request| !names_it(request)) && !names_it(self.path.as_bytes())
+    }
+}
+
+fn is_plain(byte: &u8) -> bool {
+    byte.is_ascii_alphanumeric() || b"-_".contains(byte)
+}
+
 impl Probe {
     /// A probe without headers.
     pub fn new(kind: ProbeKind, target: &str, sequence: u64) -> Self {
         Self { kind, target: target.to_owned(), sequence, ..Self::default() }
     }
 
-    /// The resource that a write has made or changed, if there is one.
+    /// The resource that a write has made, changed or deleted, if there is one.
     pub fn made_by(sequence: u64, exchange: Exchange<'_>) -> Option<Self> {
         let Exchange { method, path, status, .. } = exchange;
         let target = match (method, status, resource_location(exchange)) {
             (_, 201, Some(location)) => location.to_owned(),
             ("PUT" | "PATCH", 200..300, _) => path.to_owned(),
+            ("DELETE", 200..300 | 404 | 410, _) => path.to_owned(),
             ("POST", 200 | 201, _) => item_path(path, &new_id(exchange)?),
             _ => return None,
         };
 
         let content = exchange.request.filter(|_| method == "PUT").map(crc32c::crc32c);
-        Some(Self { target, sequence, content, ..Self::default() })
+        Some(Self { target, sequence, content, is_deleted: method == "DELETE", ..Self::default() })
+    }
+
+    /// Whether a GET may use the resource up, as with a download that works once. Ask for such a probe twice, and
+    /// report [both responses](Seen::followed_by).
+    pub fn needs_trial(&self) -> bool {
+        self.kind == ProbeKind::Made && !self.is_deleted && !self.is_harmless
+    }
+
+    /// The path of the resource's collection, and its name there.
+    pub(crate) fn place(&self) -> (&str, &str) {
+        self.target.trim_end_matches('/').rsplit_once('/').unwrap_or_default()
+    }
+
+    /// The name of the resource, if that is a number.
+    pub(crate) fn number(&self) -> Option<u64> {
+        self.place().1.parse().ok()
     }
 
     /// Whether both are the same version of one resource.
@@ -124,11 +168,8 @@ fn new_id(exchange: Exchange<'_>) -> Option<String> {
         number => number.as_u64()?.to_string(),
     };
 
-    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_".contains(byte);
-    let names_it = |text: &[u8]| text.split(|byte| !is_plain(byte)).any(|word| word == id.as_bytes());
     // An action on an existing item, such as `POST /delete`, repeats the id that it was given.
-    let is_new =
-        exchange.status == 201 || !names_it(exchange.request?) && !names_it(exchange.path.as_bytes());
+    let is_new = exchange.status == 201 || exchange.is_new(&id);
 
     (is_new && !id.is_empty() && id.as_bytes().iter().all(is_plain)).then_some(id)
 }
@@ -148,15 +189,29 @@ pub struct Seen {
     pub content: u32,
     /// The fingerprint of its body.
     pub fingerprint: Fingerprint,
+    /// See [`Probe::needs_trial`].
+    pub is_used_up: bool,
 }
 
 impl Seen {
-    pub(crate) fn exists(&self) -> bool {
+    /// Whether it has the resource.
+    pub fn exists(&self) -> bool {
         (200..300).contains(&self.status)
+    }
+
+    /// The result of a trial, if this response has the resource. A failure of the second request shows nothing.
+    #[must_use]
+    pub fn followed_by(self, second: Self) -> Self {
+        if second.is_failure() { second } else { Self { is_used_up: !second.exists(), ..self } }
     }
 
     pub(crate) fn is_missing(&self) -> bool {
         may_show_loss(self.status)
+    }
+
+    /// Whether the resource is missing, or refused because it has been removed.
+    pub(crate) fn is_gone(&self) -> bool {
+        self.is_missing() || self.status == 410
     }
 
     /// Whether the node has failed to look the resource up, so that the response says nothing about its data.
@@ -181,11 +236,29 @@ mod tests {
             ("POST", "/orders", "", 303, "/orders/7/pay", "", None),
             ("POST", "/orders", "", 201, "/orders?confirm=7", "", None),
             ("PATCH", "/a", "", 200, "", "", Some("/a")),
+            ("DELETE", "/a", "", 204, "", "", Some("/a")),
             ("PUT", "/a", "", 403, "", "", None),
         ] {
             let [request, location, answer] = [request, location, answer].map(|text| Some(text.as_bytes()));
             let made = Probe::made_by(1, Exchange { method, path, request, status, location, answer });
             assert_eq!(made.map(|probe| probe.target).as_deref(), expected, "{method} {path} {status}");
+        }
+    }
+
+    #[test]
+    fn a_number_is_new_only_if_the_service_has_drawn_it_for_a_new_resource() {
+        for (path, request, status, location, answer, expected) in [
+            ("/orders", "pen", 201, "", r#"{"id":7}"#, true),
+            ("/users/3/orders", "pen", 201, "/orders/7/", "", true),
+            ("/orders", r#"{"id":7}"#, 201, "", r#"{"id":7}"#, false),
+            ("/orders/7/items", "pen", 201, "/orders/7", "", false),
+            ("/cart", "pen", 200, "", r#"{"id":7}"#, false),
+            ("/payments", "rent", 201, "", r#"{"amount":50}"#, false),
+            ("/tags", "red", 201, "", r#"{"id":"c2f1"}"#, false),
+        ] {
+            let [request, location, answer] = [request, location, answer].map(|text| Some(text.as_bytes()));
+            let exchange = Exchange { method: "POST", path, request, status, location, answer };
+            assert_eq!(exchange.has_new_number(), expected, "{exchange:?}");
         }
     }
 

@@ -6,10 +6,11 @@ use std::time::Duration;
 use common::node::NodeId;
 
 use crate::event::Observation;
-use crate::finding::{Finding, OutOfSync};
+use crate::finding::{Finding, Reason};
 use crate::probe::Probe;
 use crate::record::Record;
 use crate::role::Assignment;
+use crate::standing::Standing;
 
 #[derive(Debug)]
 pub(crate) struct Replica {
@@ -29,14 +30,14 @@ pub(crate) struct Replica {
 pub(crate) struct Writes {
     /// Pending writes that it may have applied already.
     pub(crate) doubts: BTreeSet<u64>,
+    /// One of those is decided. It may then lack what a client was told, or have it twice after a repeat.
+    pub(crate) doubts_decided_write: bool,
     /// Pending writes that it has failed.
     pub(crate) failures: BTreeMap<u64, Failure>,
     /// Pending writes that it gets again in spite of a denial, each with the beginning of that grace.
     pub(crate) denied_since: BTreeMap<u64, Duration>,
-    /// The beginning of the one grace that all its doubts share.
-    pub(crate) doubts_denied_since: Option<Duration>,
-    /// Writes whose answers wait for a verdict.
-    pub(crate) open: BTreeMap<u64, OpenCase>,
+    /// Writes on which it contradicts a reference that no other node confirms, each with the time of its response.
+    pub(crate) disputes: BTreeMap<u64, Duration>,
     /// For each path, the answers in a row in which it alone had a different body.
     pub(crate) strikes: BTreeMap<Box<str>, u8>,
     /// A path with too many of those. That may be lost data, or only a new version of the service.
@@ -44,10 +45,6 @@ pub(crate) struct Writes {
     pub(crate) newest_answered: u64,
     /// No later write has got another node's response while this one lacked it.
     pub(crate) newest_answered_elsewhere: u64,
-    /// The last write at which it had a [spare attempt](Replica::note_spare_attempt).
-    pub(crate) newest_spare_attempt: u64,
-    /// The last write that it answered with the id of an earlier resource.
-    pub(crate) reused_id: u64,
     /// It refuses a write that another node has answered.
     pub(crate) is_failing: bool,
 }
@@ -77,27 +74,21 @@ impl Failure {
     pub(crate) fn may_have_changed_data(&self) -> bool {
         self.status.is_some_and(may_have_changed_data)
     }
-}
 
-/// Whether a service may have stored something before it failed with this status. With 503, it has not begun.
-pub(crate) fn may_have_changed_data(status: u16) -> bool {
-    status >= 500 && status != 503
-}
-
-/// A response that waits for its verdict.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct OpenCase {
-    pub(crate) since: Duration,
-    /// The newest write that a client may have seen by then.
-    pub(crate) floor: u64,
-    /// Only an audit can decide it.
-    pub(crate) is_disputed: bool,
-}
-
-impl OpenCase {
-    pub(crate) fn new(now: Duration, floor: u64) -> Self {
-        Self { since: now, floor, is_disputed: false }
+    /// Whether it can be the client's response if no other node does better. The other refusals ask for a later attempt.
+    pub(crate) fn may_stand(&self) -> bool {
+        self.may_have_changed_data() || self.status.is_some_and(is_denial)
     }
+}
+
+/// Whether a response with this status may as well come from a web server whose application is being deployed.
+pub fn is_denial(status: u16) -> bool {
+    matches!(status, 401 | 403 | 404 | 405)
+}
+
+/// Whether a service may have stored something before it responded with this status. With 503, it has not begun.
+pub(crate) fn may_have_changed_data(status: u16) -> bool {
+    matches!(status, ..400 | 500..) && status != 503
 }
 
 /// What audits need and have shown.
@@ -107,21 +98,30 @@ pub(crate) struct Checks {
     pub(crate) returned: Option<Return>,
     /// The last write that it had when it last left.
     pub(crate) left_at: u64,
-    /// It cannot have applied a later write before it last left. Zero if it has never left.
-    pub(crate) newest_at_risk: u64,
     pub(crate) differences: Vec<NotedDifference>,
+    /// Its last audit could neither admit it, nor show that another node is right.
+    pub(crate) is_unvouched: bool,
     /// The beginning of its last audit; zero if it has had none since it left.
     pub(crate) audited: Duration,
     /// The beginning of its last audit that found nothing against the other nodes.
     pub(crate) others_cleared: Duration,
 }
 
+impl Checks {
+    /// The node takes part in no audit until it has finished this write.
+    pub(crate) fn ask_after(&mut self, sequence: u64) {
+        if let Some(returned) = &mut self.returned {
+            returned.newest = returned.newest.max(sequence);
+        }
+    }
+}
+
 /// The end of a node's last absence.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Return {
     pub(crate) time: Duration,
-    /// The newest write that a client may have seen by then. The node is compared once it has that.
-    pub(crate) floor: u64,
+    /// The newest write by then. The node is compared once it has that.
+    pub(crate) newest: u64,
 }
 
 /// A probe in which a node differs, while the grace runs.
@@ -129,6 +129,8 @@ pub(crate) struct Return {
 pub(crate) struct NotedDifference {
     pub(crate) probe: Probe,
     pub(crate) since: Duration,
+    /// The node that has the resource got it later.
+    pub(crate) may_have_expired: bool,
 }
 
 impl Replica {
@@ -145,30 +147,7 @@ impl Replica {
     }
 
     pub(crate) fn is_out_of_sync(&self) -> bool {
-        self.record.out_of_sync.is_some()
-    }
-
-    /// An attempt at this write has failed or has had no response. It may have used up an id that the other nodes have
-    /// not, so a higher counter at this node proves nothing until the counters agree again.
-    pub(crate) fn note_spare_attempt(&mut self, sequence: u64) {
-        let first = self.record.first_failed.get_or_insert(sequence);
-        *first = sequence.min(*first);
-        self.writes.newest_spare_attempt = self.writes.newest_spare_attempt.max(sequence);
-    }
-
-    /// Whether a spare attempt at an earlier write may have set its counter ahead.
-    pub(crate) fn may_have_counted_too_far(&self, sequence: u64) -> bool {
-        self.record.first_failed.is_some_and(|first| first < sequence)
-    }
-
-    /// All nodes have given the row of this write the same id. That says nothing of what the node has done since.
-    pub(crate) fn note_equal_counters(&mut self, sequence: u64) {
-        if self.writes.newest_spare_attempt <= sequence {
-            self.record.first_failed = None;
-        }
-        if self.writes.newest_answered <= sequence {
-            self.record.clear_sign();
-        }
+        self.record.out_of_sync().is_some()
     }
 
     /// Whether it can be sent requests.
@@ -187,47 +166,53 @@ impl Replica {
 
     /// Whether it had the same data as the others before the writes that are being judged.
     pub(crate) fn is_admitted(&self) -> bool {
-        !self.is_out_of_sync() && !self.record.probation
+        matches!(self.record.standing(), Standing::InSync | Standing::Unchecked)
+    }
+
+    pub(crate) fn is_returning(&self) -> bool {
+        *self.record.standing() == Standing::Returning
+    }
+
+    pub(crate) fn is_unchecked(&self) -> bool {
+        *self.record.standing() == Standing::Unchecked
     }
 
     /// Whether it is admitted, and has not been away since it was last known to have its data.
     pub(crate) fn is_checked(&self) -> bool {
-        self.is_admitted() && !self.record.unchecked
+        *self.record.standing() == Standing::InSync
     }
 
     /// Whether other nodes are a better choice for clients, although it may serve them.
     pub(crate) fn is_second_choice(&self) -> bool {
-        self.record.unchecked || self.writes.odd_path.is_some()
+        self.is_unchecked() || self.writes.odd_path.is_some()
     }
 
     /// Whether it is known to have kept its data, so that healing may copy it.
     pub(crate) fn may_be_source(&self) -> bool {
-        self.is_unquestioned() && !self.record.unchecked
+        self.is_checked() && self.writes.odd_path.is_none()
     }
 
     /// Whether healing may copy it over the node with this finding. Where reads need a login, probes are often of no
     /// use, and sooner or later every node is unchecked. Such a node will do if it has stayed since before the finding.
     pub(crate) fn may_be_source_against(&self, finding: &Finding) -> bool {
-        self.may_be_source() || self.is_unquestioned() && self.has_stayed_since(finding)
+        let is_known = self.is_checked() || self.is_unchecked() && self.has_stayed_since(finding);
+        is_known && self.writes.odd_path.is_none()
     }
 
     /// Whether it was in service when the write of this finding arrived, and has not been away since.
     pub(crate) fn has_stayed_since(&self, finding: &Finding) -> bool {
         match self.record.back_from {
             Some(from) => finding.sequence.is_some_and(|sequence| from <= sequence),
-            None => !self.record.unchecked,
+            None => !self.is_unchecked(),
         }
-    }
-
-    fn is_unquestioned(&self) -> bool {
-        self.is_admitted()
-            && !self.is_newcomer()
-            && self.record.sign().is_none()
-            && self.writes.odd_path.is_none()
     }
 
     pub(crate) fn is_newcomer(&self) -> bool {
         self.record.holdings.is_newcomer()
+    }
+
+    pub(crate) fn is_out_for(&self, reason: Reason) -> bool {
+        self.record.out_of_sync().is_some_and(|out_of_sync| out_of_sync.finding.reason == reason)
     }
 
     pub(crate) fn is_available(&self) -> bool {
@@ -239,23 +224,6 @@ impl Replica {
         self.is_available() && self.first_doubt().is_none()
     }
 
-    /// Whether others may be measured against its answer to this write.
-    pub(crate) fn has_vote(&self, sequence: u64) -> bool {
-        self.is_admitted() && !self.has_doubt_before(sequence)
-    }
-
-    /// Whether it had the right data when it got this write, as far as is known.
-    pub(crate) fn was_right_at(&self, sequence: u64) -> bool {
-        // A finding without a write is from an audit, and does not say since when the node differs.
-        let is_before_finding = |out: &OutOfSync| out.finding.sequence.is_some_and(|first| sequence < first);
-        sequence >= self.record.since && self.record.out_of_sync.as_ref().is_none_or(is_before_finding)
-    }
-
-    /// Whether its responses still decide anything about it. They do for a node that a retry may yet repair.
-    pub(crate) fn is_judged(&self) -> bool {
-        self.record.out_of_sync.as_ref().is_none_or(|out| out.first_wrong.is_none())
-    }
-
     /// Whether the node has been present without a break since the probe's target was known to exist. Such a
     /// node cannot have got the target back from a backup.
     pub(crate) fn has_been_present_since(&self, probe: &Probe) -> bool {
@@ -264,22 +232,12 @@ impl Replica {
 
     /// The first write that it may have applied without a response, or whose verdict it waits for.
     pub(crate) fn first_doubt(&self) -> Option<u64> {
-        self.writes.doubts.first().into_iter().chain(self.writes.open.keys().next()).min().copied()
-    }
-
-    pub(crate) fn has_doubt_before(&self, sequence: u64) -> bool {
-        self.first_doubt().is_some_and(|first| first < sequence)
-    }
-
-    /// Its oldest open case, if that waits for an audit.
-    pub(crate) fn dispute(&self) -> Option<&OpenCase> {
-        self.writes.open.values().next().filter(|case| case.is_disputed)
+        self.writes.doubts.first().into_iter().chain(self.writes.disputes.keys().next()).min().copied()
     }
 
     /// The last write that it got before it may have come to differ.
     pub(crate) fn last_write_before_difference(&self) -> u64 {
-        let left_at = self.record.left_at.filter(|_| self.record.probation || self.record.unchecked);
-        let differs_at = self.record.out_of_sync.as_ref().and_then(|out| out.finding.sequence);
-        left_at.or(differs_at.map(|sequence| sequence - 1)).unwrap_or(u64::MAX)
+        let differs_at = self.record.out_of_sync().and_then(|out| out.finding.sequence);
+        self.record.left_at.or(differs_at.map(|sequence| sequence - 1)).unwrap_or(u64::MAX)
     }
 }

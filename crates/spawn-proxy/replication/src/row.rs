@@ -54,8 +54,8 @@ impl Row {
         (0..self.cells.len()).filter(|node| self.is_answered_by(*node))
     }
 
-    pub(crate) fn exists_anywhere(&self) -> bool {
-        self.cells.iter().any(|cell| cell.found().is_some())
+    pub(crate) fn is_held_anywhere(&self) -> bool {
+        (0..self.cells.len()).any(|node| self.is_held_by(node))
     }
 
     /// Whether the node responds with 404.
@@ -63,13 +63,21 @@ impl Row {
         self.cells[node].known().is_some_and(|seen| seen.is_missing())
     }
 
-    /// Whether the node lacks the resource, or has a version that a later PUT has replaced.
+    /// Whether the node lacks what the write has left: it has no resource, an earlier version, or a deleted one.
     pub(crate) fn is_lacked_by(&self, node: usize) -> bool {
-        let is_earlier_version = |seen: Seen| self.probe.earlier_contents.contains(&seen.content);
-        let is_outdated =
-            self.has_other_version(node) && self.cells[node].found().is_some_and(is_earlier_version);
+        if self.probe.is_deleted {
+            return self.cells[node].found().is_some();
+        }
 
+        let is_outdated = self.has_other_version(node) && self.has_earlier_version(node);
         !self.is_state() && (self.is_missing_at(node) || is_outdated)
+    }
+
+    /// Whether the node returns the bytes of an earlier PUT, and not those of the last one.
+    pub(crate) fn has_earlier_version(&self, node: usize) -> bool {
+        let returned = self.cells[node].found().map(|seen| seen.content);
+        returned != self.probe.content
+            && returned.is_some_and(|own| self.probe.earlier_contents.contains(&own))
     }
 
     /// Whether another node returns the bytes of the last PUT, and this one does not. That alone is no loss, since an
@@ -82,7 +90,11 @@ impl Row {
         self.is_current && self.cells[node].found().is_some_and(|seen| !is_exact(seen)) && is_exact_anywhere()
     }
 
+    /// Whether the node has what the write has left.
     pub(crate) fn is_held_by(&self, node: usize) -> bool {
+        if self.probe.is_deleted {
+            return self.cells[node].known().is_some_and(|seen| seen.is_gone());
+        }
         self.cells[node].found().is_some() && !self.is_lacked_by(node)
     }
 
@@ -99,7 +111,7 @@ impl Row {
             ProbeKind::State => first.content == second.content,
             ProbeKind::Verified => !first.fingerprint.contradicts(second.fingerprint),
             // Their bodies may hold times or generated values.
-            ProbeKind::Made | ProbeKind::Read => true,
+            ProbeKind::Made | ProbeKind::Read | ProbeKind::Missing => true,
         }
     }
 
@@ -109,7 +121,8 @@ impl Row {
 
     /// Whether the probe is of no use, as a rule because its credentials have ceased to work.
     pub(crate) fn is_refused(&self) -> bool {
-        let is_refusal = |seen: Seen| !seen.exists() && !seen.is_missing();
+        let is_absent = |seen: Seen| seen.is_missing() || self.probe.is_deleted && seen.is_gone();
+        let is_refusal = |seen: Seen| !seen.exists() && !is_absent(seen);
         !self.is_state() && self.cells.iter().any(|cell| cell.known().is_some_and(is_refusal))
     }
 }

@@ -7,6 +7,8 @@ use common::node::NodeId;
 use crate::probe::{Probe, ProbeKind};
 
 const MAX_PROBES: usize = 32;
+/// So many of them at most are of deleted resources, the newest. They cannot show that a node is empty.
+const MAX_DELETED: usize = 8;
 /// The longest target, and the longest host. The sample is stored whole.
 const MAX_LENGTH: usize = 512;
 /// The oldest probes, and the newest before each pinned sequence, of which this many stay.
@@ -53,13 +55,21 @@ impl Sample {
         probe.confirmed = now;
         self.has_changed |= probe.kind == ProbeKind::Made;
 
+        // A deleted resource can also come back by a write to its collection.
+        self.remove(|known| {
+            known.is_deleted && known.target == probe.target && known.sequence < probe.sequence
+        });
         if let Some(index) = self.probes.iter().position(|known| known.target == probe.target) {
             probe = merge(self.probes.remove(index), probe);
         }
 
         let index = self.probes.partition_point(|known| known.sequence <= probe.sequence);
         self.probes.insert(index, probe);
-        if self.probes.len() > MAX_PROBES {
+
+        let mut deleted = (0..self.probes.len()).filter(|index| self.probes[*index].is_deleted);
+        if let Some(oldest) = deleted.nth_back(MAX_DELETED) {
+            self.probes.remove(oldest);
+        } else if self.probes.len() > MAX_PROBES {
             self.probes.remove(self.least_useful(index, pinned));
         }
     }
@@ -67,8 +77,7 @@ impl Sample {
     /// `new` is the index of the probe that has just been added.
     fn least_useful(&self, new: usize, pinned: &[u64]) -> usize {
         let probes = &self.probes;
-        let collection =
-            probes[new].target.trim_end_matches('/').rsplit_once('/').map_or("", |(parent, _)| parent);
+        let (collection, _) = probes[new].place();
         let is_like_new = |probe: &Probe| {
             probe.kind == probes[new].kind
                 && (probe.kind != ProbeKind::Made || probe.target.starts_with(collection))
@@ -95,11 +104,37 @@ impl Sample {
         })
     }
 
+    /// Whether an earlier write has made a resource in the same collection, with the same number or a higher one.
+    pub(crate) fn has_number_of(&self, made: &Probe) -> bool {
+        let is_earlier_sibling = |known: &&Probe| {
+            !known.is_deleted && known.sequence < made.sequence && known.place().0 == made.place().0
+        };
+        let highest = self.probes.iter().filter(is_earlier_sibling).filter_map(Probe::number).max();
+
+        made.number().zip(highest).is_some_and(|(number, highest)| number <= highest)
+    }
+
+    /// Whether a resource in the same collection is known to outlast a GET.
+    pub(crate) fn has_harmless_sibling(&self, probe: &Probe) -> bool {
+        self.probes.iter().any(|known| known.is_harmless && known.place().0 == probe.place().0)
+    }
+
+    /// A node has returned the resource twice.
+    pub(crate) fn note_harmless(&mut self, tried: &Probe) {
+        for probe in self.probes.iter_mut().filter(|probe| probe.is_same_version(tried)) {
+            probe.is_harmless = true;
+            self.has_changed = true;
+        }
+    }
+
     /// A write has changed or deleted what is at this path.
     pub(crate) fn written(&mut self, method: &str, path: &str, sequence: u64) {
         if matches!(method, "DELETE" | "MOVE") {
             self.remove(|probe| probe.sequence < sequence && is_at_or_below(&probe.target, path));
         }
+        self.remove(|probe| {
+            probe.is_deleted && probe.sequence < sequence && is_at_or_below(path, &probe.target)
+        });
 
         let is_changed =
             |probe: &&mut Probe| probe.sequence < sequence && is_at_or_below(path, &probe.target);
@@ -158,7 +193,7 @@ fn merge(known: Probe, new: Probe) -> Probe {
         ProbeKind::Made if known.kind == ProbeKind::Made && known.sequence >= new.sequence => known,
         ProbeKind::Made => Probe { earlier_contents: known.earlier_contents, ..new },
         // A read brings fresh credentials, and does not make the resource any younger.
-        ProbeKind::Read => Probe { host: new.host, headers: new.headers, ..known },
+        ProbeKind::Read => Probe { host: new.host, headers: new.headers, is_harmless: true, ..known },
         kind => Probe { kind, host: new.host, headers: new.headers, ..known },
     }
 }

@@ -87,7 +87,7 @@ async fn active_row<L>(
         let summary = clone.summary + &error.unwrap_or_default();
         Part::new("node", id, false, "cloning", summary).advising(clone.advice)
     } else {
-        let row = row_by_state(entry, queue, sync_message(shared, id, queue));
+        let row = row_by_state(entry, queue, queue.sync.as_ref().map(|sync| sync.message.clone()));
         match shared.local_driver() {
             Some(driver) => with_advice(row, driver, id, queue).await,
             None => row,
@@ -95,21 +95,6 @@ async fn active_row<L>(
     };
 
     Part { up: entry.node.active.then(|| entry.node_state.is_usable()), ..row }
-}
-
-/// Why the node is not known to be in sync.
-fn sync_message<L>(shared: &Shared<L>, id: &NodeId, queue: &QueueView) -> Option<String> {
-    let sync = queue.sync.as_ref()?;
-
-    // The queue's message for such a node ends with a repair, which a row has among its advice.
-    if sync.state == Status::Unchecked
-        && let Some(first) = report(shared, id).and_then(|report| report.newcomer_since)
-    {
-        return Some(format!(
-            "It is unchecked: it is new, was sent none of the writes before write {first}, and nothing shows that it has them, so reads prefer other nodes"
-        ));
-    }
-    Some(sync.message.clone())
 }
 
 fn row_by_state(entry: &NodeEntry, queue: &QueueView, message: Option<String>) -> Part {

@@ -1,7 +1,5 @@
 //! Reads the settings of health checks.
 
-use std::time::Duration;
-
 use daemon::settings::{Problems, Values, key};
 use http::uri::PathAndQuery;
 use http::{HeaderValue, Uri};
@@ -38,11 +36,7 @@ pub(super) fn health(values: &Values, problems: &mut Problems) -> Option<HealthC
     }
     Some(HealthConfig {
         state_target: state_target.map(Into::into),
-        interval: match values.opt_choice(key!("mode"))?.as_str() {
-            // A primary that restarts between two checks would serve whatever it comes back with.
-            "primary" if !values.is_set(key!("health-check.seconds")) => Duration::from_secs(1),
-            _ => values.opt_duration(key!("health-check.seconds"))?,
-        },
+        interval: values.opt_duration(key!("health-check.seconds"))?,
         timeout: values.opt_duration(key!("health-check.timeout"))?,
         failures: values.opt_integer(key!("health-check.failures"))?,
         target,

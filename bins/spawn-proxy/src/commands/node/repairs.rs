@@ -95,12 +95,13 @@ fn requeue_dead_letters(operation: &Operation<'_>, id: &NodeId, reorders: bool) 
     let Some(refused) = response["refused"].get(0) else { return Ok(()) };
 
     let why = refused["message"].as_str().unwrap_or_default();
-    let way_out =
-        if reorders { "" } else { ", or add --reorder if the order of these writes does not matter" };
-    Err(Failure::running(format!(
-        "cannot retry write {} at {id}: {why}. Replace the node{way_out}",
-        refused["sequence"]
-    )))
+    let api_advice = refused["info"].as_str().unwrap_or_default();
+    let way_out = if api_advice.contains("reorder=true") {
+        "Replace the node, or add --reorder if the order of these writes does not matter"
+    } else {
+        api_advice
+    };
+    Err(Failure::running(format!("cannot retry write {} at {id}: {why}. {way_out}", refused["sequence"])))
 }
 
 pub(super) fn declare_in_sync(operation: &Operation<'_>, argument: &str) -> Result<(), Failure> {

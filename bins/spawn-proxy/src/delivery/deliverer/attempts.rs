@@ -17,6 +17,9 @@ use crate::delivery::schedule::NextAction;
 use crate::delivery::window::WindowEntry;
 use crate::state::worker::Worker;
 
+const MAY_BE_APPLIED: &str =
+    "the node gave no response and may have applied the write, so it is not sent again";
+
 impl Deliverer {
     /// Sends the writes that are due. Returns the time until the next one is due.
     pub(super) fn send_due(&mut self) -> Option<Duration> {
@@ -30,28 +33,61 @@ impl Deliverer {
         }
 
         let producers = self.producers();
+        let config = worker.config();
         let may_send = |write: &Write| {
             let delivery = Delivery { node: &node_state.id, sequence: write.sequence.0 };
             !may_need_unlearnt_value(write, &producers)
                 && (node_state.has_passed_check() || may_go_to_failing_node(&worker, write))
-                && worker.shared.driver().may_send(delivery)
+                && worker
+                    .shared
+                    .driver()
+                    .may_send(delivery, config.is_repeatable(&write.method, &write.target))
         };
 
         while node_state.is_usable() {
             let now = self.now();
+            let mut held = Vec::new();
             let may_go = |sequence| {
                 let passes = self.window.get(sequence).is_none_or(|entry| may_send(&entry.write));
-                self.is_held |= !passes;
+                held.extend((!passes).then_some(sequence));
                 passes
             };
 
-            match self.schedule.next(now, node_state.outcome_counts(), may_go) {
+            let action = self.schedule.next(now, node_state.outcome_counts(), may_go);
+            self.is_held |= !held.is_empty();
+            match action {
                 NextAction::Send(sequence, number) => self.send(sequence, number, Vec::new()),
                 NextAction::Instead(sequence, number) => self.send_instead(sequence, number),
+                // Later writes may be due now.
+                NextAction::Wait(_) if held.into_iter().any(|sequence| self.ends_in_doubt(sequence)) => {}
                 NextAction::Wait(until) => return until.map(|until| until.saturating_sub(now)),
             }
         }
         None
+    }
+
+    /// Gives up a write that is held back, if the node may have applied it and is never to get it again.
+    fn ends_in_doubt(&mut self, sequence: Sequence) -> bool {
+        let worker = self.worker.clone();
+        let driver = worker.shared.driver();
+        let delivery = Delivery { node: &self.node_state.id, sequence: sequence.0 };
+
+        let does_harm_twice = self
+            .window
+            .get(sequence)
+            .is_some_and(|entry| !worker.config().is_repeatable(&entry.write.method, &entry.write.target));
+        if !does_harm_twice || !driver.inspect(|group| group.is_in_doubt(delivery)) {
+            return false;
+        }
+
+        self.window.failed(sequence, 0, MAY_BE_APPLIED.to_owned());
+        let dead_letter = self.as_dead_letter(sequence);
+        let has_ended =
+            dead_letter.is_some_and(|(write, dead)| driver.withhold_repeat(&self.node_state, &write, dead));
+        if has_ended {
+            self.give_up(sequence);
+        }
+        has_ended
     }
 
     /// The unfinished writes whose answers gave clients new values, where the order does not wait for them anyway.
@@ -66,16 +102,11 @@ impl Deliverer {
         answered.filter(|sequence| driver.log.reference(*sequence).is_some()).collect()
     }
 
-    /// Sends a write ahead of those that the node keeps refusing, unless one of them must not become a dead letter.
+    /// Sends a write ahead of those that the node keeps refusing.
     fn send_instead(&mut self, sequence: Sequence, number: u32) {
-        let before = Vec::from_iter(self.schedule.unfinished().take_while(|earlier| *earlier < sequence));
-
-        if before.iter().all(|earlier| self.may_give_up(*earlier)) {
-            let refused = before.into_iter().filter_map(|earlier| self.as_dead_letter(earlier)).collect();
-            self.send(sequence, number, refused);
-        } else {
-            self.schedule.done(sequence, AttemptOutcome::Unsent, self.now(), &mut self.rng);
-        }
+        let before = self.schedule.unfinished().take_while(|earlier| *earlier < sequence);
+        let refused = before.filter_map(|earlier| self.as_dead_letter(earlier)).collect();
+        self.send(sequence, number, refused);
     }
 
     /// Sends a write. If the node accepts it, the `refused` ones become dead letters.
@@ -130,11 +161,16 @@ impl Deliverer {
         }
     }
 
-    /// A write that no node has accepted gets only one more attempt after one without a response, since it may crash
-    /// its handler. That attempt must not fall into the same restart of the node's workers.
+    /// A repeatable write that no node has accepted gets only one more attempt after one without a response, since it may
+    /// crash its handler. That attempt must not fall into the same restart of the node's workers.
     fn after_no_response(&self, sequence: Sequence, outcome: AttemptOutcome) -> AttemptOutcome {
+        let config = self.worker.config();
         let is_last_attempt_next = matches!(outcome, AttemptOutcome::Failed { .. })
-            && self.worker.config().writes.unanimous_answer
+            && self
+                .window
+                .get(sequence)
+                .is_some_and(|entry| config.is_repeatable(&entry.write.method, &entry.write.target))
+            && config.writes.unanimous_answer
             && !is_delivered_anywhere(&self.worker, sequence);
 
         if is_last_attempt_next {
@@ -174,27 +210,7 @@ impl Deliverer {
         Some(first.last_error.clone()).filter(|error| !error.is_empty())
     }
 
-    /// For a write that has failed too often. If the answer is no, it tells the operator once.
-    fn may_give_up(&mut self, sequence: Sequence) -> bool {
-        let delivery = Delivery { node: &self.node_state.id, sequence: sequence.0 };
-        if self.worker.shared.driver().may_give_up(delivery) {
-            return true;
-        }
-
-        if self.window.note_kept(sequence) {
-            tracing::error!(node = %self.node_state.id, %sequence,
-                "the node keeps failing an acknowledged write, and has the only copy of another one, so reads wait \
-                 for it: repair what makes it fail, or let it serve without its pending writes (DELETE /queues/{})",
-                self.node_state.id);
-        }
-        false
-    }
-
     fn record_dead_letter(&mut self, sequence: Sequence) {
-        if !self.may_give_up(sequence) {
-            return;
-        }
-
         if let Some((write, dead)) = self.as_dead_letter(sequence) {
             self.worker.shared.driver().give_up(&self.node_state, &write, dead);
         }

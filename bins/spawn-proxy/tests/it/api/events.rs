@@ -66,15 +66,14 @@ async fn changes_are_sent_as_events() {
     // Earlier writes appear in the lists, not as events.
     assert!(!stream.text.contains("event: update"), "{}", stream.text);
     nodes[1].rule(Rule::new(Act::Status(503)).writes().path("/poison"));
-    nodes[1].rule(Rule::new(Act::Status(404)).writes().path("/other"));
+    nodes[1].rule(Rule::new(Act::Status(400)).writes().path("/other"));
     assert_eq!(proxy.put("/poison", "x").await.status, 200);
-    // Either node may be first.
-    assert!([200, 404].contains(&proxy.put("/other", "x").await.status));
+    assert_eq!(proxy.put("/other", "x").await.status, 200);
     stream.event("update", |data| data["path"] == "/other").await;
     let letter =
         stream.event("dead-letter", |data| data["path"] == "/poison" && data["node"] == name.as_str()).await;
     let divergence = stream.event("divergence", |data| data["path"] == "/other").await;
-    assert_eq!(divergence["answers"][&name], 404, "{divergence}");
+    assert_eq!(divergence["answers"][&name], 400, "{divergence}");
     // A retry that fails again is an event too, even if both happen between two polls.
     let target = format!("/dead-letters/{name}/2");
     assert_eq!(call(&proxy, "POST", &format!("{target}/retry"), "").await.status, 202);
@@ -114,7 +113,7 @@ async fn changes_are_sent_as_events() {
 async fn different_answers_are_listed_also_when_a_node_catches_up_and_after_restarts() {
     let mut nodes = RecorderNode::start_many(3);
     let mut proxy = Flags::new().nodes(&nodes).spawn().await;
-    nodes[2].rule(Rule::new(Act::Status(404)).writes().path("/odd"));
+    nodes[2].rule(Rule::new(Act::Status(400)).writes().path("/odd"));
     nodes[2].stop();
     assert_eq!(proxy.put("/same", "x").await.status, 200);
     assert_eq!(proxy.put("/odd", "x").await.status, 200);
@@ -122,7 +121,7 @@ async fn different_answers_are_listed_also_when_a_node_catches_up_and_after_rest
     nodes[2].restart();
     proxy.caught_up().await;
     let mut answers = json!({});
-    for (node, status) in nodes.iter().zip([200, 200, 404]) {
+    for (node, status) in nodes.iter().zip([200, 200, 400]) {
         answers[node.addr().to_string()] = status.into();
     }
     let expected = json!({ "sequence": 2, "method": "PUT", "path": "/odd", "answers": answers });
@@ -137,12 +136,11 @@ async fn different_answers_are_listed_also_when_a_node_catches_up_and_after_rest
 async fn a_client_error_to_a_repeated_attempt_is_marked() {
     let nodes = RecorderNode::start_many(2);
     nodes[1].rule(Rule::new(Act::CloseAfter).writes().times(1));
-    nodes[1].rule(Rule::new(Act::Status(409)).writes());
+    nodes[1].rule(Rule::new(Act::Status(422)).writes());
     let proxy = Flags::new().nodes(&nodes).and(&["--retry-max", "50ms"]).start().await;
-    // Either node may be first.
-    assert!([200, 409].contains(&ask("POST", "/things").body("x").of(proxy.addr).await.status));
+    assert_eq!(ask("POST", "/things").body("x").of(proxy.addr).await.status, 200);
     proxy.caught_up().await;
     let write = proxy.results("/updates/1").await.remove(0);
     let there = &write["nodes"][nodes[1].addr().to_string()];
-    assert_eq!(there["error"], "maybe-duplicate: 409 to attempt 2", "{write}");
+    assert_eq!(there["error"], "maybe-duplicate: 422 to attempt 2", "{write}");
 }

@@ -69,7 +69,7 @@ async fn a_queue_is_dropped_on_request_and_goes_on_with_what_comes() {
 }
 
 #[tokio::test]
-async fn a_queue_waits_while_its_node_fails_and_flows_once_nothing_waits() {
+async fn a_queue_waits_while_its_node_fails_and_dropping_it_takes_the_node_out_of_sync() {
     let nodes = RecorderNode::start_many(2);
     let proxy = Flags::new().nodes(&nodes).start().await;
     nodes[1].fail_with(503);
@@ -79,7 +79,7 @@ async fn a_queue_waits_while_its_node_fails_and_flows_once_nothing_waits() {
     })
     .await;
     assert_eq!(call(&proxy, "DELETE", &format!("/queues/{}", nodes[1].addr()), "").await.status, 200);
-    assert_eq!(queue(&proxy, &nodes[1]).await["state"], "flowing");
+    assert_eq!(queue(&proxy, &nodes[1]).await["sync"]["reason"], "missed");
 }
 
 #[tokio::test]

@@ -174,7 +174,7 @@ async fn trace_and_options_of_everything_reach_a_node() {
     let node = RecorderNode::start("n");
     let proxy = proxy_before(&node, &[]).await;
     let mut raw = Raw::connect(proxy.addr).await;
-    for (method, target) in [("OPTIONS", "*"), ("TRACE", "/x"), ("PURGE", "/x")] {
+    for (method, target) in [("OPTIONS", "*"), ("TRACE", "/x")] {
         raw.send(format!("{method} {target} HTTP/1.1\r\nHost: h\r\nProxy-Authorization: Basic eA==\r\n\r\n"))
             .await;
         assert_eq!(raw.answer().await.unwrap().status, 200, "{method}");

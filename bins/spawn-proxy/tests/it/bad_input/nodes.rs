@@ -45,7 +45,7 @@ async fn proxy_that_waits(timeout: &str, bad: &[u8], then_close: bool) -> ProxyP
 }
 
 #[tokio::test]
-async fn nonsense_is_502_and_the_client_goes_on() {
+async fn nonsense_is_503_and_the_client_goes_on() {
     let many: String = (0..2_000).map(|n| format!("X-{n}: x\r\n")).collect();
     let cases = [
         "hello\r\n\r\n".to_owned(),
@@ -68,7 +68,7 @@ async fn nonsense_is_502_and_the_client_goes_on() {
         for _ in 0..2 {
             raw.send("GET /bad HTTP/1.1\r\nHost: h\r\n\r\n").await;
             let answer = raw.answer().await.unwrap();
-            assert_eq!((answer.status, answer.json()["error"].as_u64()), (502, Some(502)), "{shown:?}");
+            assert_eq!((answer.status, answer.json()["error"].as_u64()), (503, Some(503)), "{shown:?}");
             raw.send("GET /fine HTTP/1.1\r\nHost: h\r\n\r\n").await;
             assert_eq!(raw.answer().await.unwrap().text(), "fine", "{shown:?}");
         }
@@ -113,7 +113,7 @@ async fn interim_answers_are_passed_on_and_a_flood_of_them_has_an_end() {
         }
     };
     let answer = tokio::select! { answer = last => answer, () = others => unreachable!() };
-    assert!(matches!(answer.status, 502 | 504), "{answer:?}");
+    assert!(matches!(answer.status, 503 | 504), "{answer:?}");
     assert!(proxy.process.rss() < 300 << 20, "{} MiB", proxy.process.rss() >> 20);
 }
 

@@ -151,7 +151,7 @@ async fn inactive_node_that_has_missed_nothing() {
 
 #[tokio::test]
 async fn node_with_a_dead_letter() {
-    paste_each(&["node retry C", "node replace C --with A", "node in-sync C"], async || {
+    paste_each(&["node retry C", "node replace C --with B", "node in-sync C"], async || {
         let copies = three(false);
         let site = Site::start(in_front_of(&copies).and(&["--max-attempts", "1"]), copies).await;
 
@@ -166,7 +166,7 @@ async fn node_with_a_dead_letter() {
 
 #[tokio::test]
 async fn unchecked_node() {
-    paste_each(&["node in-sync C", "node replace C --with A"], async || {
+    paste_each(&["node in-sync C", "node replace C --with B"], async || {
         let copies = three(false);
         let site = Site::start(in_front_of(&copies), copies).await;
 
@@ -181,7 +181,7 @@ async fn unchecked_node() {
 
 #[tokio::test]
 async fn new_node() {
-    paste_each(&["node replace C --with A", "node in-sync C"], async || {
+    paste_each(&["node replace C --with B", "node in-sync C"], async || {
         let copies = three(false);
         let site = Site::start(in_front_of(&copies[..2]), copies).await;
 
@@ -195,7 +195,7 @@ async fn new_node() {
 
 #[tokio::test]
 async fn parked_node() {
-    paste_each(&["node replace C --with A"], async || {
+    paste_each(&["node replace C --with B"], async || {
         let copies = three(false);
         let site = Site::start(in_front_of(&copies).and(&["--max-pending-bytes", "100KiB"]), copies).await;
 

@@ -254,7 +254,7 @@ async fn the_commands_reach_an_api_with_tls_and_a_token() {
     let inactive = format!("{},inactive", copies[2].addr);
     let flags = in_front_of(&copies[..2]).and(&["--node", &inactive]).tls(&pki);
     let site = Site::start(flags.and(&["--api-token-file", token_file.to_str().unwrap()]), copies).await;
-    site.copies[0].set_data(Data { counter: 7, ..Data::default() });
+    site.copies[..2].iter().for_each(|copy| copy.set_data(Data { counter: 7, ..Data::default() }));
 
     let access = format!(
         "--tls-cert {} --tls-key {} --api-token-file {}",
@@ -264,7 +264,7 @@ async fn the_commands_reach_an_api_with_tls_and_a_token() {
     );
     let advised = site.run(&format!("status {access}")).await.commands();
     site.paste(&format!("echo y | {}", advised[0])).await.assert_succeeded();
-    assert_eq!(site.counters(), [7, 0, 7]);
+    assert_eq!(site.counters(), [7; 3]);
 }
 
 fn codes<'a>(status: &'a Value, result: &str) -> Vec<&'a str> {

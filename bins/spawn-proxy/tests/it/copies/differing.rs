@@ -20,13 +20,13 @@ async fn assert_serves_nobody(proxy: &Proxy, odd: &Service, path: &str) {
 #[tokio::test]
 async fn a_node_that_refuses_what_others_stored_stays_out_until_an_operator_says_otherwise() {
     let copies = three(false);
-    copies[2].fail(Fault::Answers(403));
+    copies[2].fail(Fault::Answers(409));
     let mut proxy = in_front_of(&copies).and(&["--round-robin", "--ack", "quorum"]).spawn().await;
     assert_eq!(proxy.put("/items/a", "1").await.status, 200);
     let why = proxy.out_of_sync(copies[2].addr).await;
     assert_eq!(
         (&why["reason"], &why["sequence"], &why["answers"][copies[2].addr.to_string()]),
-        (&"status".into(), &1.into(), &403.into())
+        (&"status".into(), &1.into(), &409.into())
     );
     assert!(proxy.process.logs("out of sync").await.contains("/clone?from="));
     proxy.put("/items/b", "2").await;
@@ -47,7 +47,7 @@ async fn declaring_a_node_in_sync_accepts_what_it_lacks_and_nothing_else() {
         let proxy = in_front_of(&copies).and(&["--timeout", "2s", "--ack", "quorum"]).start().await;
         proxy.put("/items/a", "1").await;
         proxy.caught_up().await;
-        copies[2].fail(Fault::Answers(403));
+        copies[2].fail(Fault::Answers(409));
         proxy.put("/items/b", "2").await;
         proxy.out_of_sync(copies[2].addr).await;
 
@@ -63,7 +63,7 @@ async fn declaring_a_node_in_sync_accepts_what_it_lacks_and_nothing_else() {
 #[tokio::test]
 async fn a_sync_that_ends_in_agreeing_answers_brings_a_node_back() {
     let copies = three(false);
-    copies[2].fail(Fault::Answers(403));
+    copies[2].fail(Fault::Answers(409));
     let proxy = in_front_of(&copies).and(&["--ack", "quorum"]).start().await;
     proxy.put("/items/a", "1").await;
     proxy.out_of_sync(copies[2].addr).await;
@@ -80,7 +80,7 @@ async fn a_sync_that_ends_in_agreeing_answers_brings_a_node_back() {
 async fn the_only_copy_of_what_a_client_was_told_is_not_outvoted() {
     let copies = three(false);
     for copy in &copies[1..] {
-        copy.fail(Fault::Answers(401));
+        copy.fail(Fault::Answers(409));
         copy.slow_down(Duration::from_millis(500));
     }
     let proxy = in_front_of(&copies).and(&["--round-robin"]).start().await;
@@ -89,16 +89,6 @@ async fn the_only_copy_of_what_a_client_was_told_is_not_outvoted() {
         proxy.out_of_sync(copy.addr).await;
         assert_serves_nobody(&proxy, copy, "/items/a").await;
     }
-}
-
-#[tokio::test]
-async fn a_quorum_gives_the_answer_of_the_majority_and_not_of_the_fastest() {
-    let copies = three(false);
-    copies[0].fail(Fault::Answers(404));
-    copies[1..].iter().for_each(|copy| copy.slow_down(Duration::from_millis(200)));
-    let proxy = in_front_of(&copies).and(&["--ack", "quorum"]).start().await;
-    proxy.create("1").await;
-    proxy.out_of_sync(copies[0].addr).await;
 }
 
 #[tokio::test]
@@ -157,16 +147,19 @@ async fn the_last_node_in_sync_heals_nobody_after_an_absence() {
     let mut proxy = in_front_of(&copies[..2]).and(&["--heal", "--clone-command", "true"]).spawn().await;
     proxy.post("/counter", "").await;
     proxy.caught_up().await;
-    copies[0].kill().await;
-    proxy.healthy(copies[0].addr, false).await;
-    copies[1].kill().await;
-    proxy.healthy(copies[1].addr, false).await;
-    copies[0].resume();
-    proxy.process.logs("serves clients unchecked").await;
+
+    // There is nothing to probe, so nothing vouches for either.
+    for copy in &copies[..2] {
+        proxy.maintain(copy, || ()).await;
+        let is_back = async || (proxy.queue(copy.addr).await["sync"]["state"] == "unchecked").then_some(());
+        eventually("the node to serve unchecked", SOON, is_back).await;
+    }
+
+    copies[1].fail(Fault::Answers(409));
     proxy.post("/counter", "").await;
-    copies[1].fail(Fault::BreaksOff);
-    copies[1].resume();
-    proxy.process.logs("healing waits").await;
+    proxy.out_of_sync(copies[1].addr).await;
+    let line = proxy.process.logs("healing waits").await;
+    assert!(line.contains("no other node is known to have kept its data"), "{line}");
 }
 
 #[tokio::test]
@@ -177,8 +170,11 @@ async fn a_read_of_a_known_target_shows_a_restart_that_nobody_saw() {
     proxy.get(&path).await;
     proxy.all_serve().await;
     copies[0].set_data(Data::default());
-    assert_serves_nobody(&proxy, &copies[0], &path).await;
+
+    // A 404 may be the truth, as for a link that works once, so it only starts an audit.
+    assert_eq!(proxy.get(&path).await.status, 404);
     assert_eq!(proxy.out_of_sync(copies[0].addr).await["reason"], "data");
+    assert_serves_nobody(&proxy, &copies[0], &path).await;
 }
 
 #[tokio::test]
@@ -196,16 +192,22 @@ async fn the_audit_of_another_node_shows_a_restart_that_nobody_saw() {
 
 #[tokio::test]
 async fn the_state_page_shows_a_restart_that_nobody_saw() {
-    let (copies, dir) = (three(false), TempDir::new());
-    let proxy = in_front_of(&copies)
-        .settings(&dir, "timeout = '2s'\nhealth-check.state-url = '/state'")
-        .start()
-        .await;
-    proxy.post("/counter", "").await;
-    proxy.caught_up().await;
-    copies[0].set_data(Data::default());
-    assert_eq!(proxy.out_of_sync(copies[0].addr).await["reason"], "state");
-    assert_eq!(proxy.get("/counter").await.json()["value"], 1);
+    for emptied in [0, 2] {
+        let (copies, dir) = (three(false), TempDir::new());
+        let settings = "timeout = '2s'\nhealth-check.state-url = '/state'";
+        let proxy = in_front_of(&copies).settings(&dir, settings).start().await;
+        proxy.post("/counter", "").await;
+        proxy.caught_up().await;
+
+        // Only the page that all nodes had after the last write shows that the others are right.
+        let reads = copies[0].reads_of("/state");
+        let has_compared = async || (copies[0].reads_of("/state") > reads + 1).then_some(());
+        eventually("the state pages to be compared", SOON, has_compared).await;
+
+        copies[emptied].set_data(Data::default());
+        assert_eq!(proxy.out_of_sync(copies[emptied].addr).await["reason"], "state");
+        assert_eq!(proxy.get("/counter").await.json()["value"], 1);
+    }
 }
 
 #[tokio::test]
@@ -251,10 +253,15 @@ async fn an_upgrade_that_adds_a_field_to_stored_documents_costs_no_node() {
 }
 
 #[tokio::test]
-async fn ids_that_every_node_generates_name_the_mode_and_take_nobody_out() {
+async fn generated_ids_in_broadcast_mode_take_the_followers_out_and_name_the_mode() {
     let copies = three(true);
-    let mut proxy = in_front_of(&copies).spawn().await;
-    proxy.create("1").await;
-    proxy.process.logs("--mode primary").await;
-    proxy.all_serve().await;
+    let proxy = in_front_of(&copies).and(&["--mode", "broadcast", "--round-robin"]).start().await;
+    let path = proxy.create("1").await;
+
+    for copy in &copies[1..] {
+        let sync = proxy.out_of_sync(copy.addr).await;
+        assert_eq!(sync["reason"], "ids");
+        assert!(sync["next"].as_str().unwrap().contains("--mode primary"), "{sync}");
+        assert_serves_nobody(&proxy, copy, &path).await;
+    }
 }

@@ -10,25 +10,17 @@ use super::{in_front_of, post, primary_mode, three};
 use crate::harness::{Flags, SOON};
 
 #[tokio::test]
-async fn a_node_is_out_of_sync_only_if_the_write_was_not_applied_exactly_once() {
-    for (fault, reason) in [
-        (Fault::DiesAfter, Some("repeated")),
-        (Fault::BreaksOff, Some("broke-off")),
-        (Fault::DiesBefore, None),
-    ] {
-        for mode in ["broadcast", "primary"] {
-            let copies = three(false);
-            copies[0].fail(fault);
-            let proxy = in_front_of(&copies).and(&["--mode", mode, "--ack", "quorum"]).start().await;
-            let _ = post("/counter", "").try_of(proxy.addr).await;
-            match reason {
-                Some(reason) => {
-                    assert_eq!(proxy.out_of_sync(copies[0].addr).await["reason"], reason, "{mode}")
-                }
-                None => proxy.all_serve().await,
-            }
-            assert_eq!(proxy.get("/counter").await.json()["value"], 1, "{mode} {fault:?}");
-        }
+async fn a_repeat_that_draws_no_id_costs_the_node_whether_or_not_it_has_the_write_once() {
+    let table =
+        [(Fault::DiesAfter, "repeated"), (Fault::BreaksOff, "unproven"), (Fault::DiesBefore, "unproven")];
+    for (fault, reason) in table {
+        let copies = three(false);
+        copies[0].fail(fault);
+        let proxy = in_front_of(&copies).and(&["--ack", "quorum"]).start().await;
+
+        assert_eq!(proxy.post("/counter", "").await.status, 200, "{fault:?}");
+        assert_eq!(proxy.out_of_sync(copies[0].addr).await["reason"], reason, "{fault:?}");
+        assert_eq!(proxy.get("/counter").await.json()["value"], 1, "{fault:?}");
     }
 }
 
@@ -85,24 +77,6 @@ async fn an_answer_that_says_nothing_clears_a_node_only_in_broadcast_mode() {
 }
 
 #[tokio::test]
-async fn the_last_node_that_is_up_is_not_taken_out_for_a_repeat() {
-    let copies = three(false);
-    let proxy = in_front_of(&copies).and(&["--mode", "primary"]).start().await;
-    proxy.change(copies[2].addr, r#"{"maintenance":true}"#).await;
-    assert_eq!(proxy.post("/counter", "").await.status, 200);
-    for copy in &copies[..2] {
-        eventually("the write", SOON, async || (proxy.pending(copy.addr).await == 0).then_some(())).await;
-        copy.kill().await;
-    }
-    eventually("both to be missed", SOON, async || (proxy.metric("node_up").await == 1.0).then_some(()))
-        .await;
-    copies[2].fail(Fault::DiesAfter);
-    proxy.change(copies[2].addr, r#"{"maintenance":false}"#).await;
-    eventually("the repeat", SOON, async || (proxy.pending(copies[2].addr).await == 0).then_some(())).await;
-    assert_eq!(proxy.get("/counter").await.json()["value"], 2);
-}
-
-#[tokio::test]
 async fn a_slow_write_is_waited_for_and_not_repeated() {
     for mode in ["broadcast", "primary"] {
         let (copies, dir) = (three(false), TempDir::new());
@@ -119,14 +93,14 @@ async fn a_slow_write_is_waited_for_and_not_repeated() {
 }
 
 #[tokio::test]
-async fn a_refusal_by_most_nodes_is_the_answer_although_one_hangs() {
+async fn the_late_success_of_the_primary_is_the_response_although_the_others_fail() {
     let copies = three(false);
     copies[0].fail(Fault::Lingers(Duration::from_secs(3)));
     (0..20).for_each(|_| copies[1..].iter().for_each(|copy| copy.fail(Fault::Answers(500))));
     let proxy = in_front_of(&copies).and(&["--timeout", "1s"]).start().await;
-    assert_eq!(proxy.post("/counter", "").await.status, 500);
-    assert_eq!(proxy.get("/counter").await.json()["value"], 0);
-    assert_eq!(proxy.out_of_sync(copies[0].addr).await["reason"], "rejected");
+
+    assert_eq!(proxy.post("/counter", "").await.status, 200);
+    assert_eq!(proxy.get("/counter").await.json()["value"], 1);
 }
 
 #[tokio::test]

@@ -17,7 +17,7 @@ fn reload_broadcast(proxy: &ProxyProcess, copies: &[Service]) {
 
 fn broadcast_settings(copies: &[Service]) -> String {
     let nodes: Vec<String> = copies.iter().map(by_address).collect();
-    format!("nodes = {nodes:?}\ntimeout = '1s'\nupdates.retain = '1s'")
+    format!("mode = 'broadcast'\nnodes = {nodes:?}\ntimeout = '1s'\nupdates.retain = '1s'")
 }
 
 async fn start_broadcast(copies: &[Service]) -> ProxyProcess {

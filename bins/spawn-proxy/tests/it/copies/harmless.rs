@@ -108,22 +108,24 @@ async fn a_primary_that_alone_fails_is_replaced() {
         let copies = three(false);
         (0..3).for_each(|_| copies[0].fail(Fault::Answers(status)));
         let proxy = primary_mode(&copies).start().await;
-        proxy.create("1").await;
+
+        // After a 500, only an id that the request does not name shows that the node has the item once.
+        proxy.create("pen").await;
         proxy.all_serve().await;
         assert_eq!(proxy.primary().await, Some(copies[1].addr.port()));
     }
 }
 
 #[tokio::test]
-async fn a_request_that_crashes_its_handler_is_sent_twice_and_fails_alone() {
-    for mode in ["primary", "broadcast"] {
-        let copies = three(false);
-        copies.iter().chain(&copies).for_each(|copy| copy.fail(Fault::DiesAfter));
-        let proxy = in_front_of(&copies).and(&["--mode", mode]).start().await;
-        assert_eq!(proxy.post("/counter", "").await.status, 504);
-        assert_eq!(proxy.post("/counter", "").await.json()["value"], 3);
-        proxy.all_serve().await;
-    }
+async fn a_repeatable_request_that_crashes_its_handler_is_sent_twice_and_fails_alone() {
+    let copies = three(false);
+    copies.iter().chain(&copies).for_each(|copy| copy.fail(Fault::DiesAfter));
+    let proxy = in_front_of(&copies).start().await;
+
+    assert_eq!(proxy.put("/items/a", "1").await.status, 504);
+    assert_eq!(proxy.post("/counter", "").await.json()["value"], 1);
+    proxy.all_serve().await;
+    assert_eq!(copies.each_ref().map(Service::writes), [3; 3]);
 }
 
 #[tokio::test]

@@ -200,7 +200,7 @@ async fn assert_failed_clone_is_not_repeated_from_a_backup(is_seen_to_leave: boo
     })
     .await;
 
-    assert_eq!(proxy.queue(copies[0].addr).await["sync"]["state"] == "unchecked", is_seen_to_leave);
+    assert_eq!(proxy.queue(copies[0].addr).await["sync"]["state"] == "probation", is_seen_to_leave);
     let detail = proxy.status_detail(copies[1].addr).await;
     assert!(detail.starts_with("Its last clone did not finish"), "{detail}");
     assert!(detail.contains("Healing waits") && detail.contains("Compare their data first"), "{detail}");
@@ -252,7 +252,7 @@ async fn a_failed_clone_is_not_repeated_from_a_source_that_is_restored_unseen() 
 #[tokio::test]
 async fn the_only_copy_of_an_acknowledged_write_is_not_overwritten() {
     let copies = three(false);
-    let mut proxy = healing(primary_mode(&copies)).spawn().await;
+    let proxy = healing(primary_mode(&copies)).spawn().await;
     proxy.put("/items/a", "1").await;
     proxy.all_serve().await;
 
@@ -260,6 +260,10 @@ async fn the_only_copy_of_an_acknowledged_write_is_not_overwritten() {
     copies[1..].iter().for_each(|copy| copy.fail(Fault::Answers(409)));
     assert_eq!(proxy.post("/counter", "").await.status, 200);
 
-    assert_eq!(proxy.out_of_sync(copies[0].addr).await["reason"], "data");
-    assert!(proxy.process.logs(WAITS).await.contains("only copy of write 2"));
+    // Each node lacks one of the two writes.
+    for (copy, reason) in copies.iter().zip(["data", "status", "status"]) {
+        assert_eq!(proxy.out_of_sync(copy.addr).await["reason"], reason);
+    }
+    assert_eq!(proxy.get("/items/a").await.status, 503);
+    assert!(!proxy.process.log().iter().any(|line| line.contains(OVERWRITTEN)));
 }

@@ -36,8 +36,6 @@ struct History {
     items: RefCell<Vec<(String, String)>>,
     cookies: RefCell<Vec<String>>,
     wrong: RefCell<Vec<String>>,
-    /// With every node in doubt, a kill of the proxy may apply one write twice.
-    kills: Cell<usize>,
     is_over: Cell<bool>,
 }
 
@@ -66,7 +64,7 @@ impl History {
                     let adds = kind < 7;
                     let answer = ask(if adds { "POST" } else { "GET" }, "/counter").try_of(proxy).await.ok();
                     let value = answer
-                        .filter(|answer| answer.status == 200 && answer.header("spawn-stale").is_none())
+                        .filter(|answer| answer.status == 200)
                         .and_then(|answer| answer.json()["value"].as_u64());
                     self.operations.borrow_mut().push(Operation {
                         began,
@@ -90,7 +88,6 @@ impl History {
         {
             if let Ok(read) = read.try_of(proxy).await
                 && read.status < 500
-                && read.header("spawn-stale").is_none()
                 && (read.status, read.text()) != (200, body.clone())
             {
                 self.wrong.borrow_mut().push(format!(
@@ -114,7 +111,7 @@ impl History {
                     && other.value.is_some_and(|before| before + u64::from(one.adds) > value)
             };
             let is_twin = |other: &&Operation| one.adds && other.adds && other.value == one.value;
-            if value as usize > begun + self.kills.get() {
+            if value as usize > begun {
                 return Err(format!("{one:?} after only {begun} increments"));
             }
             if let Some(other) = all[..at].iter().find(|other| goes_back(other) || is_twin(other)) {
@@ -157,7 +154,6 @@ impl History {
                 proxy.healthy(copy.addr, true).await;
             }
             7 => {
-                self.kills.set(self.kills.get() + 1);
                 if let Some(redis) = redis {
                     kill_and_end_lease(proxy, redis).await;
                 }
@@ -205,6 +201,9 @@ async fn run(mode: &str, settings: &str, seed: u64, redis: Option<Share>) -> Res
     println!("seed {seed}, {mode}");
     let (copies, dir, mut rng, history) =
         (three(mode == "primary"), TempDir::new(), Rng::new(seed), History::default());
+    if mode == "broadcast" {
+        copies.iter().for_each(Service::recognize_repeats);
+    }
     rng.pick(&copies).slow_down(Duration::from_millis(3));
     let settings = format!("timeout = '3s'\nhealth-check.state-url = '/state'\n{settings}");
     let mut proxies = Vec::new();

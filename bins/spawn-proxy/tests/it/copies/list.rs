@@ -189,9 +189,9 @@ async fn empty_nodes_that_replace_all_others_at_a_restart_overwrite_none_of_them
     let dir = TempDir::new();
     let settings = |nodes: &[&Service]| {
         let nodes: Vec<String> = nodes.iter().map(|copy| by_address(copy)).collect();
-        format!("nodes = {nodes:?}\nhealth-check.state-url = '/state'\nupdates.retain = '1s'")
+        format!("nodes = {nodes:?}\nhealth-check.state-url = '/state'")
     };
-    let flags = Flags::new().and(&["--timeout", "2s", "--heal", "--clone-command", "true"]);
+    let flags = Flags::new().and(&["--timeout", "2s", "--heal", "--clone-command", "sleep 60"]);
     let mut proxy = flags.settings(&dir, &settings(&old.each_ref())).spawn_in(dir).await;
     proxy.put("/items/old", "1").await;
     proxy.all_serve().await;
@@ -199,18 +199,15 @@ async fn empty_nodes_that_replace_all_others_at_a_restart_overwrite_none_of_them
     proxy.process.stop().await;
     proxy.dir.write("settings.toml", settings(&new.each_ref()));
     proxy.restart().await;
-    assert_eq!(proxy.put("/items/new", "2").await.status, 200);
-    let is_too_late =
-        async || (absent(&proxy, &by_address(&old[0])).await["catches_up"] == false).then_some(());
-    eventually("the write to leave the log", SOON, is_too_late).await;
+    assert_eq!(proxy.put("/items/new", "2").await.status, 503);
 
     proxy.dir.write("settings.toml", settings(&[old.each_ref(), new.each_ref()].concat()));
     proxy.process.hup();
-    proxy.process.logs("the log does not show that a node in sync has all").await;
+    let line = proxy.process.logs(OVERWRITTEN).await;
 
-    assert!(!proxy.process.log().iter().any(|line| line.contains(OVERWRITTEN)));
-    assert!(proxy.status_detail(new[0].addr).await.contains("it is new"));
-    assert!(proxy.status_detail(old[0].addr).await.contains("joined later than this node, at write 2"));
+    let (target, _) = line.split_once("from").unwrap();
+    assert!(new.iter().any(|copy| target.contains(&by_address(copy))), "{line}");
+    assert_eq!(proxy.get("/items/old").await.text(), "1");
 }
 
 #[tokio::test]

@@ -174,23 +174,29 @@ async fn a_write_that_got_202_outlives_a_deploy_of_the_primary() {
     copies[0].fail(Fault::Answers(404));
     assert_eq!(proxy.put("/items/a", "1").await.status, 202);
 
-    assert_eq!(proxy.out_of_sync(copies[0].addr).await["reason"], "status");
+    proxy.all_serve().await;
+    assert!(copies.iter().all(|copy| copy.data().items.contains_key("a")));
     assert_eq!(proxy.get("/items/a").await.status, 200);
 }
 
 #[tokio::test]
-async fn a_repeated_delete_reaches_a_node_during_a_deploy_and_may_find_nothing() {
-    for faults in [&[Fault::Answers(500), Fault::Answers(404)][..], &[Fault::FailsAfter]] {
+async fn a_repeated_delete_may_find_nothing_but_only_if_the_resource_is_gone() {
+    let deploy = [Fault::Answers(500), Fault::Answers(404)];
+    for (faults, is_deleted) in [(&[Fault::FailsAfter][..], true), (&deploy, false)] {
         let copies = three(false);
-        let proxy = primary_mode(&copies).start().await;
+        let proxy = primary_mode(&copies).and(&["--timeout", "2s"]).start().await;
         proxy.put("/items/a", "1").await;
         proxy.all_serve().await;
 
         faults.iter().for_each(|fault| copies[1].fail(*fault));
         assert!(ask("DELETE", "/items/a").of(proxy.addr).await.status < 300);
 
-        proxy.all_serve().await;
-        assert!(copies.iter().all(|copy| copy.data().items.is_empty()), "{faults:?}");
+        if is_deleted {
+            proxy.all_serve().await;
+        } else {
+            assert_eq!(proxy.out_of_sync(copies[1].addr).await["reason"], "data");
+        }
+        assert_eq!(copies[1].data().items.is_empty(), is_deleted);
     }
 }
 
@@ -212,8 +218,8 @@ async fn only_clients_that_ask_for_it_get_a_202() {
     let proxy =
         primary_mode(&copies).settings(&dir, "timeout = '200ms'\nupdates.timeout = '1s'").start().await;
     assert_eq!(proxy.post("/counter", "").await.status, 504);
-    for (name, value) in [("Prefer", "respond-async"), ("Idempotency-Key", "k")] {
-        assert_eq!(post("/counter", "").header(name, value).of(proxy.addr).await.status, 202);
+    for (name, value, status) in [("Prefer", "respond-async", 202), ("Idempotency-Key", "k", 504)] {
+        assert_eq!(post("/counter", "").header(name, value).of(proxy.addr).await.status, status);
     }
     for copy in &copies {
         copy.kill().await;

@@ -13,20 +13,22 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::sleep;
 
 /// Rows that `POST /import` stores, each after it has reported the one before.
-pub(super) const ROWS: u64 = 2000;
+pub(crate) const ROWS: u64 = 2000;
 
 /// All that a copy stores.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Data {
-    pub(super) counter: u64,
+pub(crate) struct Data {
+    pub(crate) counter: u64,
     /// Body and ETag, by id.
-    pub(super) items: BTreeMap<String, (String, String)>,
-    pub(super) sessions: BTreeSet<String>,
+    pub(crate) items: BTreeMap<String, (String, String)>,
+    pub(crate) sessions: BTreeSet<String>,
+    /// By `Idempotency-Key`, if it [recognizes repeats](Service::recognize_repeats).
+    pub(crate) replies: BTreeMap<String, Reply>,
 }
 
 /// What happens to one write.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Fault {
+pub(crate) enum Fault {
     /// The connection closes before the write is applied.
     DiesBefore,
     /// The connection closes once it is applied.
@@ -41,6 +43,28 @@ pub(super) enum Fault {
     Lingers(Duration),
 }
 
+/// A response.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Reply {
+    status: u16,
+    /// Whole lines.
+    headers: String,
+    body: Vec<u8>,
+}
+
+impl Reply {
+    pub(crate) fn new(status: u16, body: impl Into<Vec<u8>>) -> Self {
+        Self { status, headers: String::new(), body: body.into() }
+    }
+
+    pub(crate) fn header(mut self, name: &str, value: &str) -> Self {
+        self.headers.push_str(&format!("{name}: {value}\r\n"));
+        self
+    }
+}
+
+type Route = Box<dyn FnMut(&mut Data, &Request) -> Option<Reply> + Send>;
+
 #[derive(Default)]
 struct State {
     data: Data,
@@ -52,17 +76,20 @@ struct State {
     /// How often each path was read.
     reads: BTreeMap<String, usize>,
     item_refusal: Option<u16>,
+    route: Option<Route>,
+    drops_reused_connections: bool,
+    recognizes_repeats: bool,
 }
 
 /// One copy.
-pub(super) struct Service {
-    pub(super) addr: SocketAddr,
+pub(crate) struct Service {
+    pub(crate) addr: SocketAddr,
     state: Arc<Mutex<State>>,
     server: Mutex<Option<JoinHandle<()>>>,
 }
 
 impl Service {
-    pub(super) fn start(generates: bool) -> Self {
+    pub(crate) fn start(generates: bool) -> Self {
         let state = Arc::new(Mutex::new(State { generates, ..State::default() }));
         let copy = Self { addr: ([127, 0, 0, 1], free_port()).into(), state, server: Mutex::default() };
         copy.resume();
@@ -70,7 +97,7 @@ impl Service {
     }
 
     /// Listens again.
-    pub(super) fn resume(&self) {
+    pub(crate) fn resume(&self) {
         let socket = TcpSocket::new_v4().unwrap();
         socket.set_reuseaddr(true).unwrap();
         socket.bind(self.addr).unwrap();
@@ -85,7 +112,7 @@ impl Service {
     }
 
     /// Closes the port and all connections. The data stays.
-    pub(super) async fn kill(&self) {
+    pub(crate) async fn kill(&self) {
         let server = self.server.lock().unwrap().take().unwrap();
         server.abort();
         server.await.unwrap_err();
@@ -95,52 +122,68 @@ impl Service {
         self.state.lock().unwrap()
     }
 
-    pub(super) fn data(&self) -> Data {
+    pub(crate) fn data(&self) -> Data {
         self.state().data.clone()
     }
 
-    pub(super) fn set_data(&self, data: Data) {
+    pub(crate) fn set_data(&self, data: Data) {
         self.state().data = data;
     }
 
     /// The next write that has no fault yet gets this one.
-    pub(super) fn fail(&self, fault: Fault) {
+    pub(crate) fn fail(&self, fault: Fault) {
         self.state().faults.push_back(fault);
     }
 
     /// Drops the faults that no write has got yet.
-    pub(super) fn stop_failing(&self) {
+    pub(crate) fn stop_failing(&self) {
         self.state().faults.clear();
     }
 
-    pub(super) fn slow_down(&self, delay: Duration) {
+    /// Lets a test respond to requests itself. Those for which it returns `None` get the usual response.
+    pub(crate) fn route(&self, route: impl FnMut(&mut Data, &Request) -> Option<Reply> + Send + 'static) {
+        self.state().route = Some(Box::new(route));
+    }
+
+    /// From now on, each idle connection reaches its timeout just as its next request arrives.
+    pub(crate) fn drop_reused_connections(&self) {
+        self.state().drops_reused_connections = true;
+    }
+
+    /// From now on, a repeat only gets the first response again, as broadcast mode requires.
+    pub(crate) fn recognize_repeats(&self) {
+        self.state().recognizes_repeats = true;
+    }
+
+    pub(crate) fn slow_down(&self, delay: Duration) {
         self.state().delay = delay;
     }
 
-    pub(super) fn read_paths(&self) -> Vec<String> {
+    pub(crate) fn read_paths(&self) -> Vec<String> {
         self.state().reads.keys().cloned().collect()
     }
 
-    pub(super) fn reads_of(&self, path: &str) -> usize {
+    pub(crate) fn reads_of(&self, path: &str) -> usize {
         self.state().reads.get(path).copied().unwrap_or(0)
     }
 
     /// Reads of items get this status from now on.
-    pub(super) fn refuse_items(&self, status: u16) {
+    pub(crate) fn refuse_items(&self, status: u16) {
         self.state().item_refusal = Some(status);
     }
 
     /// How many writes have arrived.
-    pub(super) fn writes(&self) -> usize {
+    pub(crate) fn writes(&self) -> usize {
         self.state().writes
     }
 }
 
-struct Request {
-    method: String,
-    path: String,
-    headers: HashMap<String, String>,
-    body: String,
+pub(crate) struct Request {
+    pub(crate) method: String,
+    pub(crate) path: String,
+    /// By their names in lower case.
+    pub(crate) headers: HashMap<String, String>,
+    pub(crate) body: String,
 }
 
 async fn read(stream: &mut BufReader<TcpStream>) -> Option<Request> {
@@ -163,8 +206,14 @@ async fn read(stream: &mut BufReader<TcpStream>) -> Option<Request> {
 async fn serve(stream: TcpStream, state: Arc<Mutex<State>>) -> Option<()> {
     stream.set_nodelay(true).ok()?;
     let mut stream = BufReader::new(stream);
+    let mut is_reused = false;
     loop {
         let request = read(&mut stream).await?;
+        if is_reused && state.lock().unwrap().drops_reused_connections {
+            return None;
+        }
+        is_reused = true;
+
         let (mut fault, mut delay) = (None, Duration::ZERO);
         if request.method != "GET" {
             let mut state = state.lock().unwrap();
@@ -175,12 +224,12 @@ async fn serve(stream: TcpStream, state: Arc<Mutex<State>>) -> Option<()> {
         if !delay.is_zero() {
             sleep(delay).await;
         }
-        let (mut status, headers, body) = match (fault, &*request.path) {
+        let Reply { mut status, headers, body } = match (fault, &*request.path) {
             (Some(Fault::DiesBefore), _) => return None,
             (Some(Fault::BreaksOff), _) => {
                 return stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n{").await.ok();
             }
-            (Some(Fault::Answers(status)), _) => (status, String::new(), String::new()),
+            (Some(Fault::Answers(status)), _) => Reply::new(status, ""),
             (_, "/events") => {
                 return events(stream.into_inner(), request.headers.contains_key("upgrade")).await;
             }
@@ -188,7 +237,7 @@ async fn serve(stream: TcpStream, state: Arc<Mutex<State>>) -> Option<()> {
             (_, "/download") => {
                 return download(stream.into_inner(), request.headers["x-mebibytes"].parse().unwrap()).await;
             }
-            _ => state.lock().unwrap().answer(&request),
+            _ => state.lock().unwrap().reply(&request),
         };
         match fault {
             Some(Fault::DiesAfter) => return None,
@@ -200,10 +249,8 @@ async fn serve(stream: TcpStream, state: Arc<Mutex<State>>) -> Option<()> {
             "HTTP/1.1 {status} -\r\nContent-Type: application/json\r\nX-Request-Id: {}\r\n{headers}",
             token()
         );
-        stream
-            .write_all(format!("{head}Content-Length: {}\r\n\r\n{body}", body.len()).as_bytes())
-            .await
-            .ok()?;
+        let head = format!("{head}Content-Length: {}\r\n\r\n", body.len());
+        stream.write_all(&[head.into_bytes(), body].concat()).await.ok()?;
     }
 }
 
@@ -246,11 +293,28 @@ async fn download(mut stream: TcpStream, mebibytes: usize) -> Option<()> {
     Some(())
 }
 
-fn token() -> String {
+/// A value that no other copy generates.
+pub(crate) fn token() -> String {
     format!("t{:032x}", rand::random::<u128>())
 }
 
 impl State {
+    fn reply(&mut self, request: &Request) -> Reply {
+        let key = request.headers.get("idempotency-key").filter(|_| self.recognizes_repeats);
+        if let Some(first) = key.and_then(|key| self.data.replies.get(key)) {
+            return first.clone();
+        }
+
+        let routed = self.route.as_mut().and_then(|route| route(&mut self.data, request));
+        let reply = routed.unwrap_or_else(|| {
+            let (status, headers, body) = self.answer(request);
+            Reply { status, headers, body: body.into() }
+        });
+
+        self.data.replies.extend(key.map(|key| (key.clone(), reply.clone())));
+        reply
+    }
+
     /// Status, header lines and body.
     fn answer(&mut self, request: &Request) -> (u16, String, String) {
         let Self { data, generates, item_refusal, .. } = self;

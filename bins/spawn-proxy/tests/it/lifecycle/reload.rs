@@ -246,7 +246,7 @@ async fn a_node_that_leaves_the_file_is_drained_from_redis_too() {
 
 /// The leaving node never gets the write, so its refusal cannot be required.
 #[tokio::test]
-async fn a_node_that_leaves_the_file_keeps_no_write_from_being_rejected() {
+async fn a_node_that_leaves_the_file_keeps_no_write_from_failing() {
     let nodes = RecorderNode::start_many(2);
     nodes[0].rule(Rule::new(Act::Status(500)).path("/refused"));
     nodes[1].rule(Rule::new(Act::Hang).path("/k"));
@@ -256,9 +256,10 @@ async fn a_node_that_leaves_the_file_keeps_no_write_from_being_rejected() {
     reload(&proxy, file(&[&nodes[0]], more)).await;
     let refused = proxy.put("/refused", "1").await;
     let target = format!("/updates/{}", refused.header("spawn-sequence").unwrap());
-    eventually("it to be rejected", SOON, async || {
+    eventually("it to have failed for good", SOON, async || {
         let write = proxy.results(&target).await.remove(0);
-        write["nodes"].as_object()?.values().all(|node| node["state"] == "rejected").then_some(())
+        let there = &write["nodes"][nodes[0].addr().to_string()];
+        (there["state"] == "delivered" && there["status"] == 500).then_some(())
     })
     .await;
 }

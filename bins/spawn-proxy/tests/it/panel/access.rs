@@ -17,7 +17,7 @@ async fn the_token_is_requested_once_and_kept_in_the_page_alone() {
     let proxy = flags.start_in(dir).await;
     let panel = Panel::of(&proxy).await;
     let node = nodes[0].addr();
-    panel.node_shows(node, "badge", "up").await;
+    panel.node_shows(node, "badge", "primary").await;
     let switch = maintenance_of(node);
     // Cancelling the prompt changes nothing and shows an error.
     panel.browser.click(&switch).await;
@@ -33,7 +33,7 @@ async fn the_token_is_requested_once_and_kept_in_the_page_alone() {
     panel.node_shows(node, "badge", "maintenance").await;
     // The panel does not ask for the token again.
     panel.browser.click(&switch).await;
-    panel.node_shows(node, "badge", "up").await;
+    panel.node_shows(node, "badge", "primary").await;
     panel.browser.sees_no("#login").await;
     let kept = "return JSON.stringify([localStorage, sessionStorage, document.cookie, location.href, document.querySelector('#login [name=token]').value])";
     let kept = panel.browser.run(kept).await;
@@ -44,7 +44,7 @@ async fn the_token_is_requested_once_and_kept_in_the_page_alone() {
     // A user who was logged in can still cancel.
     panel.browser.press("Escape").await;
     panel.browser.sees_no("#login").await;
-    panel.node_shows(node, "badge", "up").await;
+    panel.node_shows(node, "badge", "primary").await;
     panel.assert_clean(&[401]).await;
 }
 

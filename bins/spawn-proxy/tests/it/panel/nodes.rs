@@ -1,7 +1,7 @@
 //! Managing nodes in the panel.
 
 use serde_json::json;
-use testkit::http::get;
+use testkit::http::{ask, get};
 use testkit::{Act, RecorderNode, Rule, TempDir, eventually};
 
 use super::{Panel, maintenance_of};
@@ -91,7 +91,8 @@ async fn panel_asks_before_syncing_from_a_trimmed_sequence() {
     proxy.restart().await;
     // The log keeps the sixth write, because it stays pending.
     proxy.change(nodes[0].addr(), r#"{"maintenance":true}"#).await;
-    assert_eq!(proxy.put("/k", "x").await.status, 202);
+    let queued = ask("PUT", "/k").header("Prefer", "respond-async").body("x");
+    assert_eq!(queued.of(proxy.addr).await.status, 202);
     eventually("the log to let go", SOON, async || {
         (get(proxy.api, "/updates/1").await.status == 404).then_some(())
     })
@@ -156,9 +157,30 @@ async fn tls_of_a_node_can_be_switched() {
 }
 
 #[tokio::test]
+async fn a_new_node_is_shown_as_out_of_sync_also_after_a_change_of_its_settings() {
+    let nodes = RecorderNode::start_many(2);
+    let proxy = Flags::new().node(nodes[0].addr()).start().await;
+    let panel = Panel::of(&proxy).await;
+
+    assert_eq!(proxy.change(nodes[1].addr(), r#"{"active":true}"#).await, 201);
+    panel.node_shows(nodes[1].addr(), "badge", "out of sync").await;
+
+    // The priority stays the same, so no event would put right what the response has changed.
+    panel.open_node(nodes[1].addr()).await;
+    panel.browser.run("document.querySelector('#priority').value = ''").await;
+    panel.browser.type_into("#priority", "0").await;
+    panel.browser.press("Enter").await;
+    panel.browser.sees("#node .said", "Priority set to 0").await;
+    panel.browser.press("Escape").await;
+    panel.browser.sees_no("#node").await;
+    assert_eq!(panel.node_part(nodes[1].addr(), "badge").await.unwrap(), "out of sync");
+    panel.assert_clean(&[]).await;
+}
+
+#[tokio::test]
 async fn node_is_added_and_removed_and_dropping_writes_needs_confirmation() {
     let mut nodes = RecorderNode::start_many(2);
-    let proxy = Flags::new().node(nodes[0].addr()).start().await;
+    let proxy = Flags::new().node(nodes[0].addr()).and(&["--trust-new-nodes"]).start().await;
     let panel = Panel::of(&proxy).await;
     let added = nodes[1].addr();
     panel.browser.click("#add-node").await;

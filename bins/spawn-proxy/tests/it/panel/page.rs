@@ -32,7 +32,7 @@ async fn the_keyboard_is_enough() {
     let proxy = Flags::new().nodes(&nodes).start().await;
     let panel = Panel::of(&proxy).await;
     let node = nodes[0].addr();
-    panel.node_shows(node, "badge", "up").await;
+    panel.node_shows(node, "badge", "primary").await;
     let reach = async |selector: &str| {
         for _ in 0..60 {
             panel.browser.press("Tab").await;
@@ -80,7 +80,7 @@ async fn the_keyboard_is_enough() {
 #[tokio::test]
 async fn a_phone_shows_it_without_scrolling_sideways_and_the_dark_is_dark() {
     let nodes = RecorderNode::start_many(2);
-    nodes[1].rule(Rule::new(Act::Status(404)).writes().path("/odd"));
+    nodes[1].rule(Rule::new(Act::Status(400)).writes().path("/odd"));
     let long =
         format!("--node={}.example:8080", "a-rather-long-name-of-a-node-".repeat(2).trim_end_matches('-'));
     let dir = testkit::TempDir::new();
@@ -92,7 +92,7 @@ async fn a_phone_shows_it_without_scrolling_sideways_and_the_dark_is_dark() {
     let mut colours = Vec::new();
     for scheme in ["light", "dark"] {
         panel.browser.look(360, 740, scheme).await;
-        panel.node_shows(nodes[0].addr(), "badge", "up").await;
+        panel.node_shows(nodes[0].addr(), "badge", "primary").await;
         for view in ["nodes", "dead-letters", "divergences", "updates"] {
             panel.view(view).await;
             panel.browser.sees(&format!("#view-{view}"), "").await;
@@ -160,6 +160,6 @@ async fn why_a_node_is_down_is_shown_as_text() {
     );
     panel.browser.press("Escape").await;
     // The proxy's readiness message is shown too.
-    panel.browser.sees("#notices", "no node is active, out of maintenance and healthy").await;
+    panel.browser.sees("#notices", "no node is active, out of maintenance, healthy and in sync").await;
     panel.assert_clean(&[]).await;
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use testkit::http::ask;
 use testkit::{Act, RecorderNode, Rule, Share, Store, eventually};
 
 use super::{flags, leader};
@@ -26,8 +27,10 @@ async fn write_accepted_by_another_proxy_is_not_rejected_while_a_node_is_unreach
     // The second write is first sent, and refused once, after its client has a 202.
     nodes[0].rule(Rule::new(Act::Late(Duration::from_secs(6))).writes().path("/slow"));
     nodes[0].rule(Rule::new(Act::Status(503)).writes().path("/k").times(1));
-    assert_eq!(delivers.put("/slow", "v").await.status, 202);
-    assert_eq!(other.put("/k", "v").await.status, 202);
+    for (proxy, target) in [(&delivers, "/slow"), (&other, "/k")] {
+        let write = ask("PUT", target).header("Prefer", "respond-async").body("v");
+        assert_eq!(write.of(proxy.addr).await.status, 202);
+    }
     eventually("both to be taken", SOON, async || (nodes[0].applied() == 2).then_some(())).await;
     nodes[1].restart();
     delivers.caught_up().await;

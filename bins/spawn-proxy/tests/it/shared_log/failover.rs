@@ -108,7 +108,7 @@ async fn nothing_is_delivered_or_acknowledged_that_the_replica_lacks() {
     let answer = proxy.put("/k", "unconfirmed").await;
     assert!([503, 504].contains(&answer.status), "{}", answer.text());
     assert_eq!(sequences(&nodes[0]), before);
-    assert_eq!(proxy.get("/k").await.header("spawn-stale"), Some("true"));
+    assert_eq!(ask("GET", "/k").within(SOON).of(proxy.addr).await.status, 503);
 
     replica.process().sigcont();
     eventually("a write", SOON, is_taken).await;

@@ -10,7 +10,7 @@ use testkit::{Load, RecorderNode, RecorderProcess, RedisServer, Rng, Store, Temp
 
 use super::{flags, leader, two};
 use crate::faults::{check_records, first_of_each};
-use crate::harness::{ProxyProcess, SOON};
+use crate::harness::{EVENTUAL, ProxyProcess, SOON};
 
 fn kills() -> u64 {
     std::env::var("MUSTER_KILLS").map_or(5, |text| text.parse().unwrap())
@@ -57,10 +57,10 @@ async fn the_deliveries_of_a_dead_proxy_move_within_the_takeover_and_of_one_that
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_redis_reads_go_on_and_writes_are_refused_until_it_is_back() {
+async fn without_redis_eventual_reads_go_on_and_writes_are_refused_until_it_is_back() {
     let (mut server, nodes) = (RedisServer::start().await, RecorderNode::start_many(2));
     let dir = TempDir::new();
-    let settings = dir.write("spawn.toml", "timeout = '2s'\nupdates.takeover = '3s'");
+    let settings = dir.write("spawn.toml", format!("timeout = '2s'\nupdates.takeover = '3s'\n{EVENTUAL}"));
     let proxies = two(&server, &nodes, &["--config", settings.to_str().unwrap()]).await;
     assert_eq!(proxies[0].put("/k", "v").await.status, 200);
     proxies[1].caught_up().await;

@@ -95,9 +95,8 @@ async fn open_delivery_is_dropped_before_another_proxy_takes_over() {
     // Above the minimum takeover time, so that a busy machine does not lose the lease before the cut.
     let [first, second] = cuttable(&link, &server, &[node], 8, &["--timeout", "1s"]).await;
     // A term that a client sends is ignored.
-    let written =
-        ask("PUT", "/k").header("Spawn-Term", 999_999_999_999_999_999_u64).body("v").of(second.addr);
-    assert_eq!(written.await.status, 202);
+    let write = ask("PUT", "/k").header("Spawn-Term", 999_999_999_999_999_999_u64).body("v");
+    assert_eq!(write.header("Prefer", "respond-async").of(second.addr).await.status, 202);
     eventually("it to be under way from the first", SOON, async || {
         (record.lock().unwrap().len() == 1).then_some(())
     })

@@ -16,9 +16,9 @@ pub struct Evidence {
     pub votes: bool,
     /// It is the answer that the client got.
     pub told: bool,
-    /// The node had been away, and had not been compared with another since.
+    /// The node had been away. Only releases up to 0.6.0 set this.
     pub unchecked: bool,
-    /// The answer broke off after its status.
+    /// Of a dead letter: the proxy stopped during the attempt. Releases up to 0.6.0 set it for an answer that broke off.
     pub broken: bool,
     /// The node got the write long after the others, so that times in its answer differ.
     pub late: bool,

@@ -3,7 +3,7 @@
 
 use common::node::NodeId;
 
-use super::{Group, Status};
+use super::Group;
 use crate::event::Ledger;
 use crate::finding::{Finding, Reason};
 use crate::grounds::Obstacle;
@@ -16,9 +16,10 @@ impl Group {
         let Some(node) = self.find(id) else { return self.advice_for_inactive(id, ledger) };
         let replica = &self.replicas[node];
 
-        match &replica.record.out_of_sync {
+        match replica.record.out_of_sync() {
             Some(known) => self.advice_for_out_of_sync(replica, &known.finding, ledger),
-            None if self.may_lack_data(id) => self.advice_for_unchecked(replica),
+            None if self.waits_for_good_copy(replica) => advice_for_doubt(replica),
+            None if self.may_lack_data(replica) => self.advice_for_unchecked(replica),
             None => Vec::new(),
         }
     }
@@ -41,7 +42,7 @@ impl Group {
 
     /// Whether a node that is out of sync has been sent writes again, and no difference has shown since.
     pub fn is_resending_to(&self, id: &NodeId) -> bool {
-        let out_of_sync = self.find(id).and_then(|node| self.replicas[node].record.out_of_sync.as_ref());
+        let out_of_sync = self.find(id).and_then(|node| self.replicas[node].record.out_of_sync());
         out_of_sync.is_some_and(|known| known.retried_before.is_some())
     }
 
@@ -56,7 +57,7 @@ impl Group {
         advice.extend(self.first_step(replica, finding, ledger));
         advice.extend(self.choices(replica, finding));
 
-        if replica.is_newcomer() && finding.reason == Reason::Missed {
+        if replica.is_newcomer() && matches!(finding.reason, Reason::Missed | Reason::New) {
             advice.push(Advice::note(format!(
                 "If it is a known node under a new address or name, remove it from the list, forget it as an absent node, and add it again with its old name, or with --moved-node OLD={id}"
             )));
@@ -87,7 +88,7 @@ impl Group {
             advice.push(what_it_lacks(fittest));
         }
 
-        let would_be_out_of_sync = stored.first_missed.is_some() || stored.record.out_of_sync.is_some();
+        let would_be_out_of_sync = stored.first_missed.is_some() || stored.record.out_of_sync().is_some();
         if self.healing.obstacle(id).is_some() {
             advice.push(Advice::note(
                 "Compare their data first: if this node's is better, follow \"When healing waits\" in the manual",
@@ -106,28 +107,25 @@ impl Group {
         advice
     }
 
-    /// A newcomer probably lacks data. Any other node probably has it, although no probe can show that.
+    /// Such a node probably has its data, although no probe can show that.
     fn advice_for_unchecked(&self, replica: &Replica) -> Vec<Advice> {
         let mut advice = vec![declare_in_sync("If you have compared it, and it has all data", &replica.id)];
         advice.extend(self.refill(replica));
-
-        if replica.is_newcomer() {
-            advice.reverse();
-        }
         advice
     }
 
-    /// A node that is unchecked only for the bodies of its responses needs no repair, since it may be in an upgrade.
-    fn may_lack_data(&self, id: &NodeId) -> bool {
-        self.report(id).is_some_and(|report| {
-            report.status == Status::Unchecked
-                && (report.may_have_lost_data || report.newcomer_since.is_some())
-        })
+    /// A node that is a second choice only for the bodies of its responses needs no repair, since it may be in an upgrade.
+    fn may_lack_data(&self, replica: &Replica) -> bool {
+        self.policy.takes_out && (replica.is_unchecked() || replica.checks.is_unvouched)
+    }
+
+    fn waits_for_good_copy(&self, replica: &Replica) -> bool {
+        replica.writes.doubts_decided_write && replica.is_present() && !self.has_serving_node()
     }
 
     /// Without its table of ids, even a node with the right data must not serve.
     fn may_lack_table(&self, first_missed: Option<u64>) -> bool {
-        self.policy.has_primary && first_missed == Some(1)
+        self.policy.translates && first_missed == Some(1)
     }
 
     /// A clone from a node against which nothing speaks, if there is one.
@@ -159,20 +157,20 @@ impl Group {
                 "Once you have fixed what made it refuse the write, retry its dead letters",
                 Repair::RetryDeadLetters(id.clone()),
             ),
-            Reason::Ids if finding.is_counter_lower == Some(true) && self.may_have_rejected_id() => {
-                Advice::note(
-                    "If the service uses up an id for a write that it denies, take that status out of updates.reject-on",
-                )
-            }
+            Reason::Ids if self.may_have_rejected_id(finding) => Advice::note(
+                "If the service uses up an id for a write that it denies, take that status out of updates.reject-on",
+            ),
             // No setting translates a counter.
             Reason::Ids if finding.is_counter_lower.is_some() => return None,
-            Reason::Ids if self.policy.has_primary => Advice::note(
+            Reason::Ids if self.policy.translates => Advice::note(
                 "If the service generates these ids, set a translate.min-length that covers them",
             ),
             Reason::Ids => Advice::note(
                 "If the service generates these ids, use --mode primary, with a translate.min-length that covers them",
             ),
             Reason::TableFull => Advice::note("Raise translate.max-ids first"),
+            Reason::Unlearnt => Advice::note("First do what the log's warning about this write advises"),
+            Reason::UsedUp => Advice::note("First add the path of such resources to reads.verify-except"),
             Reason::Missed => {
                 let from = finding.sequence.filter(|first| can_resend(id, *first, ledger))?;
                 Advice::choice(
@@ -185,9 +183,8 @@ impl Group {
     }
 
     /// Whether the primary may have used up an id on a write that no other node got.
-    fn may_have_rejected_id(&self) -> bool {
-        let has_failed = |replica: &Replica| replica.record.primary && replica.record.first_failed.is_some();
-        !self.policy.rejecting_statuses.is_empty() && self.replicas.iter().any(has_failed)
+    fn may_have_rejected_id(&self, finding: &Finding) -> bool {
+        finding.is_counter_lower == Some(true) && self.has_rejected_denial
     }
 
     /// Both sides of a difference, and the repairs that decide for each.
@@ -206,9 +203,8 @@ impl Group {
         let has_higher_ids = finding.is_counter_lower == Some(false);
         let has_as_much = |source: &&&Replica| source.record.holdings.cover(&replica.record.holdings);
         let Some(source) = in_sync.iter().find(has_as_much) else {
-            let seems_fuller = has_higher_ids || fittest.is_newcomer() && finding.reason != Reason::Data;
             let mut directions = [overwrite(id, fittest, false), overrule(&in_sync, id)];
-            if seems_fuller {
+            if has_higher_ids {
                 directions.reverse();
             }
 
@@ -228,7 +224,14 @@ impl Group {
         if may_be_the_right_one && !replica.is_newcomer() {
             advice.push(overrule(&in_sync, id));
         }
-        advice.push(declare_in_sync("If the difference does not matter", id));
+
+        let condition = match finding.reason {
+            Reason::New => {
+                "If it has all data, for example because you have copied it (trust-new-nodes says so of every new node)"
+            }
+            _ => "If the difference does not matter",
+        };
+        advice.push(declare_in_sync(condition, id));
         advice
     }
 
@@ -263,6 +266,19 @@ fn declare_in_sync(condition: &str, id: &NodeId) -> Advice {
     Advice::choice(condition, Repair::DeclareInSync { node: id.clone(), needs_activation: false })
 }
 
+fn advice_for_doubt(replica: &Replica) -> Vec<Advice> {
+    let write = replica.first_doubt().unwrap_or_default();
+    vec![
+        Advice::note(format!(
+            "It may lack write {write} (GET /updates/{write}), and is not sent it again while its copy may be the last good one: bring back a node that has that write"
+        )),
+        declare_in_sync(
+            "If none will return, let it serve as it is. The write becomes a dead letter, which you can retry if the node lacks it",
+            &replica.id,
+        ),
+    ]
+}
+
 fn what_a_newcomer_lacks(newcomer: &Replica) -> Advice {
     let holdings = &newcomer.record.holdings;
     let caution = if holdings.may_have_sole_writes() {
@@ -270,10 +286,11 @@ fn what_a_newcomer_lacks(newcomer: &Replica) -> Advice {
     } else {
         ""
     };
-    Advice::note(format!(
-        "It is new, and was sent none of the writes before write {}. Fill it with a clone{caution}",
-        holdings.first_write()
-    ))
+    let lacked = match holdings.first_write() {
+        1 => "what the other nodes had before the first write".to_owned(),
+        first => format!("the writes before write {first}"),
+    };
+    Advice::note(format!("The proxy has not sent it {lacked}. Fill it with a clone{caution}"))
 }
 
 /// Why a node in sync is no source for an older one.

@@ -14,7 +14,6 @@ use crate::grounds::{self, Ground, Obstacle, Target};
 use crate::holdings::Holdings;
 use crate::lineage::Lineage;
 use crate::replica::Replica;
-use crate::stay::Harm;
 
 /// The pause before each clone of one node. After these a person has to look, since copies do not help.
 const PAUSES: [Duration; 3] = [Duration::ZERO, Duration::from_secs(5), Duration::from_secs(60)];
@@ -101,30 +100,14 @@ impl Group {
             None => self.policy.heals && source.is_out_of_sync(),
         };
 
-        if is_in_question { Some(false) } else { source.first_doubt().is_none().then_some(true) }
+        // A power cut can leave doubts about the writes that it is held back from, too.
+        let is_settled = source.first_doubt().is_none_or(|first| first > source.observed.last);
+
+        if is_in_question { Some(false) } else { is_settled.then_some(true) }
     }
 }
 
 impl Step<'_> {
-    /// A newcomer that has got through its probation without showing any earlier data is filled, if a node can fill it.
-    pub(super) fn take_out_newcomers(&mut self) {
-        if !self.group.policy.heals || !self.group.policy.takes_out {
-            return;
-        }
-
-        for node in self.group.nodes() {
-            let replica = &self.group.replicas[node];
-            let can_fill_it = |other: &Replica| {
-                other.is_present()
-                    && other.may_be_source()
-                    && other.record.holdings.cover(&replica.record.holdings)
-            };
-            if replica.is_newcomer() && replica.is_admitted() && self.group.replicas.iter().any(can_fill_it) {
-                self.take_out(node, Finding::new(Reason::Missed, Some(1)), Harm::WrongData);
-            }
-        }
-    }
-
     /// Brings the repairs up to date. Returns the latest time at which a clone became due, if any is.
     pub(super) fn review_repairs(&mut self) -> Option<Duration> {
         // One at a time, because a source takes no writes while it is copied.
@@ -236,8 +219,12 @@ impl Step<'_> {
             .nodes()
             .filter(|node| replicas[*node].is_present() && !replicas[*node].is_out_of_sync());
         let (mut heard, unheard): (Vec<usize>, Vec<usize>) = in_sync.partition(has_had_its_say);
+        if heard.is_empty() && unheard.iter().any(|node| replicas[*node].checks.is_unvouched) {
+            return Plan::AskPerson(Obstacle::NoCheckedSource);
+        }
+
         // Among equals, the primary is the last choice, because a source takes no writes while it is copied.
-        heard.sort_by_key(|node| (replicas[*node].record.unchecked, replicas[*node].record.primary));
+        heard.sort_by_key(|node| (replicas[*node].is_unchecked(), replicas[*node].record.primary));
 
         let comparison = Comparison { replicas, rows: &audit.rows };
         let mut plan = Plan::Wait;
@@ -246,7 +233,7 @@ impl Step<'_> {
             let peers: Vec<usize> = heard.iter().copied().filter(|peer| *peer != source).collect();
             match grounds::find(&comparison, source, &peers, target) {
                 Ok(ground) if ground != Ground::SecondNodeAgrees && !unheard.is_empty() => {}
-                Ok(ground) if self.is_ready_to_be_copied(source, target) => {
+                Ok(ground) if self.is_ready_to_be_copied(source) => {
                     return Plan::Clone { source, ground };
                 }
                 Ok(_) => may_change = true,
@@ -260,25 +247,11 @@ impl Step<'_> {
         if may_change { Plan::Wait } else { plan }
     }
 
-    fn is_ready_to_be_copied(&self, source: usize, target: Target<'_>) -> bool {
+    fn is_ready_to_be_copied(&self, source: usize) -> bool {
         let observed = &self.group.replicas[source].observed;
         let keeps_up = !observed.is_behind || observed.applied_before > self.group.floor;
 
-        // A clone forgets its target's answers, so the source must have those that a node with a backlog needs.
-        let oldest = self.outcomes(self.oldest_unjudged_write());
-        let has_oldest = |node: usize| oldest.iter().any(|outcome| outcome.node == node);
-        let keeps_answers = has_oldest(source) || !target.node.is_some_and(has_oldest);
-
-        keeps_up && keeps_answers && !observed.is_draining
-    }
-
-    /// The oldest write that a node in sync has yet to get, or to be judged by.
-    fn oldest_unjudged_write(&self) -> u64 {
-        let in_sync = self.group.replicas.iter().filter(|replica| !replica.is_out_of_sync());
-        let oldest = |replica: &Replica| {
-            replica.first_doubt().unwrap_or(u64::MAX).min(self.ledger.cursor(&replica.id))
-        };
-        in_sync.map(oldest).min().unwrap_or(0)
+        keeps_up && !observed.is_draining
     }
 
     fn begin_clone(&mut self, source: usize, id: &NodeId, repair: &mut Repair, ground: Ground) {
@@ -312,10 +285,10 @@ impl Step<'_> {
 
 /// Why a replica is out of sync, if a clone is what it needs now.
 fn needs_clone(replica: &Replica) -> Option<&OutOfSync> {
-    let out_of_sync = replica.record.out_of_sync.as_ref()?;
+    let out_of_sync = replica.record.out_of_sync()?;
     let is_being_repaired = out_of_sync.retried_before.is_some();
-    // A copy would have a full table too.
-    let is_curable = out_of_sync.finding.reason != Reason::TableFull;
+    // A copy would have a full table too, and would lose step at the next such response.
+    let is_curable = !matches!(out_of_sync.finding.reason, Reason::TableFull | Reason::Unlearnt);
 
     (replica.is_present() && !is_being_repaired && is_curable).then_some(out_of_sync)
 }

@@ -14,7 +14,7 @@ impl Step<'_> {
             assert_eq!(replica.record, replica.saved, "a crash would lose a verdict on {}", replica.id);
 
             let is_trusted = replica.published.is_some_and(|assignment| assignment.access == Access::Trusted);
-            let may_serve = replica.is_admitted() && replica.writes.open.is_empty();
+            let may_serve = replica.is_admitted() && replica.writes.disputes.is_empty();
             assert!(
                 may_serve || !is_trusted || !self.group.policy.takes_out,
                 "{} serves unjudged",

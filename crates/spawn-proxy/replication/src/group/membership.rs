@@ -1,19 +1,15 @@
 //! Follows the list of active nodes, and loads what the log knows of those that join.
 
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use common::delivery::{Arrival, Evidence};
 use common::node::NodeId;
 
 use super::Step;
-use super::outcome::Outcome;
 use crate::event::{Effect, LostNode, Observation, Stored};
-use crate::finding::{Finding, OutOfSync, Reason};
+use crate::finding::{Finding, Reason};
 use crate::holdings::Holdings;
-use crate::record::Record;
-use crate::replica::{OpenCase, Replica, Return};
-use crate::stay::Harm;
+use crate::replica::{Replica, Return};
 
 impl Step<'_> {
     pub(super) fn observe(&mut self, nodes: &[(NodeId, Observation)]) {
@@ -23,12 +19,7 @@ impl Step<'_> {
         }
 
         if !self.group.has_started {
-            // Any write from before the start may have been acknowledged.
-            let newest = self.ledger.tail() - 1;
-            self.group.newest_acknowledged = newest;
-            self.group.newest_at_last_change = newest;
-            self.group.has_started = true;
-            self.raise_floor_to_absent_nodes(newest);
+            self.start();
         }
 
         for (node, (_, observed)) in nodes.iter().enumerate() {
@@ -45,21 +36,45 @@ impl Step<'_> {
         }
     }
 
+    /// Reads must see what the nodes may have shown before the proxy stopped.
+    fn start(&mut self) {
+        let in_doubt = self.group.replicas.iter().filter_map(|replica| replica.writes.doubts.last());
+        let newest_sent = in_doubt.copied().fold(self.group.floor, u64::max);
+
+        self.effects.push(Effect::RaiseFloor(newest_sent));
+        self.group.newest_acknowledged = self.group.floor;
+        self.group.has_started = true;
+        self.audit_at_start();
+    }
+
     fn change_members(&mut self, nodes: &[(NodeId, Observation)]) {
         // It knows the nodes by their indexes.
         self.cancel_audit();
         self.group.newest_tried = self.ledger.tail() - 1;
         self.group.newest_at_last_change = self.ledger.tail() - 1;
 
-        let oldest_pending = nodes.iter().map(|(id, _)| self.ledger.cursor(id)).min().unwrap_or(1);
         let mut before = std::mem::take(&mut self.group.replicas);
-        for (id, observed) in nodes {
-            match before.iter().position(|replica| replica.id == *id) {
-                Some(known) => self.group.replicas.push(before.swap_remove(known)),
-                // A crash may have come before its record had the clone.
-                None => self.load(id, Observation { is_copied: false, ..*observed }, oldest_pending),
+        let mut joined = Vec::new();
+        for (node, (id, observed)) in nodes.iter().enumerate() {
+            if let Some(known) = before.iter().position(|replica| replica.id == *id) {
+                self.group.replicas.push(before.swap_remove(known));
+                continue;
             }
+
+            // A crash may have come before its record had the clone.
+            let observed = Observation { is_copied: false, ..*observed };
+            let stored = self.ledger.stored(id);
+            self.group.replicas.push(Replica::new(id.clone(), observed, stored.record.clone()));
+            joined.push((node, stored));
         }
+
+        if !joined.is_empty() {
+            self.find_floor();
+        }
+        for (node, stored) in joined {
+            self.load(node, stored, !self.group.has_had_nodes);
+        }
+        self.group.has_had_nodes |= !nodes.is_empty();
 
         self.adopt_copies_without_lineage();
         for replica in &mut self.group.replicas {
@@ -67,11 +82,35 @@ impl Step<'_> {
         }
     }
 
-    /// Adds a replica with what the log knows of it.
-    fn load(&mut self, id: &NodeId, observed: Observation, oldest_pending: u64) {
-        let Stored { record, probes, unjudged, newest, first_missed, arrival } = self.ledger.stored(id);
+    /// Raises the floor to the newest write that the log shows as decided. All nodes in the list have those before the
+    /// oldest pending one, but one that returns to the list may not.
+    fn find_floor(&mut self) {
+        let cursors = self.group.replicas.iter().map(|replica| self.ledger.cursor(&replica.id));
+        let known = self.group.floor.max(cursors.min().unwrap_or(1) - 1);
+
+        let is_decided = |sequence: &u64| self.reference(*sequence, &self.outcomes(*sequence)).is_some();
+        let newest = (known + 1..self.ledger.tail()).rfind(is_decided).unwrap_or(known);
+        if newest > self.group.floor {
+            self.group.floor = newest;
+            self.effects.push(Effect::RaiseFloor(newest));
+        }
+    }
+
+    /// Takes up what the log knows of a replica that has just been added. `is_first` says that no node was listed since the
+    /// start, which may have been with an empty list.
+    fn load(&mut self, node: usize, stored: Stored, is_first: bool) {
+        let Stored { probes, unjudged, newest, first_missed, arrival, .. } = stored;
         let is_start = !self.group.has_started;
-        let mut replica = Replica::new(id.clone(), observed, record);
+        let has_joined = !is_start || arrival.is_some();
+
+        // A clone has the record of its source, and a crash may have come between the records of two primaries.
+        let has_primary_already = self.group.replicas[..node].iter().any(|other| other.record.primary);
+        let replica = &mut self.group.replicas[node];
+        let id = replica.id.clone();
+        replica.record.primary &= !has_joined && !has_primary_already;
+        replica.writes.newest_answered = newest;
+        replica.checks.left_at = newest;
+
         if replica.record.is_unreadable() {
             tracing::error!(
                 node = %id,
@@ -80,109 +119,71 @@ impl Step<'_> {
             );
         }
 
-        // A clone has the record of its source, and a crash may have come between the records of two primaries.
-        let has_primary_already = self.group.replicas.iter().any(|other| other.record.primary);
-        replica.record.primary &= is_start && self.group.policy.has_primary && !has_primary_already;
-        if arrival == Some(Arrival::New) {
-            replica.record.holdings = Holdings::of_new_node(self.ledger.cursor(id), self.now);
-        }
-        match first_missed {
-            Some(first) if self.group.policy.takes_out => {
-                self.take_out_for_missed_writes(id, &mut replica.record, first)
-            }
-            Some(first) => replica.record.holdings.skip(first),
-            None => {}
+        // A restart of the proxy is no absence of its nodes.
+        if replica.is_checked() {
+            replica.checks.returned = Some(Return { time: Duration::ZERO, newest: 0 });
         }
 
-        // The record has only the first of its spare attempts.
-        if replica.record.first_failed.is_some() {
-            replica.writes.newest_spare_attempt = self.ledger.tail() - 1;
-        }
-
-        let node = self.group.replicas.len();
-        self.group.replicas.push(replica);
+        self.take_out_if_incomplete(node, first_missed, arrival);
         for sequence in unjudged {
             self.reopen(node, sequence);
         }
 
-        let shown = self.newest_shown(node, oldest_pending..=newest, Outcome::is_delivered);
-        let replica = &mut self.group.replicas[node];
-        replica.writes.newest_answered = shown;
-        replica.checks.left_at = newest;
-        replica.checks.newest_at_risk = if replica.record.left_at.is_some() { newest } else { 0 };
-
-        if is_start {
-            self.resume_service(node, oldest_pending);
+        if is_first {
             self.load_sample(probes);
 
             // A crash may have come between the end of a clone and the sample that knows of it.
             let lineage = &self.group.replicas[node].record.lineage;
-            self.group.sample.inherit_delays(id, |probe| lineage.was_copied_with(probe.sequence));
-        } else if arrival == Some(Arrival::Resumed) {
-            // It may have left before its last responses counted, and reads can show those writes from now on.
-            self.raise_floor(newest);
+            self.group.sample.inherit_delays(&id, |probe| lineage.was_copied_with(probe.sequence));
         }
-        if !is_start || arrival.is_some() {
-            self.effects.push(Effect::AddNodeToFloor { node: id.clone(), sequence: self.group.floor });
+        if has_joined {
+            self.join(node, arrival);
+        }
+    }
 
-            let record = &mut self.group.replicas[node].record;
-            record.primary = false;
-            if arrival != Some(Arrival::Resumed) && !record.lineage.is_empty() {
-                record.joined_ms = self.now.as_millis() as u64;
+    /// Only the nodes with which the log began are known to have what was there before, and only if they missed nothing.
+    fn take_out_if_incomplete(&mut self, node: usize, first_missed: Option<u64>, arrival: Option<Arrival>) {
+        let replica = &mut self.group.replicas[node];
+        let holdings = &mut replica.record.holdings;
+
+        if arrival == Some(Arrival::New) {
+            *holdings = Holdings::of_new_node(self.ledger.cursor(&replica.id), self.now);
+        }
+
+        // Releases up to 0.6.0 counted a node that came before the first write among the first ones.
+        let is_among_first = arrival.is_none() && holdings.first_write() == 1;
+        let is_trusted = is_among_first || self.group.policy.trusts_new_nodes;
+
+        if let Some(first) = first_missed {
+            if !self.group.policy.takes_out {
+                holdings.skip(first);
             }
+            self.take_out(node, Finding::new(Reason::Missed, Some(first)));
+        } else if replica.is_newcomer() && !replica.is_out_of_sync() {
+            if is_trusted {
+                replica.record.holdings.note_earlier_data();
+            } else {
+                self.take_out(node, Finding::new(Reason::New, None));
+            }
+        }
+    }
 
-            self.group.sample.inherit_delays(id, |_| true);
+    /// The node has come into the list, or has been cloned to.
+    fn join(&mut self, node: usize, arrival: Option<Arrival>) {
+        let Replica { id, record, .. } = &mut self.group.replicas[node];
+        self.effects.push(Effect::AddNodeToFloor { node: id.clone(), sequence: self.group.floor });
+        self.group.sample.inherit_delays(id, |_| true);
+
+        if arrival != Some(Arrival::Resumed) && !record.lineage.is_empty() {
+            record.joined_ms = self.now.as_millis() as u64;
+        }
+
+        if arrival == Some(Arrival::New) {
+            // It is out of sync, or else the owner's word lets it serve unless an audit finds otherwise.
+            self.group.audits.is_wanted = true;
+        } else {
             self.begin_probation(node);
         }
-    }
-
-    /// The newest write that a client may have seen at this node. Its cursor does not say that: a node that has joined
-    /// late never got the writes before it.
-    fn newest_shown(
-        &self,
-        node: usize,
-        unfinished: RangeInclusive<u64>,
-        counts: fn(&Outcome) -> bool,
-    ) -> u64 {
-        let is_counted = |sequence: &u64| self.outcome(node, *sequence).as_ref().is_some_and(counts);
-        let delivered = unfinished.rev().find(is_counted);
-
-        // A write that waits for its verdict may lie before those, and its client may still get this node's response.
-        let writes = &self.group.replicas[node].writes;
-        let undecided = writes.doubts.last().max(writes.open.keys().next_back()).copied();
-
-        delivered.max(undecided).unwrap_or(0)
-    }
-
-    /// A restart of the proxy is no absence of its nodes, and reads must see what they may have shown before it.
-    fn resume_service(&mut self, node: usize, oldest_pending: u64) {
-        let replica = &mut self.group.replicas[node];
-        if replica.is_checked() {
-            replica.checks.returned = Some(Return { time: Duration::ZERO, floor: 0 });
-        }
-
-        let mut shown = replica.writes.newest_answered;
-        if replica.is_out_of_sync() {
-            // It may have served clients until just before the restart, and have been ahead of all others.
-            let had_vote = |outcome: &Outcome| outcome.is_delivered() && outcome.evidence().votes;
-            shown = self.newest_shown(node, oldest_pending..=shown, had_vote);
-        }
-        // All nodes in the list have the earlier writes, but one that returns to it may not.
-        self.raise_floor(shown.max(oldest_pending - 1));
-    }
-
-    /// A node that missed writes joins out of sync, even if no other node is in sync. If it served, its old data would
-    /// become the measure for the nodes that have those writes, once they return.
-    fn take_out_for_missed_writes(&self, id: &NodeId, record: &mut Record, first_missed: u64) {
-        let finding = Finding::new(Reason::Missed, Some(first_missed));
-        let out_of_sync = record.out_of_sync.get_or_insert_with(|| OutOfSync::new(finding, self.now));
-        out_of_sync.must_resend_from(first_missed);
-        out_of_sync.retried_before = None;
-        record.primary = false;
-
-        let reason = out_of_sync.finding.message();
-        let next = "`spawn-proxy status` shows the choices";
-        tracing::error!(node = %id, reason, next, "the node is out of sync, and serves no clients");
     }
 
     /// Takes up a write that had no verdict when the proxy stopped.
@@ -192,24 +193,18 @@ impl Step<'_> {
 
         if outcome.is_pending() {
             if replica.writes.doubts.is_empty() {
-                tracing::warn!(
-                    node = %replica.id, sequence,
-                    "the node may have applied a write that got no response: it gets the write again, and \
-                     its response will be compared with another node's"
-                );
+                tracing::warn!(node = %replica.id, sequence, "the node may have applied a write that got no response");
             }
             replica.writes.doubts.insert(sequence);
-            replica.note_spare_attempt(sequence);
 
             // A crash may have left the evidence of a response without its delivery.
             let doubt = Evidence { in_doubt: true, resent: outcome.evidence().resent, ..Evidence::default() };
-            return self.set_evidence(sequence, outcome, doubt);
-        }
-
-        replica.writes.open.insert(sequence, OpenCase::new(self.now, self.ledger.tail() - 1));
-        if outcome.is_rejected() {
-            // The attempt that was in flight will never be answered.
-            self.set_evidence(sequence, outcome, Evidence { in_doubt: true, ..outcome.evidence() });
+            self.set_evidence(sequence, outcome, doubt);
+        } else if outcome.is_rejected() {
+            self.take_out_for_rejected_write(node, sequence);
+            self.withdraw_vote(sequence, outcome);
+        } else {
+            replica.writes.disputes.insert(sequence, self.now);
         }
     }
 
@@ -222,9 +217,9 @@ impl Step<'_> {
             let Some(node) = self.group.find(&lost.id) else { continue };
             let first_lacking = lost.applied_before.max(first_lost);
             if lost.is_out_of_sync {
-                self.take_out(node, Finding::new(Reason::Lost, None), Harm::WrongData);
+                self.take_out(node, Finding::new(Reason::Lost, None));
             } else if first_lacking < furthest {
-                self.take_out(node, Finding::new(Reason::Lost, Some(first_lacking)), Harm::WrongData);
+                self.take_out(node, Finding::new(Reason::Lost, Some(first_lacking)));
             }
         }
 

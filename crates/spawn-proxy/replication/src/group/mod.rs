@@ -1,22 +1,21 @@
 //! The state machine. Each event is handled in the module of its subject, and then [`Step::settle`] draws the
 //! consequences, so that no decision depends on which event came last.
 
-mod absent;
 mod advice;
 mod answers;
 mod audit;
-mod case;
 mod commands;
 mod copies;
 mod denials;
+mod doubt;
 mod election;
 mod failures;
 mod heal;
 mod invariants;
 mod judging;
 mod membership;
-mod only_copy;
 mod outcome;
+mod reference;
 mod report;
 mod sampling;
 mod standing;
@@ -33,9 +32,9 @@ use crate::event::{Decision, Delivery, Effect, Event, Ledger, Policy};
 use crate::finding::{Finding, Reason};
 use crate::replica::Replica;
 use crate::sample::Sample;
-use crate::stay::Harm;
-pub use denials::is_denial;
+use failures::Refusal;
 use outcome::{Outcome, Outcomes};
+use reference::Reference;
 pub use report::{NodeReport, Status};
 
 /// The copies of one service.
@@ -47,18 +46,18 @@ pub struct Group {
     sample: Sample,
     audits: audit::Audits,
     healing: heal::Healing,
-    /// The newest write that a client may have seen.
+    /// The newest write that is decided.
     floor: u64,
     /// No later write has had an attempt that ended.
     newest_tried: u64,
     /// The newest write when the nodes last changed. No node that is absent has a later one.
     newest_at_last_change: u64,
-    /// The newest write that a node was at work on when it went out of sync. Healing ends that node's queue, after which
-    /// the log no longer shows the attempt.
-    newest_at_last_take_out: u64,
     /// The newest write that a client may have been told is stored.
     newest_acknowledged: u64,
+    /// A denial has rejected a write since the start.
+    has_rejected_denial: bool,
     has_started: bool,
+    has_had_nodes: bool,
     is_paused: bool,
     /// The time of the last [`Effect::WakeAt`].
     wake_at: Duration,
@@ -75,6 +74,7 @@ impl Group {
             ledger,
             effects: Vec::new(),
             recorded: BTreeMap::new(),
+            findings: Vec::new(),
             resumes: false,
             wake_at: Duration::MAX,
         };
@@ -89,12 +89,6 @@ impl Group {
         step.effects
     }
 
-    /// Whether the node may have applied this pending write already.
-    pub fn is_in_doubt(&self, delivery: Delivery<'_>) -> bool {
-        let replica = self.find(delivery.node).map(|node| &self.replicas[node]);
-        replica.is_some_and(|replica| replica.writes.doubts.contains(&delivery.sequence))
-    }
-
     /// No write after this one has been answered or refused by any node.
     pub fn newest_tried(&self) -> u64 {
         self.newest_tried
@@ -102,12 +96,6 @@ impl Group {
 
     fn find(&self, id: &NodeId) -> Option<usize> {
         self.replicas.iter().position(|replica| replica.id == *id)
-    }
-
-    /// Whether the node is a newcomer beside nodes in sync that are none, so that its word counts for nothing.
-    fn is_outranked(&self, node: usize) -> bool {
-        let is_established = |replica: &Replica| !replica.is_newcomer() && !replica.is_out_of_sync();
-        self.replicas[node].is_newcomer() && self.replicas.iter().any(is_established)
     }
 
     /// The indexes of all replicas.
@@ -132,6 +120,8 @@ struct Step<'a> {
     effects: Vec<Effect>,
     /// What the ledger will show once the effects so far are carried out, by write and node.
     recorded: BTreeMap<(u64, usize), Outcome>,
+    /// They are logged at the end, since their advice depends on which nodes are then in sync.
+    findings: Vec<(usize, Finding)>,
     /// Whether a [`Turn`](crate::Turn) may have changed, so that the deliveries that wait must ask again.
     resumes: bool,
     /// The earliest time that a rule waits for. Each step works it out afresh.
@@ -141,8 +131,10 @@ struct Step<'a> {
 impl Step<'_> {
     /// Events of a node that has left are ignored.
     fn handle(&mut self, event: Event<'_>) -> Option<Decision> {
-        if let Event::Answered(delivery, _) | Event::Refused { delivery, .. } | Event::Unanswered(delivery) =
-            &event
+        if let Event::Made(delivery, _)
+        | Event::Answered(delivery, _)
+        | Event::Refused { delivery, .. }
+        | Event::Unanswered(delivery) = &event
         {
             self.group.newest_tried = self.group.newest_tried.max(delivery.sequence);
         }
@@ -162,21 +154,22 @@ impl Step<'_> {
             Event::Answered(Delivery { node, sequence }, answer) => {
                 return Some(self.answered(find(node)?, sequence, answer));
             }
-            Event::Refused { delivery: Delivery { node, sequence }, status, client_waits } => {
-                return self.refused(find(node)?, sequence, status, client_waits);
+            Event::Made(Delivery { node, sequence }, made) => self.made(find(node)?, sequence, made),
+            Event::Refused { delivery: Delivery { node, sequence }, status, client_waits, is_repeatable } => {
+                return self.refused(find(node)?, sequence, Refusal { status, client_waits, is_repeatable });
+            }
+            Event::RepeatWithheld(Delivery { node, sequence }) => {
+                return self.repeat_withheld(find(node)?, sequence);
             }
             Event::Unanswered(Delivery { node, sequence }) => self.unanswered(find(node)?, sequence),
             Event::Failed { delivery: Delivery { node, sequence }, client_waits } => {
                 return self.failed(find(node)?, sequence, client_waits);
             }
             Event::GaveUp(Delivery { node, sequence }) => self.gave_up(find(node)?, sequence),
-            Event::Skipping(Delivery { node, sequence }) => {
-                let node = find(node)?;
-                self.group.replicas[node].record.holdings.skip(sequence);
-            }
-            Event::Rejected(sequence) => self.rejected(sequence),
+            Event::Skipping(Delivery { node, sequence }) => self.skipping(find(node)?, sequence),
+            Event::Rejected(sequence) => self.take_out_those_with_rejected_write(sequence),
             Event::TableFull(Delivery { node, sequence }) => {
-                self.take_out(find(node)?, Finding::new(Reason::TableFull, Some(sequence)), Harm::WrongData);
+                self.take_out(find(node)?, Finding::new(Reason::TableFull, Some(sequence)));
             }
             Event::Read { probe, is_safe: true } => self.add_probe(probe),
             // Invariant 2: it may be a link that sends an invoice.
@@ -191,21 +184,14 @@ impl Step<'_> {
     }
 
     fn settle(&mut self) {
-        self.admit_if_alone();
         self.review_writes();
         self.review_returns();
         while self.advance_audit() {
             self.review_writes();
         }
 
-        self.take_out_newcomers();
-
-        // The verdicts above may have left no node in service. The one that is admitted then may have open cases of its
-        // own, which no other event would come to decide.
-        while self.admit_if_alone() {
-            self.review_writes();
-        }
         self.elect();
+        self.log_findings();
         self.publish();
         self.save_sample();
 
@@ -217,6 +203,16 @@ impl Step<'_> {
         if self.group.wake_at != self.wake_at {
             self.group.wake_at = self.wake_at;
             self.effects.push(Effect::WakeAt(self.wake_at));
+        }
+    }
+
+    fn review_writes(&mut self) {
+        for node in self.group.nodes() {
+            self.review_failures(node);
+            self.review_disputes(node);
+        }
+        for node in self.group.nodes() {
+            self.review_doubts(node);
         }
     }
 
@@ -247,8 +243,12 @@ impl Step<'_> {
         outcome::of_node(&self.outcomes(sequence), node)
     }
 
+    fn reference(&self, sequence: u64, outcomes: &[Outcome]) -> Option<Reference> {
+        self.group.reference(sequence, outcomes, self.ledger)
+    }
+
     fn set_evidence(&mut self, sequence: u64, mut outcome: Outcome, evidence: Evidence) {
-        // Evidence may close a case, so its verdict is stored first: a crash in between must not lose both.
+        // Evidence may close a dispute, so its verdict is stored first: a crash in between must not lose both.
         self.save_record(outcome.node);
 
         outcome.progress.evidence = evidence;
@@ -265,11 +265,6 @@ impl Step<'_> {
             self.effects.push(Effect::Record(replica.id.clone(), Box::new(replica.record.clone())));
             self.resumes = true;
         }
-    }
-
-    fn raise_floor(&mut self, sequence: u64) {
-        self.group.floor = self.group.floor.max(sequence);
-        self.effects.push(Effect::RaiseFloor(sequence));
     }
 
     /// Logs advice the first time that it applies.

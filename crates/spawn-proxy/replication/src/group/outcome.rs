@@ -42,24 +42,8 @@ impl Outcome {
     pub(super) fn is_accepted(&self) -> bool {
         self.is_delivered() && self.progress.status < 400
     }
-
-    /// Whether it is the one that the client got.
-    pub(super) fn is_told(&self) -> bool {
-        self.evidence().told && !self.is_pending()
-    }
 }
 
 pub(super) fn of_node(outcomes: &[Outcome], node: usize) -> Option<Outcome> {
     outcomes.iter().find(|outcome| outcome.node == node).copied()
-}
-
-/// The outcome that the nodes which have yet to get the write must match, once there is one.
-pub(super) fn reference(outcomes: &[Outcome]) -> Option<&Outcome> {
-    let counts = |outcome: &&Outcome| {
-        let Evidence { fingerprint, votes, told, .. } = outcome.evidence();
-        // A version that had no primary stored no evidence.
-        let is_from_old_version = fingerprint == 0;
-        outcome.is_delivered() && (votes || told || is_from_old_version) || outcome.is_dead_letter() && told
-    };
-    outcomes.iter().filter(counts).max_by_key(|outcome| outcome.evidence().told)
 }

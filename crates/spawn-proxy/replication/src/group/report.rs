@@ -17,7 +17,7 @@ pub enum Status {
     Unchecked,
     /// It was away, and serves nobody until it has been compared.
     Probation,
-    /// It serves nobody until one of its responses has been judged.
+    /// It may or may not have applied a write, or one of its responses waits for a verdict.
     InDoubt,
     /// It differs, and serves nobody.
     OutOfSync,
@@ -32,8 +32,8 @@ pub struct NodeReport {
     pub out_of_sync: Option<OutOfSync>,
     /// Nothing has shown that it kept its data while it was away. Otherwise it is unchecked only for its bodies.
     pub may_have_lost_data: bool,
-    /// If it is a newcomer, the first write that it was sent.
-    pub newcomer_since: Option<u64>,
+    /// It is on probation, and an audit has found nothing that vouches for it.
+    pub is_unvouched: bool,
     /// The first write that it is in doubt about.
     pub doubt: Option<u64>,
 }
@@ -45,9 +45,9 @@ impl Group {
 
         Some(NodeReport {
             status: status(replica),
-            out_of_sync: replica.record.out_of_sync.clone(),
-            newcomer_since: replica.is_newcomer().then(|| replica.record.holdings.first_write()),
-            may_have_lost_data: replica.record.unchecked,
+            out_of_sync: replica.record.out_of_sync().cloned(),
+            is_unvouched: replica.checks.is_unvouched,
+            may_have_lost_data: replica.is_unchecked(),
             doubt: replica.first_doubt(),
         })
     }
@@ -58,7 +58,7 @@ fn status(replica: &Replica) -> Status {
         Status::OutOfSync
     } else if replica.first_doubt().is_some() {
         Status::InDoubt
-    } else if replica.record.probation {
+    } else if replica.is_returning() {
         Status::Probation
     } else if replica.is_second_choice() {
         Status::Unchecked

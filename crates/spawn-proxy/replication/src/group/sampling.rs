@@ -7,7 +7,6 @@ use smallvec::SmallVec;
 use super::{Group, Step};
 use crate::event::{Answer, Effect};
 use crate::probe::{Probe, ProbeKind};
-use crate::record::Sign;
 use crate::replica::Replica;
 
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -19,42 +18,27 @@ impl Group {
     pub fn probed_targets(&self) -> impl Iterator<Item = &str> {
         // What all nodes but one got late may just have expired at that one.
         let is_on_time_at_two = |probe: &&Probe| probe.delays.len() + 1 < self.replicas.len();
-        self.sample.probes.iter().filter(is_on_time_at_two).map(|probe| &*probe.target)
+        self.sample
+            .probes
+            .iter()
+            .filter(|probe| !probe.is_deleted)
+            .filter(is_on_time_at_two)
+            .map(|probe| &*probe.target)
     }
 }
 
 impl Step<'_> {
-    /// A node has accepted a write. Only the first response adds a probe.
-    pub(super) fn update_sample(&mut self, node: usize, sequence: u64, answer: Answer<'_>, is_first: bool) {
-        if self.reuses_id(&answer) {
-            // It will respond to the probe of that id whether or not it has the first resource.
-            let replica = &mut self.group.replicas[node];
-            replica.record.note_sign(Sign::ReusedId);
-            replica.writes.reused_id = sequence;
-        }
-
-        self.group.sample.written(answer.method, answer.path, sequence);
-
+    /// A node has applied a write. Only a response that `adds_probe` changes what is asked for.
+    pub(super) fn update_sample(&mut self, node: usize, sequence: u64, answer: Answer<'_>, adds_probe: bool) {
         let is_late = answer.is_late();
-        // A PATCH does not make a resource any younger.
-        let is_new = |made: &Probe| answer.method != "PATCH" || !self.group.sample.has_earlier(made);
-        if let Some(made) = answer.made.filter(|made| is_first && is_new(made)) {
-            // A response that was held back from the client may have named another resource.
-            self.group.sample.remove(|probe| is_made_by(probe, sequence) && probe.target != made.target);
-            self.add_probe(made);
 
-            for outcome in &self.outcomes(sequence) {
-                let replica = &self.group.replicas[outcome.node];
-                // Nodes without a vote may have got the write before it had a probe, but no later than now.
-                if is_late && outcome.is_accepted() {
-                    self.group.sample.delivered_late(&replica.id, sequence, answer.age);
-                }
+        if adds_probe {
+            self.group.sample.written(answer.method, answer.path, sequence);
 
-                // An attempt is also in flight while its response waits for the primary's.
-                let may_have_applied = outcome.is_accepted() || outcome.in_flight;
-                if outcome.node != node && may_have_applied && sequence <= replica.checks.newest_at_risk {
-                    self.check_again(outcome.node, sequence);
-                }
+            // A PATCH does not make a resource any younger.
+            let is_new = |made: &Probe| answer.method != "PATCH" || !self.group.sample.has_earlier(made);
+            if let Some(made) = answer.made.filter(is_new) {
+                self.add_probe(made);
             }
         }
 
@@ -66,22 +50,16 @@ impl Step<'_> {
     /// A crash can keep the probe of a write, and lose the response that it came from. If the write then fails, an
     /// audit would blame the node that has failed it for lacking the resource.
     pub(super) fn forget_probe_of_failed_write(&mut self, sequence: u64) {
-        self.group.sample.remove(|probe| is_made_by(probe, sequence));
-    }
-
-    /// Whether a new resource has got the number of an earlier one, as it does after a loss of rows.
-    fn reuses_id(&self, answer: &Answer<'_>) -> bool {
-        let is_numbered_resource =
-            answer.method == "POST" && answer.status == 201 && answer.fingerprint.has_counters();
-        is_numbered_resource && answer.made.as_ref().is_some_and(|made| self.group.sample.has_earlier(made))
+        self.group.sample.remove(|probe| probe.kind == ProbeKind::Made && probe.sequence == sequence);
     }
 
     pub(super) fn add_probe(&mut self, probe: Probe) {
         let in_sync = || self.group.replicas.iter().filter(|replica| !replica.is_out_of_sync());
         let is_worth_an_audit = match probe.kind {
+            ProbeKind::Missing => return self.group.audits.note_missing(probe.target),
             ProbeKind::Verified => true,
             // A client's read may be of old data, which is what an unchecked node has yet to show.
-            ProbeKind::Read => in_sync().any(|replica| replica.record.unchecked),
+            ProbeKind::Read => in_sync().any(Replica::is_unchecked),
             ProbeKind::Made | ProbeKind::State => false,
         };
         let pinned: SmallVec<[u64; 4]> = in_sync().filter_map(pinned_sequence).collect();
@@ -146,16 +124,12 @@ impl Step<'_> {
     }
 }
 
-fn is_made_by(probe: &Probe, sequence: u64) -> bool {
-    probe.kind == ProbeKind::Made && probe.sequence == sequence
-}
-
 /// The write up to which the newest probes must stay in the sample, for the sake of one replica. The evidence against it
 /// must outlast the grace, and the resources from before an absence must outlast that absence.
 fn pinned_sequence(replica: &Replica) -> Option<u64> {
     if let Some(difference) = replica.checks.differences.first() {
         Some(difference.probe.sequence)
-    } else if replica.record.probation {
+    } else if replica.is_returning() {
         Some(replica.checks.left_at)
     } else {
         replica.first_doubt()

@@ -3,10 +3,12 @@
 //! Bodies also differ between two versions of a service, so they take no node out. Clients are only steered away from
 //! it until the bodies agree again.
 
+use smallvec::SmallVec;
+
 use super::Step;
 use super::outcome::Outcome;
 use crate::event::Effect;
-use crate::verdict::Bodies;
+use crate::fingerprint::Fingerprint;
 
 /// A node is unchecked once it alone has answered so many writes to one path in a row with a different body.
 const STRIKES: u8 = 5;
@@ -14,12 +16,30 @@ const STRIKES: u8 = 5;
 const MAX_PATHS: usize = 1024;
 
 impl Step<'_> {
-    pub(super) fn count_strikes(&mut self, sequence: u64, path: &str, heard: &[Outcome], bodies: Bodies) {
-        let odd_node = match bodies {
-            Bodies::Incomparable => return,
-            Bodies::Equal => None,
-            Bodies::Odd(vote) => Some(heard[vote].node),
-        };
+    /// A node has agreed on a write. Its bodies are compared once every node that is in service has.
+    pub(super) fn count_strikes(&mut self, sequence: u64, path: &str) {
+        let mut heard = self.outcomes(sequence);
+        let is_awaited =
+            |outcome: &Outcome| outcome.is_pending() && self.group.replicas[outcome.node].is_available();
+        if heard.iter().any(is_awaited) {
+            return;
+        }
+
+        // A late response has other times in it, which masking may miss.
+        heard.retain(|outcome| outcome.is_accepted() && outcome.evidence().votes && !outcome.evidence().late);
+        let bodies: SmallVec<[Fingerprint; 4]> =
+            heard.iter().map(|outcome| Fingerprint(outcome.evidence().fingerprint)).collect();
+
+        if bodies.windows(2).any(|pair| pair[0].has_other_fields_than(pair[1])) {
+            self.advise(
+                "nodes respond to a write with different fields, as they do during an upgrade: such responses are \
+                 compared only in part",
+            );
+        }
+
+        let Some(usual) = usual_body(&bodies) else { return };
+        let odd = bodies.iter().position(|body| usual.same_body(*body) == Some(false));
+        let odd_node = odd.map(|index| heard[index].node);
 
         for outcome in heard.iter().filter(|outcome| Some(outcome.node) != odd_node) {
             let writes = &mut self.group.replicas[outcome.node].writes;
@@ -66,4 +86,11 @@ impl Step<'_> {
             self.group.audits.is_wanted = true;
         }
     }
+}
+
+/// The body that all nodes have, or all but one. It takes three nodes to tell which one is odd.
+fn usual_body(bodies: &[Fingerprint]) -> Option<Fingerprint> {
+    let count_equal =
+        |own: Fingerprint| bodies.iter().filter(|other| own.same_body(**other) == Some(true)).count();
+    bodies.iter().copied().find(|own| bodies.len() >= 3 && count_equal(*own) + 1 >= bodies.len())
 }

@@ -4,9 +4,11 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use super::Group;
-use super::outcome::{self, Outcome, reference};
+use super::outcome::{self, Outcome};
+use super::reference::Reference;
 use crate::event::{Delivery, Ledger, Turn};
 use crate::replica::{Failure, Replica};
+use crate::role::Access;
 
 const LONGEST_WAIT_FOR_LAG: Duration = Duration::from_secs(1);
 
@@ -18,6 +20,7 @@ struct LeaderRank {
     serves: bool,
     /// If all fail, the client should hear of the failure that may have had an effect.
     may_have_changed_data: bool,
+    may_stand: bool,
     is_primary: bool,
     is_at_work: bool,
     /// All later writes would wait for a node that lags.
@@ -27,81 +30,79 @@ struct LeaderRank {
 }
 
 impl Group {
-    /// Whether a write that is due by its order may be sent now.
-    pub fn may_send(&self, now: Duration, delivery: Delivery<'_>, ledger: &dyn Ledger) -> bool {
-        let is_held = self.find(delivery.node).is_some_and(|node| self.audits.holds(node, delivery.sequence));
-        if self.is_paused || is_held {
+    /// Whether a write that is due by its order may be sent now. `is_repeatable` says that it does no harm twice.
+    pub fn may_send(
+        &self,
+        now: Duration,
+        delivery: Delivery<'_>,
+        is_repeatable: bool,
+        ledger: &dyn Ledger,
+    ) -> bool {
+        let sequence = delivery.sequence;
+        let Some(node) = self.find(delivery.node) else { return !self.is_paused };
+        if self.is_paused
+            || self.audits.holds(node, sequence)
+            || self.is_due_at_another_primary(node, sequence)
+        {
             return false;
         }
 
-        match self.turn(now, delivery, ledger) {
-            Turn::Waits => false,
-            Turn::Follows => true,
-            Turn::Leads => self
-                .find(delivery.node)
-                .is_none_or(|node| self.has_caught_up(node, delivery.sequence, ledger)),
+        // A dead letter that an operator retries is not pending.
+        let outcomes = self.outcomes(sequence, ledger);
+        if !is_pending_at(&outcomes, node) {
+            return true;
+        }
+
+        let may_do_harm = !is_repeatable && self.is_in_doubt(delivery);
+        match self.reference(sequence, &outcomes, ledger) {
+            Some(reference) => !may_do_harm || self.may_test(node, sequence, &reference, &outcomes),
+            None => !may_do_harm && self.may_lead(now, node, sequence, &outcomes, ledger),
         }
     }
 
-    /// Whether the node has finished every write to which another one has responded, as `global` order always ensures.
-    /// Otherwise two nodes could each acknowledge a write that the other then refuses, and neither could serve.
+    /// Whether the node is the one to decide a write now.
+    pub(super) fn may_lead(
+        &self,
+        now: Duration,
+        node: usize,
+        sequence: u64,
+        outcomes: &[Outcome],
+        ledger: &dyn Ledger,
+    ) -> bool {
+        self.serves(node)
+            && self.leader(now, sequence, outcomes) == Some(node)
+            && self.has_caught_up(node, sequence, ledger)
+    }
+
+    /// Whether the node has finished every decided write. Otherwise it would respond from old data, and two nodes could
+    /// each acknowledge a write that the other then refuses, and neither could serve.
     fn has_caught_up(&self, node: usize, sequence: u64, ledger: &dyn Ledger) -> bool {
         // A later write may have to follow this one, unless it has overtaken it at the node that responded.
-        let can_go_first = |(other, response): (u64, Outcome)| {
-            let there = || outcome::of_node(&self.outcomes(sequence, ledger), response.node);
-            other < sequence || there().is_some_and(|outcome| outcome.is_pending())
+        let can_go_first = |(other, reference): (u64, Reference)| {
+            let has_overtaken = |there| is_pending_at(&self.outcomes(sequence, ledger), there);
+            other < sequence || reference.node.is_some_and(has_overtaken)
         };
-        self.policy.is_one_order || !self.responses_to_match(node, ledger).any(can_go_first)
+        let replica = &self.replicas[node];
+        replica.observed.applied_before > replica.writes.newest_answered_elsewhere
+            || !self.references_to_match(node, ledger).any(can_go_first)
     }
 
-    /// The other nodes' responses to the writes that this one has yet to finish, with their sequences, newest first.
-    pub(super) fn responses_to_match(
-        &self,
-        node: usize,
-        ledger: &dyn Ledger,
-    ) -> impl Iterator<Item = (u64, Outcome)> {
-        let Replica { observed, writes, .. } = &self.replicas[node];
-        let newest = writes.newest_answered_elsewhere.min(observed.last);
-
-        (observed.applied_before..=newest).rev().filter_map(move |sequence| {
-            let outcomes = self.outcomes(sequence, ledger);
-            outcome::of_node(&outcomes, node).filter(Outcome::is_pending)?;
-            Some((sequence, *reference(&outcomes)?))
-        })
-    }
-
-    /// The node's turn at a write. It may change while an attempt is in flight.
+    /// What becomes of the node's response to a write. It may change while an attempt is in flight.
     pub fn turn(&self, now: Duration, delivery: Delivery<'_>, ledger: &dyn Ledger) -> Turn {
         let sequence = delivery.sequence;
         let Some(node) = self.find(delivery.node) else { return Turn::Follows };
 
-        // Most calls end at these two, without a look at the log.
-        if !self.policy.has_primary && self.failure(node, sequence).is_none() {
-            return Turn::Follows;
-        }
-        if self.is_due_at_another_primary(node, sequence) {
-            return Turn::Waits;
-        }
-
         let outcomes = self.outcomes(sequence, ledger);
-        let is_pending = outcome::of_node(&outcomes, node).is_some_and(|outcome| outcome.is_pending());
-        if !is_pending || reference(&outcomes).is_some() {
+        if !is_pending_at(&outcomes, node) || self.reference(sequence, &outcomes, ledger).is_some() {
             return Turn::Follows;
         }
 
-        if !self.policy.has_primary {
-            // If the others fail too, a repeat would only have changed this node's data once more than theirs.
-            let has_untried_node = outcomes.iter().any(|outcome| self.is_untried(now, sequence, outcome));
-            return if has_untried_node { Turn::Waits } else { Turn::Follows };
+        // A node that has left service since it was sent the write still leads, if no other can take over.
+        match self.leader(now, sequence, &outcomes) {
+            Some(leader) if leader != node => Turn::Waits,
+            _ if self.access(node) == Access::OutOfSync => Turn::Follows,
+            _ => Turn::Leads,
         }
-
-        let leader = self.leader(now, sequence, &outcomes);
-        if leader == Some(node) && self.serves(node) {
-            return Turn::Leads;
-        }
-        let is_better_node_coming =
-            leader.is_some_and(|leader| leader != node) || self.is_pending_at_primary(&outcomes);
-        if is_better_node_coming { Turn::Waits } else { Turn::Follows }
     }
 
     /// Whether no node has tried the write yet, and the primary, which is another node, will.
@@ -112,21 +113,17 @@ impl Group {
         sequence > self.newest_tried && others.any(|replica| replica.record.primary && will_get_it(replica))
     }
 
-    pub(super) fn is_pending_at_primary(&self, outcomes: &[Outcome]) -> bool {
-        outcomes.iter().any(|outcome| outcome.is_pending() && self.replicas[outcome.node].record.primary)
-    }
-
     /// The node that gets a write without a reference: the primary, then each other one if that has failed, and in the
     /// end the one whose failure stands.
     pub(super) fn leader(&self, now: Duration, sequence: u64, outcomes: &[Outcome]) -> Option<usize> {
         let rank = |outcome: &&Outcome| {
             let replica = &self.replicas[outcome.node];
+            let failure = self.failure(outcome.node, sequence);
             LeaderRank {
                 is_untried: self.is_untried(now, sequence, outcome),
                 serves: self.serves(outcome.node),
-                may_have_changed_data: self
-                    .failure(outcome.node, sequence)
-                    .is_some_and(Failure::may_have_changed_data),
+                may_have_changed_data: failure.is_some_and(Failure::may_have_changed_data),
+                may_stand: failure.is_some_and(Failure::may_stand),
                 is_primary: replica.record.primary,
                 is_at_work: outcome.in_flight,
                 has_earlier_writes: replica.observed.applied_before >= sequence,
@@ -140,9 +137,12 @@ impl Group {
     }
 
     /// Whether the node is in sync, and will soon be sent the write.
-    pub(super) fn will_answer(&self, sequence: u64, outcome: &Outcome) -> bool {
+    fn will_answer(&self, sequence: u64, outcome: &Outcome) -> bool {
         let replica = &self.replicas[outcome.node];
-        outcome.is_pending() && replica.is_admitted() && replica.gets(sequence)
+        let is_in_sync = replica.is_admitted() || !self.policy.takes_out;
+        let lacks_good_copy = replica.writes.doubts_decided_write && !self.has_serving_node();
+
+        outcome.is_pending() && is_in_sync && !lacks_good_copy && replica.gets(sequence)
     }
 
     /// Whether the node's first attempt is worth waiting for.
@@ -163,13 +163,13 @@ impl Group {
         let is_request_at_fault =
             self.failures(sequence).filter(|failure| failure.may_have_changed_data()).count() > 1;
         let lags = !outcome.in_flight && replica.observed.applied_before < sequence;
-        let is_passed_over =
-            replica.writes.is_failing || self.policy.has_primary && is_request_at_fault && lags;
+        let is_passed_over = replica.writes.is_failing || is_request_at_fault && lags;
 
-        // In primary mode, a node without a response has none that could stand, so it gains nothing by going on.
-        let mut waiting =
-            self.failures(sequence).filter(|failure| failure.status.is_some() || !self.policy.has_primary);
-        waiting.any(|failure| is_passed_over || now >= failure.since + limit)
+        // A node that goes on without a response costs every node that gives one later. So it waits as long as it may.
+        self.failures(sequence).any(|failure| match failure.status {
+            Some(_) => is_passed_over || now >= failure.since + limit,
+            None => replica.writes.is_failing && now >= failure.since + self.policy.write_timeout,
+        })
     }
 
     /// How long a failed write waits for a node that has not begun it.
@@ -185,4 +185,8 @@ impl Group {
     pub(super) fn failures(&self, sequence: u64) -> impl Iterator<Item = &Failure> {
         self.nodes().filter_map(move |node| self.failure(node, sequence).filter(|_| self.serves(node)))
     }
+}
+
+fn is_pending_at(outcomes: &[Outcome], node: usize) -> bool {
+    outcome::of_node(outcomes, node).is_some_and(|outcome| outcome.is_pending())
 }

@@ -68,14 +68,26 @@ impl World {
             (62..69, _) => self.write(Write::Cache),
             (69..74, _) => self.write(Write::Private),
             (74, _) => self.write(Write::Import),
-            (75..78, _) if self.policy.has_primary => self.write(Write::FailsLate),
+            (75..78, _) => self.write(Write::FailsLate),
             (78, _) if is_rough => self.write(Write::Crashes),
             (79..81, Some(node)) if is_rough || is_one_loss => self.write(Write::Form(node)),
             (85..90, _) if self.forbids_late => self.write(Write::Forbidden),
             (81..85, _) => {
                 _ = self.send(Event::Read { probe: Probe::new(ProbeKind::Read, ACTION, 0), is_safe: false })
             }
+            (90..95, _) => self.write_without_waiting(Write::Create),
             _ => self.read(),
+        }
+    }
+
+    /// Its client gets 202.
+    pub(crate) fn write_without_waiting(&mut self, write: Write) {
+        let sequence = self.log.newest + 1;
+        self.write(write);
+
+        if self.proxy.clients.writes.remove(&sequence).is_some() {
+            self.facts.queued.insert(sequence);
+            self.proxy.unknown_results.remove(&sequence);
         }
     }
 
@@ -97,11 +109,13 @@ impl World {
         for queue in self.log.queues.iter_mut().filter(|queue| queue.is_subscribed()) {
             queue.writes.insert(sequence, Progress::default());
         }
+        self.sync();
+        self.facts.due_at_write.insert(sequence, self.facts.acknowledged.keys().copied().collect());
         self.proxy.clients.writes.insert(sequence, Default::default());
     }
 
     pub(crate) fn read(&mut self) {
-        self.proxy.clients.reads.push((self.proxy.floor.level(), self.facts.seen.clone()));
+        self.proxy.clients.reads.push((self.proxy.floor.level(), self.facts.due()));
     }
 
     pub(crate) fn serve_clients(&mut self) {
@@ -118,15 +132,14 @@ impl World {
             node: &IDS[node],
             access: self.proxy.links[node].role.access(),
             is_up: self.is_usable(node),
-            is_counted: !self.policy.first_answers && self.log.is_active(node) && !self.is_leaving(node),
+            is_counted: self.needs_quorum && self.log.is_active(node) && !self.is_leaving(node),
         };
         let nodes: Vec<_> = (0..self.machines.len()).map(recipient).collect();
         let mut writes = std::mem::take(&mut self.proxy.clients.writes);
         writes.retain(|sequence, (replies, responses)| {
-            let ack = Acks { nodes: &nodes, replies, needs_all: false, has_primary: self.policy.has_primary }
-                .decide();
+            let ack = Acks { nodes: &nodes, replies, needs_all: false }.decide();
             if let Ack::Answer(at) = ack {
-                self.facts.unsampled.extend((!replies[at].is_for_client).then_some(*sequence));
+                self.sync();
                 self.check_answer(index(replies[at].node), *sequence, &responses[at]);
             }
             ack == Ack::Wait

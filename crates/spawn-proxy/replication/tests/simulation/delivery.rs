@@ -8,7 +8,7 @@ use replication::{
     Answer, ComparedFields, Decision, Delivery, Event, Exchange, Fingerprint, Probe, Turn, is_denial,
 };
 
-use crate::service::{Response, Write};
+use crate::service::{Data, Response, Write};
 use crate::world::World;
 
 /// How far an attempt is.
@@ -69,10 +69,8 @@ impl World {
                 None => self.fail(node, sequence, &response),
             },
             Phase::Answered(response) => match self.proxy.group.turn(self.now, delivery, &self.log) {
-                Turn::Waits if self.policy.has_primary => {
-                    self.hold(node, sequence, Phase::Answered(response))
-                }
-                turn => self.finish(node, sequence, &response, turn == Turn::Leads),
+                Turn::Waits => self.hold(node, sequence, Phase::Answered(response)),
+                Turn::Leads | Turn::Follows => self.finish(node, sequence, &response),
             },
             Phase::InFlight | Phase::BackingOff => unreachable!("the attempt has a response"),
         };
@@ -81,15 +79,27 @@ impl World {
 
     fn report_refusal(&mut self, delivery: Delivery<'_>, status: u16) -> Option<Decision> {
         let client_waits = self.proxy.clients.waits_for(delivery.sequence);
-        self.send(Event::Refused { delivery, status, client_waits })
+        let is_repeatable = self.is_repeatable(delivery.sequence);
+        self.send(Event::Refused { delivery, status, client_waits, is_repeatable })
+    }
+
+    fn is_repeatable(&self, sequence: u64) -> bool {
+        self.is_broadcast || self.writes[&sequence].0.is_idempotent()
     }
 
     /// Returns whether anything has changed.
     fn send_next(&mut self, node: usize) -> bool {
         let Some(sequence) = self.next_due(node).filter(|_| self.is_usable(node)) else { return false };
 
-        if !self.proxy.group.may_send(self.now, self.delivery(node, sequence), &self.log) {
+        let delivery = self.delivery(node, sequence);
+        let is_repeatable = self.is_repeatable(sequence);
+
+        if !self.proxy.group.may_send(self.now, delivery, is_repeatable, &self.log) {
             self.proxy.links[node].held.insert(sequence);
+            let is_withheld = !is_repeatable && self.proxy.group.is_in_doubt(delivery);
+            if is_withheld && self.send(Event::RepeatWithheld(delivery)) == Some(Decision::GiveUp) {
+                self.record_dead_letter(node, sequence);
+            }
         } else if self.is_down(node) {
             self.check_health(node);
         } else if self.takes_turns(node, sequence) && *self.proxy.baton.get_or_insert(node) != node {
@@ -104,33 +114,41 @@ impl World {
     fn next_due(&self, node: usize) -> Option<u64> {
         let link = &self.proxy.links[node];
         let is_idle = |sequence: &u64| !link.attempts.contains_key(sequence) && !link.held.contains(sequence);
-        let is_free = |sequence: &u64| {
-            let pending = self.log.pending(node).take_while(|earlier| earlier < sequence);
-            let at_work = link.attempts.keys().copied().filter(|earlier| earlier < sequence);
-            pending.chain(at_work).all(|earlier| self.may_overtake(*sequence, earlier))
-        };
 
         let last = self.log.last_for(node);
         let window = if self.policy.is_one_order { 1 } else { usize::MAX };
         let pending = self.log.pending(node).take(window).take_while(|sequence| *sequence <= last);
-        pending.filter(is_idle).find(is_free)
+        pending.filter(is_idle).find(|sequence| self.may_overtake(node, *sequence))
     }
 
     /// In `causal` order, a write follows those that had a response when it arrived, and those to the same path.
-    fn may_overtake(&self, sequence: u64, earlier: u64) -> bool {
-        let path = |sequence: u64| self.writes[&sequence].0.request(sequence).1;
-        let is_concurrent = self.log.concurrent.get(&sequence).is_some_and(|all| all.contains(&earlier));
-        is_concurrent && path(sequence) != path(earlier)
+    fn may_overtake(&self, node: usize, sequence: u64) -> bool {
+        let queue = self.log.queues[node].writes.range(self.log.first_pending(node)..sequence);
+        let pending =
+            queue.filter(|(_, own)| own.state == DeliveryState::Pending).map(|(earlier, _)| earlier);
+        let at_work = self.proxy.links[node].attempts.range(..sequence).map(|(earlier, _)| earlier);
+
+        let write = self.writes[&sequence].0;
+        let concurrent = self.log.concurrent.get(&sequence);
+        pending.chain(at_work).all(|earlier| {
+            concurrent.is_some_and(|all| all.contains(earlier))
+                && !write.shares_path_with(self.writes[earlier].0)
+        })
     }
 
     fn takes_turns(&self, node: usize, sequence: u64) -> bool {
         self.weather.has_log_in_redis()
-            && self.writes[&sequence].0.request(sequence).0 == "POST"
+            && !self.is_repeatable(sequence)
             && self.serving().take(3).any(|own| own == node)
     }
 
     fn begin(&mut self, node: usize, sequence: u64) {
+        self.check_repeat(node, sequence);
         self.log.queues[node].in_flight.insert(sequence);
+        if !self.is_broadcast {
+            self.sync();
+        }
+
         self.set_phase(node, sequence, Some(Phase::InFlight));
         if self.policy.is_one_order {
             self.proxy.links[node].role.sent.store(sequence, SeqCst);
@@ -139,13 +157,15 @@ impl World {
         self.in_proxy_after(1..30, move |world| {
             let sent = world.now;
             let write = world.writes[&sequence].0;
+            let fault = world.fault_before_write(node, sequence);
             let machine = &mut world.machines[node];
-            let response = match machine.refusal {
+            let apply = if world.is_broadcast { Data::apply_once } else { Data::apply };
+            let mut response = match machine.refusal {
                 _ if sent < machine.down_until => Response::of(0),
                 (status, until) if sent < until => Response::of(status),
-                _ => machine.data.apply(node, sequence, write, sent, machine.is_upgraded),
+                _ => apply(&mut machine.data, node, sequence, write, sent, machine.is_upgraded),
             };
-            world.check_delivery(node);
+            response.fault = fault;
 
             let delay = if write == Write::Import && response.is_stored { 11_000..12_000 } else { 1..30 };
             world.in_proxy_after(delay, move |world| {
@@ -162,18 +182,44 @@ impl World {
             return None;
         }
         if response.status == 0 {
-            self.proxy.links[node].role.went_away();
-            self.facts.unanswered.insert(sequence);
+            self.went_away(node);
             self.send(Event::Unanswered(self.delivery(node, sequence)));
             return self.fail(node, sequence, &response);
         }
 
         self.proxy.unknown_results.remove(&sequence);
-        Some(match response.status {
-            429 | 500.. => Phase::Refused(response),
-            status if self.policy.has_primary && is_denial(status) => Phase::Refused(response),
-            _ => Phase::Answered(response),
-        })
+        let delivery = self.delivery(node, sequence);
+        let status = response.status;
+        let is_conflict = status == 409 && self.proxy.group.is_in_doubt(delivery);
+        if matches!(status, 429 | 500..) || is_denial(status) || is_conflict {
+            return Some(Phase::Refused(response));
+        }
+
+        let leads = self.proxy.group.turn(self.now, delivery, &self.log) == Turn::Leads;
+        if let (Some(made), true) = self.made(sequence, &response)
+            && leads
+        {
+            self.send(Event::Made(delivery, &made));
+        }
+        Some(Phase::Answered(response))
+    }
+
+    /// The resource that a write has made, and whether it has a new number.
+    fn made(&self, sequence: u64, response: &Response) -> (Option<Probe>, bool) {
+        let (method, path) = self.writes[&sequence].0.request(sequence);
+        let content = if method == "PUT" { sequence.to_string() } else { String::new() };
+        let exchange = Exchange {
+            method,
+            path: &path,
+            request: Some(content.as_bytes()),
+            status: response.status,
+            location: response.location.map(str::as_bytes),
+            answer: Some(response.body.as_bytes()),
+        };
+
+        let mut made = Probe::made_by(sequence, exchange);
+        made.iter_mut().for_each(|probe| probe.headers = b"Cookie: session".to_vec());
+        (made, exchange.has_new_number())
     }
 
     fn fail(&mut self, node: usize, sequence: u64, response: &Response) -> Option<Phase> {
@@ -189,8 +235,9 @@ impl World {
         let has_failed_too_often = decision == Some(Decision::GiveUp) || is_hopeless;
         if is_rejected && !is_stuck {
             self.reject(node, sequence, response);
-        } else if has_failed_too_often && self.proxy.group.may_give_up(delivery, &self.log) {
-            self.give_up(node, sequence);
+        } else if has_failed_too_often {
+            self.send(Event::GaveUp(delivery));
+            self.record_dead_letter(node, sequence);
         }
         self.check_health(node);
 
@@ -218,57 +265,52 @@ impl World {
         }
 
         let attempts = own.attempts;
+        self.sync();
         self.proxy.clients.report(node, sequence, Stage::Failed(attempts), response, false);
         attempts
     }
 
-    pub(crate) fn reject(&mut self, node: usize, sequence: u64, response: &Response) {
+    fn reject(&mut self, node: usize, sequence: u64, response: &Response) {
         let all = self.record().queues.iter_mut().filter_map(|queue| queue.writes.get_mut(&sequence));
         for pending in all.filter(|own| own.state == DeliveryState::Pending) {
             pending.state = DeliveryState::Rejected;
         }
         self.log.rejected.insert(sequence);
+        self.sync();
+        self.check_rejection(sequence);
 
         self.proxy.clients.report(node, sequence, Stage::Rejected, response, false);
         self.send(Event::Rejected(sequence));
     }
 
-    fn give_up(&mut self, node: usize, sequence: u64) {
-        self.send(Event::GaveUp(self.delivery(node, sequence)));
+    fn record_dead_letter(&mut self, node: usize, sequence: u64) {
         self.record().progress(node, sequence).state = DeliveryState::Dead;
+        self.sync();
 
         self.proxy.clients.report(node, sequence, Stage::Finished, &Response::of(0), false);
         self.proxy.unknown_results.remove(&sequence);
-        self.facts.failed.insert(sequence);
     }
 
-    fn finish(&mut self, node: usize, sequence: u64, response: &Response, leads: bool) -> Option<Phase> {
-        let (method, path) = self.writes[&sequence].0.request(sequence);
-        let content = sequence.to_string();
+    fn finish(&mut self, node: usize, sequence: u64, response: &Response) -> Option<Phase> {
+        let (write, received) = self.writes[&sequence];
+        let (method, path) = write.request(sequence);
         let status = response.status;
         let location = response.location.map(str::as_bytes);
-        let body = Some(response.body.as_bytes());
-
-        let request = Some(content.as_bytes());
-        let exchange = Exchange { method, path: &path, request, status, location, answer: body };
-        let mut made = Probe::made_by(sequence, exchange);
-        made.iter_mut().for_each(|probe| probe.headers = b"Cookie: session".to_vec());
+        let fingerprint =
+            Fingerprint::of(location, Some(response.body.as_bytes()), &ComparedFields::default());
+        let (made, has_new_number) = self.made(sequence, response);
 
         let answer = Answer {
             method,
             path: &path,
             status,
-            fingerprint: Fingerprint::of(location, body, &ComparedFields::default())
-                .of_write(method != "POST", method == "DELETE"),
+            fingerprint: fingerprint.of_write(write.is_idempotent(), method == "DELETE"),
             made,
-            broken: false,
-            age: self.now - self.writes[&sequence].1,
-            is_for_client: leads || !self.policy.has_primary,
+            has_new_number,
+            has_unpaired_ids: false,
+            is_repeatable: self.is_repeatable(sequence),
+            age: self.now - received,
         };
-        // The primary's 404 ends a write like this only if another node may have it, and otherwise rejects it.
-        let has_failed =
-            matches!(status, 401 | 403 | 500) || status == 404 && leads && self.policy.has_primary;
-        self.facts.failed.extend(has_failed.then_some(sequence));
         let decision = self.send(Event::Answered(self.delivery(node, sequence), answer));
 
         self.record().queues[node].in_flight.remove(&sequence);
@@ -276,6 +318,10 @@ impl World {
         if own.state == DeliveryState::Pending {
             own.state = DeliveryState::Delivered;
             own.status = status;
+        }
+
+        if self.log.progress(node, sequence).evidence.told {
+            self.note_decision(sequence, response);
         }
 
         let is_for_client = decision == Some(Decision::Deliver { is_for_client: true });

@@ -5,8 +5,9 @@ use std::time::Duration;
 use rand::RngExt;
 use replication::{Command, Event};
 
+use crate::checks::Loss;
 use crate::log::IDS;
-use crate::service::{Data, Write};
+use crate::service::Data;
 use crate::world::World;
 
 /// The faults of one history. From `Calm` on, each kind includes those before it, and its number is how many there are then.
@@ -24,17 +25,22 @@ pub(crate) enum Weather {
     Machines = 4,
     /// Nothing that makes a node differ, or leaves doubt.
     Calm = 5,
-    /// Crashes, lost answers, full disks, and requests that nodes handle differently.
-    Rough = 10,
+    /// Crashes, power cuts, lost answers, full disks, and requests that nodes handle differently.
+    Rough = 12,
     /// One node returns from an outage empty, or from a backup.
-    Losses = 13,
+    Losses = 15,
     /// That happens between two health checks too.
-    UnseenLosses = 17,
+    UnseenLosses = 19,
 }
 
 impl Weather {
     pub(crate) fn costs_no_node(self) -> bool {
         matches!(self, Self::Calm | Self::Returns)
+    }
+
+    /// Whether no node may be left that is known to have every acknowledged write.
+    pub(crate) fn may_need_person(self) -> bool {
+        matches!(self, Self::OneLoss | Self::NewNodes) || self >= Self::Rough
     }
 
     pub(crate) fn has_log_in_redis(self) -> bool {
@@ -58,16 +64,12 @@ impl World {
             1 => machine.is_upgraded = true,
             2 => machine.has_logged_out = true,
             // A deploy. Two of them can meet two attempts at one write, and look like one that outlasts the grace.
-            3 if self.policy.has_primary && millis < 1000 => {
+            3 if millis < 1000 => {
                 let is_repeated = std::mem::replace(&mut machine.was_deployed, true);
                 let status = if is_repeated && self.weather.costs_no_node() { 429 } else { 404 };
                 machine.refusal = (status, end);
             }
-            3 if self.policy.has_primary
-                && millis < 2000
-                && self.weather >= Weather::Rough
-                && !self.forbids_late =>
-            {
+            3 if millis < 2000 && self.weather >= Weather::Rough && !self.forbids_late => {
                 machine.refusal = (403, end)
             }
             3 => machine.refusal = (429, end),
@@ -77,37 +79,39 @@ impl World {
             7 => machine.loses_next_answer = true,
             8 => self.proxy.records_left = Some(self.chance.rng().random_range(0..9)),
             9 => self.outage(node, millis),
+            10 => self.cut_power_soon(),
+            11 => (0..self.machines.len()).for_each(|node| {
+                let millis = self.chance.rng().random_range(20..8000);
+                self.outage(node, millis);
+            }),
             // No check can cover the time in which a copy is made.
             _ if self.log.clone.is_some() || self.machines.iter().any(|own| own.data.is_damaged) => {}
-            10..13 => {
+            12..15 => {
                 self.outage(node, millis);
-                self.check_health(node);
                 self.lose_data(node);
+                self.check_health(node);
             }
             _ => self.lose_data(node),
         }
     }
 
-    /// The next leader finds the log as it is now, and one node gone. The others must serve without it.
+    /// The proxy's machine loses power within its next few records, or a little later.
+    pub(crate) fn cut_power_soon(&mut self) {
+        self.proxy.synced_log.get_or_insert_with(|| self.log.clone());
+        self.proxy.records_left = Some(self.chance.rng().random_range(0..30));
+        self.in_proxy_after(0..500, Self::crash);
+    }
+
+    /// The next leader finds the log as it is now, and one node gone. If three served, one of them was neither lost nor at
+    /// work, and must go on.
     pub(crate) fn lose_machine(&mut self) {
         let node = self.chance.rng().random_range(0..self.machines.len());
         self.trace(format_args!("the machine of {} is lost", IDS[node]));
-        let serving: Vec<_> = self.serving().collect();
-        self.facts.doubles_nothing = serving.len() >= 3;
+        let has_survivor = self.serving().count() >= 3;
         self.outage(node, 60_000);
-        self.proxy.last_log = Some(self.log.clone());
-        // One that lags and gets a write twice gives the later ones other ids than the primary did, and must not serve.
-        let is_current = |other: &usize| {
-            *other != node && self.log.first_pending(*other) + 1 >= self.log.first_pending(node)
-        };
-        // Nor can a second row be told from a counter that a failed write has put off, until a later row has agreed.
-        let everywhere = (0..self.machines.len()).map(|node| self.log.first_pending(node)).min().unwrap_or(0);
-        let last_row = self.facts.acknowledged.range(..everywhere).rfind(|(_, row)| row.is_some());
-        let may_fail =
-            |(_, (write, _)): &(&u64, &(Write, _))| matches!(write, Write::FailsLate | Write::Crashes);
-        let are_aligned =
-            !self.writes.range(last_row.map_or(0, |row| *row.0)..).any(|write| may_fail(&write));
-        if self.facts.doubles_nothing || are_aligned && serving.iter().any(is_current) {
+        self.crash();
+
+        if has_survivor {
             self.after(40_000..40_001, |world| assert!(world.serving().count() > 0, "no node serves"));
         }
     }
@@ -121,7 +125,7 @@ impl World {
 
         let has_leader = self.chance.rng().random_bool(0.7);
         if has_leader {
-            self.proxy.last_log = Some(self.log.clone());
+            self.crash();
         }
     }
 
@@ -132,9 +136,9 @@ impl World {
         if is_seen {
             let millis = self.chance.rng().random_range(20..8000);
             self.outage(node, millis);
-            self.check_health(node);
         }
         self.lose_data(node);
+        self.check_health(node);
     }
 
     fn outage(&mut self, node: usize, millis: u64) {
@@ -152,30 +156,10 @@ impl World {
     }
 
     pub(crate) fn replace_data(&mut self, node: usize, left: Data) {
-        // A form that one node alone has taken is lost with its disk.
-        for form in
-            self.machines[node].data.applied.iter().filter(|own| matches!(self.writes[own].0, Write::Form(_)))
-        {
-            self.facts.acknowledged.remove(form);
-            self.facts.failed.insert(*form);
-        }
-        // Nor can an id outlive the only node that has it, if the others count differently after a failed write.
-        for (sequence, row) in &mut self.facts.acknowledged {
-            let mut others = self
-                .machines
-                .iter()
-                .enumerate()
-                .filter(|(other, _)| *other != node && !self.proxy.links[*other].role.is_out_of_sync());
-            let has_failures = !self.facts.failed.is_empty() || !self.facts.unanswered.is_empty();
-            if row.is_some_and(|row| others.all(|(_, own)| own.data.rows.get(row) != Some(sequence))) {
-                self.facts.lost_ids.insert(*sequence);
-                row.take_if(|_| has_failures);
-            }
-        }
+        let is_away = self.proxy.links[node].is_unhealthy;
         let machine = &mut self.machines[node];
-        if left.is_damaged {
-            self.facts.restored_unheard.extend(&left.rows);
-        }
+        machine.loss = if is_away { Loss::DuringAbsence } else { Loss::Unseen };
+
         let is_damaged =
             left.is_damaged || left.applied != machine.data.applied || left.rows != machine.data.rows;
         (machine.data, machine.lost_at) = (left, self.now);

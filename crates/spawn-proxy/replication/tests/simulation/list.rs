@@ -63,9 +63,7 @@ impl World {
             return;
         }
 
-        let mut machine = Machine::default();
-        machine.data.is_damaged = self.log.newest > 0;
-        self.machines.push(machine);
+        self.machines.push(Machine::default());
         self.proxy.links.push(Link::default());
         self.log.queues.push(Queue { listing: Listing::Unknown, ..Queue::default() });
         self.list(node);
@@ -122,9 +120,8 @@ impl World {
             Listing::Unknown => self.log.queues[node].arrival = Some(Arrival::New),
             Listing::Absent { first_lacking } if catches_up => self.resume(node, first_lacking),
             Listing::Absent { first_lacking } => {
-                let queue = &mut self.log.queues[node];
-                queue.writes.clear();
-                queue.first_missed = Some(first_lacking);
+                self.log.end_queue(node);
+                self.log.queues[node].first_missed = Some(first_lacking);
             }
         }
 

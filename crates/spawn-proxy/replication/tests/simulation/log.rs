@@ -26,6 +26,8 @@ pub(crate) fn index(node: &NodeId) -> usize {
 pub(crate) struct Log {
     pub(crate) newest: u64,
     pub(crate) queues: Vec<Queue>,
+    /// The queues of the nodes that were overwritten, or have returned too late.
+    pub(crate) ended: Vec<(NodeId, BTreeMap<u64, Progress>)>,
     pub(crate) rejected: BTreeSet<u64>,
     /// For each write, the earlier ones whose result its client cannot have known.
     pub(crate) concurrent: BTreeMap<u64, BTreeSet<u64>>,
@@ -128,6 +130,22 @@ impl Log {
         progress.filter(|(_, own)| own.state != DeliveryState::Pending)
     }
 
+    /// Keeps the responses of a node that gets a new queue.
+    pub(crate) fn end_queue(&mut self, node: usize) {
+        let writes = std::mem::take(&mut self.queues[node].writes);
+        self.ended.push((self.id(node).clone(), writes));
+    }
+
+    /// After a power cut, a log that does not sync its attempts cannot tell which pending writes were sent.
+    pub(crate) fn doubt_all_pending(&mut self) {
+        let all = self
+            .queues
+            .iter_mut()
+            .filter(|queue| queue.is_subscribed())
+            .flat_map(|queue| queue.writes.values_mut());
+        all.filter(|own| own.state == DeliveryState::Pending).for_each(|own| own.evidence.in_doubt = true);
+    }
+
     /// After a crash, the attempts in flight are in doubt.
     pub(crate) fn reopen(&mut self) {
         for queue in &mut self.queues {
@@ -156,8 +174,9 @@ impl Ledger for Log {
         self.newest + 1
     }
 
-    fn queue_count(&self) -> usize {
-        (0..self.queues.len()).filter(|node| self.is_active(*node)).count()
+    fn has_node_besides(&self, node: &NodeId) -> bool {
+        let is_known = |queue: &Queue| queue.listing != Listing::Unknown;
+        self.named_queues().any(|(other, queue)| other != node && is_known(queue))
     }
 
     fn cursor(&self, node: &NodeId) -> u64 {
@@ -184,9 +203,11 @@ impl Ledger for Log {
         }
     }
 
-    fn response_of_absent_node(&self, sequence: u64) -> Option<(NodeId, Progress)> {
-        let has_voted = |own: &Progress| own.state == DeliveryState::Delivered && own.evidence.votes;
-        let responses = self.at_absent_nodes(sequence).filter(|(_, own)| has_voted(own));
+    fn response_of_ended_queue(&self, sequence: u64) -> Option<(NodeId, Progress)> {
+        let overwritten = self.ended.iter().filter_map(|(node, writes)| Some((node, writes.get(&sequence)?)));
+        let has_voted = |own: &Progress| own.state != DeliveryState::Pending && own.evidence.votes;
+
+        let responses = self.at_absent_nodes(sequence).chain(overwritten).filter(|(_, own)| has_voted(own));
         responses.max_by_key(|(_, own)| own.evidence.told).map(|(node, own)| (node.clone(), *own))
     }
 

@@ -39,7 +39,8 @@ fn history(seed: u64, weather: Weather) -> Counts {
     let nodes = if weather == Weather::Machines { 3 } else { [2, 3, 3, 3, 4][rng.random_range(0..5)] };
     let policy = random_policy(&mut rng, weather);
     let mut world = World::new(nodes, policy, weather, Chance::Random(rng), is_traced());
-    world.forbids_late = world.policy.has_primary && world.chance.rng().random();
+    world.forbids_late = world.chance.rng().random();
+    world.needs_quorum = world.chance.rng().random_bool(0.2);
 
     if weather == Weather::Machines {
         world.needs_login = world.chance.rng().random();
@@ -59,11 +60,11 @@ fn history(seed: u64, weather: Weather) -> Counts {
 fn random_policy(rng: &mut SmallRng, weather: Weather) -> Policy {
     let always_heals = matches!(weather, Weather::OneLoss | Weather::NewNodes | Weather::Machines);
 
-    // Nodes take turns only with a primary and in one order.
+    // Nodes take turns only in primary mode and in one order.
     Policy {
-        has_primary: rng.random_bool(0.7) || weather.has_log_in_redis(),
+        is_only_proxy: !weather.has_log_in_redis(),
+        translates: rng.random_bool(0.7) || weather.has_log_in_redis(),
         is_one_order: rng.random_bool(0.75) || weather.has_log_in_redis(),
-        first_answers: rng.random_bool(0.8),
         heals: rng.random::<bool>() || always_heals,
         state_page: rng.random_bool(0.25).then(script::state_page),
         ..script::primary_mode()
@@ -135,15 +136,15 @@ fn simulate(weather: Weather) {
 
     let sum = |count: fn(&Counts) -> u64| all.iter().map(count).sum::<u64>();
     println!(
-        "{weather:?}: {} histories, {} reads; {} nodes taken out, {} of them good; {} healed, {} left to a person; a damaged node served in {}; effects {:x}",
+        "{weather:?}: {} histories, {} reads; {} nodes taken out, {} of them good; {} healed, {} left to a person; no node served at the end of {}; an unseen loss was served in {}",
         all.len(),
         sum(|own| own.reads),
         sum(|own| own.taken_out),
         sum(|own| own.good_taken_out),
         sum(|own| own.healed),
         sum(|own| own.left_to_person),
+        sum(|own| own.outages),
         sum(|own| own.misled),
-        sum(|own| own.effects.into()),
     );
 
     if let Some(seed) = failed.first() {
@@ -197,49 +198,4 @@ fn nodes_that_leave_the_list_and_return_catch_up_and_stay_in_sync() {
 #[test]
 fn no_edit_of_the_list_lets_healing_destroy_a_last_copy_or_doubles_a_write() {
     simulate(Weather::NewNodes);
-}
-
-/// Each of these has found a fault that takes too fine a timing for a script. They hold until the random choices change.
-#[test]
-fn rare_histories_that_have_found_faults_pass() {
-    let histories = [
-        (2_680_410_534, Weather::UnseenLosses),
-        (654_011_081, Weather::UnseenLosses),
-        (653_945_213, Weather::Returns),
-        (380_041_311, Weather::Returns),
-        (380_062_823, Weather::Returns),
-        (380_093_233, Weather::Losses),
-        (1_958_506_962, Weather::Rough),
-        (838_160_882, Weather::Rough),
-        (406_162_433, Weather::Rough),
-        (406_199_752, Weather::Rough),
-        (695_732_111, Weather::Rough),
-        (695_741_749, Weather::Rough),
-        (695_776_395, Weather::Rough),
-        (38_023_746, Weather::Rough),
-        (6_738_921, Weather::Rough),
-        (110_015_642, Weather::Rough),
-        (110_099_729, Weather::Rough),
-        (321_634_599, Weather::Rough),
-        (787_899_202, Weather::Rough),
-        (874_185_911, Weather::Rough),
-        (124_374_632, Weather::Rough),
-        (66_673_884, Weather::Rough),
-        (415_224_221, Weather::Rough),
-        (192_129_009, Weather::Rough),
-        (37_918_230, Weather::Losses),
-        (38_088_605, Weather::Losses),
-        (38_033_709, Weather::Losses),
-        (633_724_917, Weather::Losses),
-        (6_823_308, Weather::Losses),
-        (116_201_984, Weather::Losses),
-        (416_431_347, Weather::Losses),
-        (674_599_684, Weather::OneLoss),
-        (329_956_469, Weather::NewNodes),
-        (781_801_546, Weather::NewNodes),
-        (177_878_626, Weather::Machines),
-    ];
-    for (seed, weather) in histories {
-        history(seed, weather);
-    }
 }

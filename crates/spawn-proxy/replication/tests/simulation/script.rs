@@ -6,13 +6,13 @@
 use std::time::Duration;
 
 use common::delivery::{DeliveryState, Progress};
-use replication::{Command, Event, Ledger, Policy, Probe, ProbeKind, Record, StatePage, Status};
+use replication::{Advice, Command, Event, Ledger, Policy, Probe, ProbeKind, Record, StatePage, Status};
 
 use crate::chance::Chance;
 use crate::delivery::Phase;
 use crate::faults::Weather;
 use crate::log::IDS;
-use crate::service::{Data, Response, Write};
+use crate::service::{Data, Write};
 use crate::world::World;
 
 /// The first primary.
@@ -28,13 +28,14 @@ const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) fn primary_mode() -> Policy {
     Policy {
-        has_primary: true,
+        translates: true,
         is_one_order: true,
-        first_answers: true,
         takes_out: true,
         fails_writes: true,
         rejecting_statuses: vec![404, 405],
         heals: false,
+        trusts_new_nodes: false,
+        is_only_proxy: true,
         write_timeout: Duration::from_secs(10),
         grace: GRACE,
         state_page: None,
@@ -42,7 +43,7 @@ pub(crate) fn primary_mode() -> Policy {
 }
 
 pub(crate) fn broadcast_mode() -> Policy {
-    Policy { has_primary: false, ..primary_mode() }
+    Policy { translates: false, ..primary_mode() }
 }
 
 pub(crate) fn with_healing() -> Policy {
@@ -75,6 +76,13 @@ impl Cluster {
     /// Sends a write, and returns its sequence without waiting for a response.
     pub(crate) fn write(&mut self, write: Write) -> u64 {
         self.world.write(write);
+        self.world.react();
+        self.world.log.newest
+    }
+
+    /// The same for a client that asks for 202.
+    pub(crate) fn write_without_waiting(&mut self, write: Write) -> u64 {
+        self.world.write_without_waiting(write);
         self.world.react();
         self.world.log.newest
     }
@@ -119,7 +127,7 @@ impl Cluster {
     pub(crate) fn finish(&mut self) {
         self.settle();
 
-        let due = self.world.facts.seen.clone();
+        let due = self.world.facts.due();
         for node in self.serving() {
             self.world.check_read(node, &due);
         }
@@ -212,12 +220,6 @@ impl Cluster {
         self.world.react();
     }
 
-    /// As the proxy does when a node hangs on a write that the others have refused.
-    pub(crate) fn reject(&mut self, write: u64) {
-        self.world.reject(B, write, &Response::of(500));
-        self.world.react();
-    }
-
     /// It takes effect at the next start.
     pub(crate) fn store_record(&mut self, node: usize, json: &str) {
         self.world.log.queues[node].record = Record::from_json(json.as_bytes());
@@ -231,6 +233,12 @@ impl Cluster {
 
     pub(crate) fn crash_proxy_after_records(&mut self, records: u32) {
         self.world.proxy.records_left = Some(records);
+    }
+
+    /// The same, and the log loses what it has not synced.
+    pub(crate) fn cut_power_after_records(&mut self, records: u32) {
+        self.world.proxy.synced_log = Some(self.world.log.clone());
+        self.crash_proxy_after_records(records);
     }
 }
 
@@ -246,7 +254,7 @@ impl Cluster {
 
     /// Whether the client was told that its write is stored.
     pub(crate) fn is_acknowledged(&self, write: u64) -> bool {
-        self.world.facts.promised.contains(&write)
+        self.world.facts.acknowledged.contains_key(&write)
     }
 
     pub(crate) fn serving(&self) -> Vec<usize> {
@@ -266,7 +274,9 @@ impl Cluster {
     }
 
     pub(crate) fn advice(&self, node: usize) -> String {
-        self.world.proxy.group.next_step(self.world.log.id(node), &self.world.log)
+        let advice = self.world.proxy.group.advice(self.world.log.id(node), &self.world.log);
+        let sentences: Vec<String> = advice.iter().map(Advice::with_api_calls).collect();
+        sentences.join(". ")
     }
 
     pub(crate) fn is_cloning(&self, from: usize, to: usize) -> bool {
@@ -279,10 +289,12 @@ impl Cluster {
         progress.evidence.in_doubt && progress.state == DeliveryState::Pending
     }
 
-    /// Whether the node may have applied a write that no node will get any more.
-    pub(crate) fn may_have_rejected_write(&self, node: usize, write: u64) -> bool {
-        let progress = self.progress(node, write);
-        progress.evidence.in_doubt && progress.state == DeliveryState::Rejected
+    pub(crate) fn is_dead_letter(&self, node: usize, write: u64) -> bool {
+        self.progress(node, write).state == DeliveryState::Dead
+    }
+
+    pub(crate) fn has_restarted(&self) -> bool {
+        self.world.proxy.starts > 1
     }
 
     pub(crate) fn is_at_work(&self, node: usize, write: u64) -> bool {

@@ -38,22 +38,55 @@ pub(crate) enum Write {
     Crashes,
 }
 
+/// The last part of a write's path.
+#[derive(PartialEq)]
+enum Entry {
+    None,
+    Key(u8),
+    /// The write's sequence.
+    Own,
+}
+
 impl Write {
+    pub(crate) fn is_idempotent(self) -> bool {
+        self.method() != "POST"
+    }
+
     pub(crate) fn request(self, sequence: u64) -> (&'static str, String) {
+        let path = match self.path() {
+            (collection, Entry::None) => collection.into(),
+            (collection, Entry::Key(key)) => format!("{collection}/{key}"),
+            (collection, Entry::Own) => format!("{collection}/{sequence}"),
+        };
+        (self.method(), path)
+    }
+
+    pub(crate) fn shares_path_with(self, other: Self) -> bool {
+        self.path() == other.path() && self.path().1 != Entry::Own
+    }
+
+    fn method(self) -> &'static str {
         match self {
-            Self::Put(key) => ("PUT", format!("/notes/{key}")),
-            Self::Delete(key) => ("DELETE", format!("/notes/{key}")),
-            Self::Edit(key) => ("PATCH", format!("/notes/{key}")),
-            Self::Claim(_) | Self::Release(_) => ("POST", "/names".into()),
-            Self::Cache => ("PUT", format!("/cache/{sequence}")),
-            Self::Private => ("PUT", format!("/private/{sequence}")),
-            Self::Form(_) => ("POST", "/form".into()),
+            Self::Put(_) | Self::Cache | Self::Private => "PUT",
+            Self::Delete(_) => "DELETE",
+            Self::Edit(_) => "PATCH",
+            _ => "POST",
+        }
+    }
+
+    fn path(self) -> (&'static str, Entry) {
+        match self {
+            Self::Put(key) | Self::Delete(key) | Self::Edit(key) => ("/notes", Entry::Key(key)),
+            Self::Claim(_) | Self::Release(_) => ("/names", Entry::None),
+            Self::Cache => ("/cache", Entry::Own),
+            Self::Private => ("/private", Entry::Own),
+            Self::Form(_) => ("/form", Entry::None),
             Self::Create
             | Self::Import
             | Self::FailsLate
             | Self::Forbidden
             | Self::Orphan
-            | Self::Crashes => ("POST", "/rows".into()),
+            | Self::Crashes => ("/rows", Entry::None),
         }
     }
 }
@@ -67,6 +100,8 @@ pub(crate) struct Response {
     /// For the checks: whether the write was carried out, and as which row.
     pub(crate) is_stored: bool,
     pub(crate) row: Option<usize>,
+    /// What was wrong with the data that it came from.
+    pub(crate) fault: Option<String>,
 }
 
 impl Response {
@@ -83,6 +118,8 @@ pub(crate) struct Data {
     forms: Vec<u64>,
     names: BTreeSet<u8>,
     expiries: BTreeMap<String, Duration>,
+    /// Its responses, if it recognizes a repeat.
+    remembered: BTreeMap<u64, Response>,
     /// For the checks: the writes that were carried out, and whether a fault has destroyed any.
     pub(crate) applied: BTreeSet<u64>,
     pub(crate) is_damaged: bool,
@@ -90,6 +127,26 @@ pub(crate) struct Data {
 }
 
 impl Data {
+    /// Like [`Self::apply`], for a service that tolerates repeats.
+    pub(crate) fn apply_once(
+        &mut self,
+        node: usize,
+        sequence: u64,
+        write: Write,
+        now: Duration,
+        is_upgraded: bool,
+    ) -> Response {
+        if let Some(response) = self.remembered.get(&sequence) {
+            return response.clone();
+        }
+
+        let response = self.apply(node, sequence, write, now, is_upgraded);
+        if !write.is_idempotent() {
+            self.remembered.insert(sequence, response.clone());
+        }
+        response
+    }
+
     pub(crate) fn apply(
         &mut self,
         node: usize,
@@ -136,17 +193,27 @@ impl Data {
             }
             Write::Crashes => return Response::of(0),
         }
-        if !self.applied.insert(sequence) {
+        if !self.applied.insert(sequence) && !write.is_idempotent() {
             self.applied_twice = Some(sequence);
         }
         response
     }
 
-    /// Whether a client finds the effect of this write. That of a DELETE is that no older note is left, even if an
-    /// earlier DELETE has removed it.
-    pub(crate) fn shows(&self, sequence: u64, write: Write) -> bool {
-        let has_older_note = || self.notes.get(&write.request(sequence).1).is_some_and(|own| *own < sequence);
-        self.applied.contains(&sequence) || matches!(write, Write::Delete(_)) && !has_older_note()
+    /// Whether a client finds the effect of this write, or of one of the `later` ones that undoes it.
+    pub(crate) fn shows(&self, sequence: u64, write: Write, mut later: impl Iterator<Item = Write>) -> bool {
+        let note = || self.notes.get(&write.request(sequence).1);
+
+        match write {
+            Write::Delete(_) => note().is_none_or(|own| *own > sequence),
+            Write::Put(key) | Write::Edit(key) => {
+                note().map_or_else(|| later.any(|own| own == Write::Delete(key)), |own| *own >= sequence)
+            }
+            Write::Claim(name) => self.names.contains(&name) || later.any(|own| own == Write::Release(name)),
+            Write::Release(name) => !self.names.contains(&name) || later.any(|own| own == Write::Claim(name)),
+            // It may have expired.
+            Write::Cache => true,
+            _ => self.applied.contains(&sequence),
+        }
     }
 
     pub(crate) fn state(&self) -> String {

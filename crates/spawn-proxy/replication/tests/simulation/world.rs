@@ -13,7 +13,7 @@ use replication::{
 use smallvec::SmallVec;
 
 use crate::chance::Chance;
-use crate::checks::Facts;
+use crate::checks::{Facts, Loss};
 use crate::clients::Clients;
 use crate::delivery::Phase;
 use crate::faults::Weather;
@@ -30,6 +30,10 @@ pub(crate) struct World {
     pub(crate) agenda: BTreeMap<(Duration, u64), Action>,
     pub(crate) weather: Weather,
     pub(crate) policy: Policy,
+    /// The service recognizes repeats, and the log does not sync its attempts.
+    pub(crate) is_broadcast: bool,
+    /// A client waits for most nodes.
+    pub(crate) needs_quorum: bool,
     /// A 403 comes from the service, after it has used up an id. Otherwise it comes from a deploy. Nothing could tell
     /// the two apart if both met at one write.
     pub(crate) forbids_late: bool,
@@ -56,6 +60,7 @@ pub(crate) struct Machine {
     pub(crate) is_upgraded: bool,
     pub(crate) has_logged_out: bool,
     pub(crate) was_deployed: bool,
+    pub(crate) loss: Loss,
     /// When it last lost data, and the last two times that it was probed.
     pub(crate) lost_at: Duration,
     pub(crate) probed_at: [Duration; 2],
@@ -78,6 +83,8 @@ pub(crate) struct Proxy {
     /// It crashes after so many more records, and leaves this log behind.
     pub(crate) records_left: Option<u32>,
     pub(crate) last_log: Option<Log>,
+    /// If that crash is a power cut: the log at its last sync.
+    pub(crate) synced_log: Option<Log>,
 }
 
 /// The proxy's side of one node.
@@ -105,6 +112,8 @@ impl World {
             now: Duration::from_secs(10_000),
             agenda: BTreeMap::new(),
             weather,
+            is_broadcast: !policy.translates,
+            needs_quorum: false,
             policy,
             forbids_late: false,
             needs_login: false,
@@ -182,25 +191,19 @@ impl World {
         }
     }
 
-    /// The stored sample lacks the writes after its newest one, and may lack those which that one has overtaken.
+    /// A crash loses the probes that were not stored yet.
     fn note_lost_probes(&mut self) {
         let stored: Vec<u64> = self.log.stored(&IDS[0]).probes.iter().map(|probe| probe.sequence).collect();
-        let newest = stored.last().copied().unwrap_or(0);
-        let overtaken = self.log.concurrent.get(&newest).filter(|_| !self.policy.is_one_order);
-
-        let is_lost = |sequence: &u64| {
-            *sequence > newest
-                || overtaken.is_some_and(|all| all.contains(sequence)) && !stored.contains(sequence)
-        };
-        self.facts.unsampled.extend(self.facts.acknowledged.keys().copied().filter(is_lost));
+        let lost = self.writes.keys().filter(|sequence| !stored.contains(sequence));
+        self.facts.unsampled.extend(lost);
     }
 
     pub(crate) fn start_proxy(&mut self, log: Log) {
         self.trace(format_args!("the proxy starts"));
         self.log = log;
-        self.facts.unanswered.extend(self.log.queues.iter().flat_map(|queue| &queue.in_flight));
         self.note_lost_probes();
         self.log.reopen();
+        self.machines.iter_mut().for_each(|machine| machine.loss.note_restart_of_proxy());
         let links = self.machines.iter().map(|_| Link::default()).collect();
         self.proxy =
             Proxy { starts: self.proxy.starts + 1, links, wake_at: Duration::MAX, ..Proxy::default() };
@@ -217,8 +220,13 @@ impl World {
     pub(crate) fn check_health(&mut self, node: usize) {
         let (is_down, link) = (self.is_down(node), &mut self.proxy.links[node]);
         if !std::mem::replace(&mut link.is_unhealthy, is_down) && is_down {
-            link.role.went_away();
+            self.went_away(node);
         }
+    }
+
+    pub(crate) fn went_away(&mut self, node: usize) {
+        self.proxy.links[node].role.went_away();
+        self.machines[node].loss.note_absence();
     }
 
     pub(crate) fn is_usable(&self, node: usize) -> bool {
@@ -286,7 +294,6 @@ impl World {
         let mut decision = None;
         for effect in self.proxy.group.step(self.now, event, &self.log) {
             self.trace(format_args!("    {effect:?}"));
-            self.add_to_checksum(&effect);
             match effect {
                 Effect::Evidence { node, sequence, evidence } => {
                     self.record().progress(index(&node), sequence).evidence = evidence
@@ -296,8 +303,15 @@ impl World {
                     queue.record = *record;
                     queue.arrival = None;
                     queue.first_missed = None;
+                    if self.proxy.last_log.is_none() {
+                        self.machines[index(&node)].loss.note_record();
+                    }
+                    self.in_proxy_after(0..3, Self::sync);
                 }
-                Effect::Sample(probes) => self.record().probes = serde_json::to_string(&probes).unwrap(),
+                Effect::Sample(probes) => {
+                    self.record().probes = serde_json::to_string(&probes).unwrap();
+                    self.in_proxy_after(0..3, Self::sync);
+                }
                 Effect::RaiseFloor(sequence) => self.proxy.floor.raise(sequence),
                 Effect::AddToFloor { sequence, lacking } => {
                     let roles = lacking.iter().map(|node| &self.proxy.links[index(node)].role);
@@ -328,47 +342,33 @@ impl World {
         decision
     }
 
-    /// Takes the values of an effect, and none of its names.
-    fn add_to_checksum(&mut self, effect: &Effect) {
-        let targets = |probes: &[Probe]| probes.iter().map(|probe| probe.target.clone()).collect::<String>();
-        let text = match effect {
-            Effect::Evidence { node, sequence, evidence } => {
-                format!("e {node} {sequence} {} {}", evidence.fingerprint, evidence.flags())
-            }
-            Effect::Record(node, record) => format!("r {node} {}", serde_json::to_string(record).unwrap()),
-            Effect::Sample(probes) => serde_json::to_string(probes).unwrap(),
-            Effect::Publish(node, role) => {
-                format!(
-                    "p {node} {:?}",
-                    (role.access as u8, role.is_primary, role.is_unchecked, role.absences)
-                )
-            }
-            Effect::Probe { node, round, probes } => format!("a {node} {round} {}", targets(probes)),
-            Effect::Heal { from, to } => format!("h {from} {to}"),
-            Effect::Reply(Decision::Deliver { is_for_client }) => format!("d {is_for_client}"),
-            other => format!("{other:?}"),
-        };
-
-        let checksum = &mut self.facts.counts.effects;
-        *checksum = crc32c::crc32c_append(*checksum, &self.now.as_nanos().to_le_bytes());
-        *checksum = crc32c::crc32c_append(*checksum, text.as_bytes());
-    }
-
     /// The log, for one record. The proxy may crash just before it.
     pub(crate) fn record(&mut self) -> &mut Log {
         if self.proxy.records_left == Some(0) {
-            self.proxy.last_log = Some(self.log.clone());
+            self.crash();
         }
         self.proxy.records_left = self.proxy.records_left.and_then(|left| left.checked_sub(1));
         &mut self.log
     }
 
+    /// The proxy ends here. What it does for the rest of this moment is lost.
+    pub(crate) fn crash(&mut self) {
+        let mut left = self.proxy.synced_log.take();
+        left.iter_mut().filter(|_| self.is_broadcast).for_each(Log::doubt_all_pending);
+
+        self.proxy.last_log.get_or_insert_with(|| left.unwrap_or_else(|| self.log.clone()));
+    }
+
+    /// Makes the log so far survive a power cut.
+    pub(crate) fn sync(&mut self) {
+        if let Some(synced) = &mut self.proxy.synced_log {
+            synced.clone_from(&self.log);
+        }
+    }
+
     fn probe(&mut self, node: NodeId, round: u64, probes: &[Probe]) {
         let is_down = self.is_down(index(&node));
         let machine = &mut self.machines[index(&node)];
-        let mut in_flight = self.log.queues[index(&node)].in_flight.iter();
-        self.facts.has_probed_mid_write |=
-            machine.data.is_damaged && in_flight.any(|own| machine.data.rows.contains(own));
         machine.probed_at = [machine.probed_at[1], self.now];
         let ask = |probe: &Probe| {
             assert_ne!(probe.target, ACTION, "the proxy generated a request with an effect");
@@ -396,12 +396,14 @@ impl World {
         }
 
         let renames = self.log.queues[to].renames;
+        self.log.end_queue(to);
         self.log.queues[to] = Queue { is_inactive: true, renames, ..Queue::default() };
         self.facts.healing = Some((
             self.proxy.starts,
             self.machines[from].probed_at[0].max(self.now - Duration::from_secs(3)),
         ));
         self.log.clone = Some((from, to, self.log.tail()));
+        self.sync();
         self.proxy.clients.forget(to);
         self.continue_clone();
     }
@@ -409,6 +411,7 @@ impl World {
     /// The target stays inactive, and keeps its data.
     pub(crate) fn fail_clone(&mut self) {
         self.log.clone = None;
+        self.sync();
         self.send(Event::Healed { has_failed: true });
     }
 
@@ -428,8 +431,10 @@ impl World {
             world.check_healing(from, to);
             world.log.queues[to].is_inactive = false;
             world.machines[to].data = world.machines[from].data.clone();
+            world.machines[to].loss = Loss::Unseen;
             world.log.queues[to].record = world.log.queues[from].record.clone();
             (world.log.clone, world.proxy.links[to]) = (None, Link::default());
+            world.sync();
             world.send(Event::Healed { has_failed: false });
         });
     }

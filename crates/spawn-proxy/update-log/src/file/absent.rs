@@ -95,20 +95,12 @@ impl State {
         pending.find(|sequence| !self.nodes_of(*sequence).any(has_copy))
     }
 
-    /// See [`FileLog::is_answered_by_absent_node`](crate::FileLog::is_answered_by_absent_node).
-    pub(super) fn is_answered_by_absent_node(&self, sequence: u64) -> bool {
-        let has_ended = |slot| self.node(slot).is_some_and(|node| !node.is_subscribed());
-        self.nodes_of(sequence).any(|(slot, progress)| {
-            progress.state == DeliveryState::Delivered && progress.evidence.told && has_ended(slot)
-        })
-    }
-
-    /// See [`FileLog::response_of_absent_node`](crate::FileLog::response_of_absent_node).
-    pub(super) fn response_of_absent_node(&self, sequence: u64) -> Option<(NodeId, Progress)> {
+    /// See [`FileLog::response_of_ended_queue`](crate::FileLog::response_of_ended_queue).
+    pub(super) fn response_of_ended_queue(&self, sequence: u64) -> Option<(NodeId, Progress)> {
         let responses = self.nodes_of(sequence).filter_map(|(slot, progress)| {
-            let name = &self.node(slot)?.name;
-            let has_voted = progress.state == DeliveryState::Delivered && progress.evidence.votes;
-            (has_voted && self.slot(name).is_none()).then(|| (name.clone(), progress))
+            let node = self.node(slot).filter(|node| !node.is_subscribed())?;
+            let is_finished = matches!(progress.state, DeliveryState::Delivered | DeliveryState::Dead);
+            (is_finished && progress.evidence.votes).then(|| (node.name.clone(), progress))
         });
         responses.max_by_key(|(_, progress)| progress.evidence.told)
     }

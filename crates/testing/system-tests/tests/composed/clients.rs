@@ -43,7 +43,7 @@ impl Outages {
 #[derive(Debug, Default)]
 pub(crate) struct Seen {
     pub(crate) reads: usize,
-    /// Reads that succeeded on the retry, after a 502, 503, 504 or connection error.
+    /// Reads that succeeded on the retry, after a 503, a 504 or a connection error.
     pub(crate) second: usize,
     /// Reads that failed during the proxy's own restart and succeeded once it was back.
     pub(crate) waited: usize,
@@ -127,7 +127,7 @@ impl Reader {
                         Saw::Right
                     };
                 }
-                Ok(answer) if matches!(answer.status, 502..=504) => {
+                Ok(answer) if matches!(answer.status, 503 | 504) => {
                     format!("{} {}", answer.status, answer.text())
                 }
                 Ok(answer) => return Saw::Wrong(format!("key {key}: {} {}", answer.status, answer.text())),

@@ -108,8 +108,9 @@ impl Builder {
         let (proxy, api) = (self.places.proxy, self.places.proxy_api);
         let program = Program::new(binary("spawn-proxy", "spawn-proxy"))
             .args(["--host", "127.0.0.1", "--port", &proxy.port().to_string()])
-            .args(["--api-port", &api.port().to_string(), "--round-robin", "--timeout", "5s"])
-            .args(["--check-sec", "1", "--check-url", "/info"])
+            .args(["--api-port", &api.port().to_string(), "--timeout", "5s"])
+            .args(["--check-url", "/info"])
+            .env("SPAWN_PROXY_HEALTH_CHECK_STATE_URL", "/dump")
             .env("SPAWN_PROXY_HEALTH_CHECK_TIMEOUT", "2s")
             .env("SPAWN_PROXY_UPDATES_TIMEOUT", "10s")
             .arg("--data-dir")

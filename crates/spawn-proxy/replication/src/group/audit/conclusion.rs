@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use super::{AgreedState, Audit};
-use crate::comparison::{Comparison, Difference};
-use crate::finding::Finding;
+use crate::comparison::{Assessment, Comparison, Difference};
+use crate::finding::{Finding, Reason};
 use crate::group::Step;
 use crate::lineage::Lineage;
-use crate::replica::{NotedDifference, Replica};
+use crate::replica::NotedDifference;
 use crate::row::Row;
-use crate::stay::Harm;
+use crate::standing::Change;
 
 impl Step<'_> {
     pub(super) fn conclude_routine(&mut self, audit: &Audit) {
@@ -35,12 +35,9 @@ impl Step<'_> {
         self.group.audits.note_end(audit.began, self.now);
 
         for (node, finding) in self.note_differences(audit) {
-            self.take_out(node, finding, Harm::WrongData);
+            self.take_out(node, finding);
         }
-        // Newcomers are last, since only a node that is checked by then can vouch for them.
-        let mut oldest_first: Vec<usize> = audit.participants().collect();
-        oldest_first.sort_by_key(|node| self.group.replicas[*node].is_newcomer());
-        for node in oldest_first {
+        for node in audit.participants() {
             self.conclude_for(node, audit);
         }
 
@@ -55,25 +52,49 @@ impl Step<'_> {
         self.heal(audit);
     }
 
+    /// What the state page was on all nodes, if no write has come since.
+    fn agreed_state(&self, audit: &Audit) -> Option<u32> {
+        self.group.audits.agreed_state.filter(|state| state.tail == audit.tail).map(|state| state.content)
+    }
+
     /// Notes in what each node differs. Returns the findings of the differences that have outlasted the grace.
     fn note_differences(&mut self, audit: &Audit) -> Vec<(usize, Finding)> {
-        let agreed_state = self.group.audits.agreed_state.filter(|state| state.tail == audit.tail);
         let comparison = Comparison { replicas: &self.group.replicas, rows: &audit.rows };
 
         let mut lasting = Vec::new();
         let mut noted = vec![Vec::new(); audit.parts.len()];
-        for difference in comparison.differences(agreed_state.map(|state| state.content)) {
+        for difference in comparison.differences(self.agreed_state(audit)) {
             let since = self.differs_since(&difference, &audit.rows);
-            noted[difference.node].push(NotedDifference { probe: difference.probe.clone(), since });
+            let may_have_expired = !difference.delay.is_zero();
+            noted[difference.node].push(NotedDifference {
+                probe: difference.probe.clone(),
+                since,
+                may_have_expired,
+            });
             if audit.began >= since + difference.delay + self.group.policy.grace {
                 lasting.push((difference.node, difference.finding));
             }
         }
 
         for node in audit.participants() {
-            self.group.replicas[node].checks.differences = std::mem::take(&mut noted[node]);
+            if !self.lacks_witness(node, audit) {
+                self.group.replicas[node].checks.differences = std::mem::take(&mut noted[node]);
+            }
         }
         lasting
+    }
+
+    /// Whether a node on probation has differed from one that has left since. That is no end of the difference.
+    fn lacks_witness(&self, node: usize, audit: &Audit) -> bool {
+        let replica = &self.group.replicas[node];
+        replica.is_returning()
+            && !replica.checks.differences.is_empty()
+            && !self.is_beside_another(node, audit)
+    }
+
+    fn is_beside_another(&self, node: usize, audit: &Audit) -> bool {
+        let is_peer = |other: usize| other != node && !self.group.replicas[other].is_out_of_sync();
+        audit.participants().any(|other| is_peer(other) && audit.is_answered_by(other))
     }
 
     /// When the grace for a difference began. A service that applies writes in the background gets a new one for as long
@@ -95,10 +116,14 @@ impl Step<'_> {
         let others = || audit.participants().filter(|other| *other != node);
         let are_others_clear = others().all(|other| replicas[other].checks.differences.is_empty());
 
-        if replicas[node].checks.differences.is_empty() {
-            self.admit_if_compared(node, audit);
-        } else if are_others_clear && others().any(|other| self.group.serves(other)) {
+        if self.lacks_witness(node, audit) {
+            self.keep_waiting(node);
+        } else if !replicas[node].checks.differences.is_empty() {
             self.suspend_during_grace(node, audit);
+        } else if replicas[node].is_out_for(Reason::New) {
+            self.admit_if_equal(node, audit);
+        } else if replicas[node].is_returning() || replicas[node].is_unchecked() {
+            self.admit_if_compared(node, audit);
         }
 
         let checks = &mut self.group.replicas[node].checks;
@@ -108,58 +133,72 @@ impl Step<'_> {
         }
     }
 
-    /// Ends a probation, or lets an unchecked node become a checked one.
-    fn admit_if_compared(&mut self, node: usize, audit: &Audit) {
-        let replicas = &self.group.replicas;
-        let is_waiting = !replicas[node].is_checked() && !replicas[node].is_out_of_sync();
-        let has_reference =
-            audit.participants().any(|other| replicas[other].is_admitted() && audit.is_answered_by(other));
+    /// No probe vouches for a newcomer: there may be data that the log has never seen.
+    fn admit_if_equal(&mut self, node: usize, audit: &Audit) {
+        let comparison = Comparison { replicas: &self.group.replicas, rows: &audit.rows };
 
-        if is_waiting && has_reference && audit.is_answered_by(node) {
-            let is_checked = Comparison { replicas, rows: &audit.rows }.has_kept_data(node);
-            self.admit(node, is_checked);
-            self.end_absence(node, audit);
+        // A node that has yet to get the writes from before the newcomer's time may be just as empty.
+        let is_compared = |other: &usize| *other == node || self.group.replicas[*other].is_admitted();
+        let has_lag = audit.participants().filter(is_compared).any(|other| audit.lags(other));
+
+        if !has_lag && comparison.has_state_of_admitted_node(node) {
+            self.admit(node, Change::Vouched);
         }
     }
 
-    /// A node that has returned alone is its own reference, so its absence is over only once it has met another node.
-    /// One that was only [suspended](Self::suspend_during_grace) has had no absence to end.
-    fn end_absence(&mut self, node: usize, audit: &Audit) {
-        let has_met_other = audit.participants().any(|other| other != node && audit.is_answered_by(other));
-        if has_met_other && let Some(back_from) = &mut self.group.replicas[node].record.back_from {
+    /// Ends a probation, or lets an unchecked node become a checked one.
+    fn admit_if_compared(&mut self, node: usize, audit: &Audit) {
+        if !audit.is_answered_by(node) {
+            return;
+        }
+
+        let comparison = Comparison { replicas: &self.group.replicas, rows: &audit.rows };
+        let is_beside_another = self.is_beside_another(node, audit);
+
+        match comparison.assess(node, self.agreed_state(audit)) {
+            Assessment::Vouched => self.admit(node, Change::Vouched),
+            // Otherwise each restart of a service that has no probes would need a person.
+            Assessment::Unknown if is_beside_another => self.admit(node, Change::Admitted),
+            Assessment::Unknown | Assessment::Doubtful => return self.keep_waiting(node),
+        }
+
+        // One that was only suspended during a grace has had no absence to end.
+        if is_beside_another && let Some(back_from) = &mut self.group.replicas[node].record.back_from {
             *back_from = self.ledger.tail().min(*back_from);
         }
     }
 
-    /// Keeps clients from a node that differs while its grace runs. Not from the primary, which would lose its role.
-    fn suspend_during_grace(&mut self, node: usize, audit: &Audit) {
+    fn keep_waiting(&mut self, node: usize) {
         let replica = &mut self.group.replicas[node];
-        if replica.record.primary || replica.record.probation {
+        if replica.is_returning() && !replica.checks.is_unvouched {
+            replica.checks.is_unvouched = true;
+            tracing::warn!(node = %replica.id, "the node is back, but nothing shows that it has kept its data, so it serves no clients: `spawn-proxy status` shows the choices");
+        }
+    }
+
+    /// Keeps clients from a node that differs while its grace runs. The primary gets each resource first, and so must not
+    /// lose its role whenever one expires.
+    fn suspend_during_grace(&mut self, node: usize, audit: &Audit) {
+        let replica = &self.group.replicas[node];
+        let may_all_have_expired = replica.checks.differences.iter().all(|noted| noted.may_have_expired);
+        if !replica.is_admitted() || replica.record.primary && may_all_have_expired {
             return;
         }
 
-        let newest = audit.tail - 1;
-        if replica.is_checked() {
-            replica.record.left_at = Some(newest);
-        }
-        // On probation it is asked only for what was written before its return, which must include what it lacks now.
-        if let Some(returned) = &mut replica.checks.returned {
-            returned.floor = newest;
-        }
-        replica.record.probation = true;
+        self.suspend(node, audit.tail - 1);
     }
 
     /// Drops the probes that can show nothing any more, and notes which resources still exist.
     fn prune_sample(&mut self, audit: &Audit) {
         let group = &mut *self.group;
         // What only the target of a clone may have must also forbid the next attempt to overwrite it.
-        // And a node that never got a resource lacks it whether or not it has been deleted.
-        let may_lack_any = |replica: &Replica| replica.is_newcomer() || replica.is_out_of_sync();
-        let is_anyone_unasked =
-            group.healing.has_inactive_target() || group.replicas.iter().all(may_lack_any);
+        let has_inactive_target = group.healing.has_inactive_target();
 
         for row in audit.rows.iter().filter(|row| row.is_current) {
-            let is_gone = !is_anyone_unasked && group.nodes().all(|node| row.is_lacked_by(node));
+            // Nodes that are not admitted may all be empty.
+            let is_lacked_in_service = row.answered().any(|node| group.replicas[node].is_admitted());
+            let is_lacked_by_all = group.nodes().all(|node| row.is_lacked_by(node));
+            let is_gone = !has_inactive_target && is_lacked_in_service && is_lacked_by_all;
             let is_at_checked_node =
                 row.answered().any(|node| row.is_held_by(node) && group.replicas[node].is_checked());
 

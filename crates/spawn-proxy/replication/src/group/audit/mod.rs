@@ -2,15 +2,18 @@
 //! One mechanism serves returning nodes, disputed writes, the state page, and the source of a healing.
 //!
 //! The first round disturbs no delivery, so nodes may differ in it just by their lag. Only the probes that differ go
-//! into a second round, in which each node stops at the same write until it has responded.
+//! into a second round, in which each node stops at the same write until it has responded. Before both, new probes have a
+//! [trial].
 
 mod conclusion;
 mod schedule;
+mod trial;
 
 use std::time::Duration;
 
-use super::Step;
+use super::{Group, Step};
 use crate::event::Effect;
+use crate::finding::Reason;
 use crate::probe::{ProbeKind, Seen};
 use crate::row::{Cell, Row};
 
@@ -33,6 +36,10 @@ pub(super) struct Audits {
     pause: Duration,
     state_compared: Duration,
     agreed_state: Option<AgreedState>,
+    /// The last target for which a client has got 404.
+    missing: Option<String>,
+    /// After a start, no node serves until an audit has ended, or until this time.
+    first_deadline: Option<Duration>,
 }
 
 /// The state page when all nodes last agreed on it.
@@ -49,6 +56,8 @@ pub(super) struct Audit {
     /// It asks only for the state page, and only finds out whether a full audit is needed.
     is_routine: bool,
     pub(super) rows: Vec<Row>,
+    /// The nodes that have yet to take part in the trial, the last one first. The other rounds follow when it is empty.
+    tasters: Vec<usize>,
     /// The indexes of the rows of this round.
     asked: Vec<usize>,
     /// One for each replica.
@@ -76,6 +85,16 @@ impl Part {
 }
 
 impl Audits {
+    pub(super) fn holds_clients(&self) -> bool {
+        self.first_deadline.is_some()
+    }
+
+    /// The node that has responded may have lost its data between two health checks.
+    pub(super) fn note_missing(&mut self, target: String) {
+        self.missing = Some(target);
+        self.is_wanted = true;
+    }
+
     /// Whether the second round keeps this write from the node.
     pub(super) fn holds(&self, node: usize, sequence: u64) -> bool {
         let second_round = self.running.as_ref().filter(|audit| audit.second_round.is_some());
@@ -101,8 +120,13 @@ impl Audit {
 
     fn all_owed(&self, node: usize, test: fn(Cell) -> bool) -> bool {
         let mut owed =
-            self.rows.iter().filter(|row| row.cells[node] != Cell::Exempt && row.exists_anywhere());
+            self.rows.iter().filter(|row| row.cells[node] != Cell::Exempt && row.is_held_anywhere());
         matches!(self.parts[node], Part::Answered { .. }) && owed.all(|row| test(row.cells[node]))
+    }
+
+    /// A round of the trial asks only one node.
+    fn is_in_round(&self, node: usize) -> bool {
+        self.tasters.last().is_none_or(|taster| *taster == node)
     }
 
     fn participants(&self) -> impl Iterator<Item = usize> {
@@ -116,11 +140,14 @@ impl Audit {
         }
     }
 
+    /// Whether the node has responded without all writes so far.
+    fn lags(&self, node: usize) -> bool {
+        matches!(self.parts[node], Part::Answered { applied_before } if applied_before < self.tail)
+    }
+
     /// Leaves only the rows to be asked that lag may have made misleading.
     fn keep_open_rows(&mut self) {
-        let is_lagging =
-            |part: &Part| matches!(part, Part::Answered { applied_before } if *applied_before < self.tail);
-        let has_lag = self.parts.iter().any(is_lagging);
+        let has_lag = self.participants().any(|node| self.lags(node));
 
         // Equal state pages are open too: a node that has lost its last writes has that of one that has yet to get them.
         let is_open = |row: &Row| row.differs() && !row.is_refused() || row.is_state() && has_lag;
@@ -128,9 +155,32 @@ impl Audit {
     }
 }
 
+impl Group {
+    /// Whether an audit can change the node's standing. Only the state page can show that a newcomer has the earlier data.
+    fn is_audited(&self, node: usize) -> bool {
+        let replica = &self.replicas[node];
+        !replica.is_out_of_sync() || replica.is_out_for(Reason::New) && self.policy.state_page.is_some()
+    }
+}
+
 impl Step<'_> {
+    /// Whether the node has finished the writes before `end`. While no node serves, it can get only the decided ones, and
+    /// none after one that it is in doubt about.
+    fn has_reached(&self, node: usize, end: u64) -> bool {
+        let replica = &self.group.replicas[node];
+        let applied_before = replica.observed.applied_before;
+        let has_all_it_can_get = || {
+            let is_at_work = self.outcome(node, applied_before).is_some_and(|outcome| outcome.in_flight);
+            let has_decided = || self.group.references_to_match(node, self.ledger).next().is_none();
+            !is_at_work && (replica.writes.doubts_decided_write || has_decided())
+        };
+        applied_before >= end || !self.group.has_serving_node() && has_all_it_can_get()
+    }
+
     pub(super) fn cancel_audit(&mut self) {
-        self.group.audits.running = None;
+        // Its reason may be forgotten by now.
+        self.group.audits.is_wanted |=
+            self.group.audits.running.take().is_some_and(|audit| !audit.is_routine);
         self.resumes = true;
     }
 
@@ -145,20 +195,32 @@ impl Step<'_> {
 
     /// Begins, continues or ends an audit. Returns whether a round has ended.
     pub(super) fn advance_audit(&mut self) -> bool {
+        if self.group.audits.first_deadline.is_some_and(|deadline| self.has_come_or_set_timer(deadline)) {
+            self.group.audits.first_deadline = None;
+        }
+
         let Some(mut audit) = self.group.audits.running.take().or_else(|| self.begin_audit()) else {
             return false;
         };
 
         for node in self.group.nodes() {
-            self.ask_if_ready(&mut audit, node);
-            self.drop_if_late(&mut audit, node);
+            if audit.is_in_round(node) {
+                self.ask_if_ready(&mut audit, node);
+                self.drop_if_late(&mut audit, node);
+            }
         }
-        if audit.parts.iter().any(|part| part.is_awaited()) {
+        if self.group.nodes().any(|node| audit.is_in_round(node) && audit.parts[node].is_awaited()) {
             self.group.audits.running = Some(audit);
             return false;
         }
 
         self.refresh_rows(&mut audit);
+        if !audit.tasters.is_empty() {
+            self.continue_trial(&mut audit);
+            self.group.audits.running = Some(audit);
+            return true;
+        }
+
         for node in self.group.nodes() {
             self.apply_excuses(&mut audit, node);
         }
@@ -175,8 +237,8 @@ impl Step<'_> {
     }
 
     fn begin_second_round(&mut self, mut audit: Audit) {
-        for (part, replica) in audit.parts.iter_mut().zip(&self.group.replicas) {
-            if *part != Part::Absent && !replica.is_out_of_sync() {
+        for (node, part) in audit.parts.iter_mut().enumerate() {
+            if *part != Part::Absent && self.group.is_audited(node) {
                 *part = Part::Due;
             }
         }
@@ -205,15 +267,34 @@ impl Step<'_> {
 
         let deadline = match audit.second_round {
             None => audit.deadline,
-            Some(_) if applied_before < audit.tail => return,
+            Some(_) if !self.has_reached(node, audit.tail) => return,
             // All clients' writes wait for the primary.
             Some(_) if replica.record.primary => self.now + MAX_HOLD.max(self.group.policy.grace),
             Some(_) => self.now + PROBE_TIMEOUT,
         };
         audit.parts[node] = Part::Asked { applied_before, deadline };
 
+        for index in &audit.asked {
+            let row = &mut audit.rows[*index];
+            row.cells[node] = if self.has_write_of(node, row) { Cell::Silent } else { Cell::Exempt };
+        }
+
         let probes = audit.asked.iter().map(|index| audit.rows[*index].probe.clone()).collect();
         self.effects.push(Effect::Probe { node: replica.id.clone(), round: self.group.audits.round, probes });
+    }
+
+    /// Whether the node has finished the write that a probe is about.
+    fn has_write_of(&self, node: usize, row: &Row) -> bool {
+        let replica = &self.group.replicas[node];
+
+        // A node that is stuck at a write is asked without it, and its state page would vouch for one that has lost it.
+        if row.is_state() {
+            return !replica.writes.doubts_decided_write;
+        }
+
+        let sequence = row.probe.sequence;
+        sequence < replica.observed.applied_before
+            || self.outcome(node, sequence).is_some_and(|own| own.is_delivered())
     }
 
     fn drop_if_late(&mut self, audit: &mut Audit, node: usize) {
@@ -243,10 +324,10 @@ impl Step<'_> {
         let Part::Asked { applied_before, .. } = audit.parts[node] else { return };
 
         for (index, response) in audit.asked.iter().zip(responses) {
-            let row = &mut audit.rows[*index];
-            let had_its_write = row.probe.sequence < applied_before;
-            row.cells[node] =
-                if had_its_write { response.map_or(Cell::Silent, Cell::Response) } else { Cell::Exempt };
+            let cell = &mut audit.rows[*index].cells[node];
+            if *cell != Cell::Exempt {
+                *cell = response.map_or(Cell::Silent, Cell::Response);
+            }
         }
         audit.parts[node] = Part::Answered { applied_before };
         self.resumes = true;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Audit, Audits, PROBE_TIMEOUT, Part};
+use super::{Audit, Audits, MAX_HOLD, PROBE_TIMEOUT, Part};
 use crate::group::Step;
 use crate::replica::Replica;
 use crate::row::Row;
@@ -15,6 +15,7 @@ const LONGEST_PAUSE_FOR_ADMISSION: Duration = Duration::from_secs(1);
 
 impl Audits {
     pub(super) fn note_end(&mut self, began: Duration, now: Duration) {
+        self.first_deadline = None;
         self.last_began = began;
         self.last_ended = now;
         self.pause = (self.pause * 2).clamp(FIRST_PAUSE, LONGEST_PAUSE);
@@ -22,29 +23,52 @@ impl Audits {
 }
 
 impl Step<'_> {
+    /// A node may have been replaced while the proxy was stopped. It keeps its standing unless the audit shows that.
+    pub(in crate::group) fn audit_at_start(&mut self) {
+        let group = &mut *self.group;
+        let has_probes =
+            !group.sample.probes.is_empty() || group.policy.state_page.is_some() && group.floor > 0;
+
+        if group.policy.is_only_proxy && group.policy.takes_out && group.replicas.len() > 1 && has_probes {
+            group.audits.is_wanted = true;
+            group.audits.first_deadline = Some(self.now + MAX_HOLD);
+            self.set_timer(self.now + MAX_HOLD);
+        }
+    }
+
     /// A full audit if there is a reason for one, and otherwise the routine comparison of the state page, if it is due.
     pub(super) fn begin_audit(&mut self) -> Option<Audit> {
         let repair_due = self.review_repairs();
-        let has_nothing_to_compare = self.group.replicas.len() < 2 && repair_due.is_none();
-        if !self.group.policy.takes_out || has_nothing_to_compare {
+        let replicas = &self.group.replicas;
+        let has_question =
+            replicas.len() > 1 || repair_due.is_some() || replicas.iter().any(Replica::is_returning);
+        let lacks_position =
+            replicas.iter().any(|replica| replica.is_present() && replica.observed.applied_before == 0);
+        if !self.group.policy.takes_out || !has_question || lacks_position {
             return None;
         }
 
         let is_routine = !self.is_full_audit_due(repair_due);
-        // A node that is out of sync matters only for what a clone would destroy.
-        let asks_out_of_sync = !is_routine && repair_due.is_some();
-        let is_asked =
-            |replica: &Replica| can_be_asked(replica) && (!replica.is_out_of_sync() || asks_out_of_sync);
-        if is_routine && !self.is_routine_due(is_asked) {
+        if is_routine && !self.is_routine_due() {
             return None;
         }
+
+        // Any other node that is out of sync matters only for what a clone would destroy, and to spare the last node in sync
+        // the trial.
+        let in_sync = self.group.replicas.iter().filter(|replica| !replica.is_out_of_sync());
+        let asks_all = repair_due.is_some() || in_sync.count() == 1;
+        let is_asked = |node: usize| match is_routine {
+            true => !self.group.replicas[node].is_out_of_sync(),
+            false => self.group.is_audited(node) || asks_all,
+        };
+        let part = |node| if is_asked(node) && self.can_be_asked(node) { Part::Due } else { Part::Absent };
+        let parts = self.group.nodes().map(part).collect();
 
         let group = &mut *self.group;
         let sampled = if is_routine { &[][..] } else { &group.sample.probes };
         let state_page = group.policy.state_page.as_ref().map(|page| &page.probe);
         let probes = sampled.iter().chain(state_page);
         let rows: Vec<Row> = probes.map(|probe| Row::new(probe.clone(), group.replicas.len())).collect();
-        let part = |replica| if is_asked(replica) { Part::Due } else { Part::Absent };
 
         group.audits.round += 1;
         group.audits.state_compared = self.now;
@@ -52,20 +76,30 @@ impl Step<'_> {
             group.audits.is_wanted = false;
         }
 
-        Some(Audit {
+        let mut audit = Audit {
             began: self.now,
             is_routine,
-            asked: (0..rows.len()).collect(),
             rows,
-            parts: group.replicas.iter().map(part).collect(),
+            tasters: Vec::new(),
+            asked: Vec::new(),
+            parts,
             tail: self.ledger.tail(),
             second_round: None,
             deadline: self.now + group.policy.write_timeout.max(PROBE_TIMEOUT),
-        })
+        };
+        self.begin_trial(&mut audit);
+        Some(audit)
+    }
+
+    /// Whether a replica has the writes that it missed. One that is out of sync may never get that far.
+    fn can_be_asked(&self, node: usize) -> bool {
+        let replica = &self.group.replicas[node];
+        let Some(returned) = replica.checks.returned else { return false };
+        replica.is_present() && (replica.is_out_of_sync() || self.has_reached(node, returned.newest + 1))
     }
 
     /// State pages can be compared without stopping writes only while no write is pending.
-    fn is_routine_due(&mut self, is_asked: impl Fn(&Replica) -> bool) -> bool {
+    fn is_routine_due(&mut self) -> bool {
         let Some(interval) = self.group.policy.state_page.as_ref().map(|page| page.interval) else {
             return false;
         };
@@ -73,23 +107,30 @@ impl Step<'_> {
             return false;
         }
 
-        let asked = || self.group.replicas.iter().filter(|replica| is_asked(replica));
+        let asked = || self.judged_replicas().filter(|replica| !replica.is_out_of_sync());
         asked().count() > 1 && asked().all(|replica| replica.observed.applied_before >= self.ledger.tail())
+    }
+
+    /// The replicas whose standing an audit could change now.
+    fn judged_replicas(&self) -> impl Iterator<Item = &Replica> {
+        let judged =
+            self.group.nodes().filter(|node| self.group.is_audited(*node) && self.can_be_asked(*node));
+        judged.map(|node| &self.group.replicas[node])
     }
 
     /// A new reason begins an audit at once. One that the last audit has not settled waits for the pause.
     fn is_full_audit_due(&mut self, repair_due: Option<Duration>) -> bool {
         let audits = &self.group.audits;
-        let judged = || {
-            self.group.replicas.iter().filter(|replica| can_be_asked(replica) && !replica.is_out_of_sync())
-        };
+        let judged = || self.judged_replicas();
         let has_new_reason =
             repair_due.is_some_and(|due| due > audits.last_began) || judged().any(has_new_question);
         let has_old_reason = audits.is_wanted || repair_due.is_some() || judged().any(has_open_question);
 
         // Probes fail for as long as a machine is overloaded. Its node must not then wait as long again.
-        let awaits_admission =
-            |replica: &Replica| replica.record.probation && replica.checks.differences.is_empty();
+        let awaits_admission = |replica: &Replica| {
+            let is_urgent = !replica.checks.is_unvouched || !self.group.has_serving_node();
+            replica.is_returning() && replica.checks.differences.is_empty() && is_urgent
+        };
         let pause = if judged().any(awaits_admission) {
             audits.pause.min(LONGEST_PAUSE_FOR_ADMISSION)
         } else {
@@ -111,20 +152,15 @@ impl Step<'_> {
     }
 }
 
-/// Whether a replica has the writes that it missed. One that is out of sync may never get that far.
-fn can_be_asked(replica: &Replica) -> bool {
-    let Some(returned) = replica.checks.returned else { return false };
-    replica.is_present() && (replica.is_out_of_sync() || replica.observed.applied_before > returned.floor)
-}
-
 /// Whether the replica has returned, or has disputed a write, since its last audit.
 fn has_new_question(replica: &Replica) -> bool {
     let has_just_returned = !replica.is_checked() && replica.checks.audited.is_zero();
-    has_just_returned || replica.dispute().is_some_and(|case| case.since > replica.checks.audited)
+    let first_dispute = replica.writes.disputes.values().next();
+    has_just_returned || first_dispute.is_some_and(|since| *since > replica.checks.audited)
 }
 
 fn has_open_question(replica: &Replica) -> bool {
-    replica.record.probation || replica.dispute().is_some() || !replica.checks.differences.is_empty()
+    !replica.is_admitted() || !replica.writes.disputes.is_empty() || !replica.checks.differences.is_empty()
 }
 
 #[cfg(test)]
@@ -145,8 +181,8 @@ mod tests {
             2
         }
 
-        fn queue_count(&self) -> usize {
-            2
+        fn has_node_besides(&self, _: &NodeId) -> bool {
+            true
         }
 
         fn cursor(&self, _: &NodeId) -> u64 {
@@ -154,10 +190,11 @@ mod tests {
         }
 
         fn stored(&self, _: &NodeId) -> Stored {
-            Stored { probes: vec![Probe::new(ProbeKind::Made, "/a", 1)], newest: 1, ..Stored::default() }
+            let probe = Probe { is_harmless: true, ..Probe::new(ProbeKind::Made, "/a", 1) };
+            Stored { probes: vec![probe], newest: 1, ..Stored::default() }
         }
 
-        fn response_of_absent_node(&self, _: u64) -> Option<(NodeId, Progress)> {
+        fn response_of_ended_queue(&self, _: u64) -> Option<(NodeId, Progress)> {
             None
         }
 

@@ -39,29 +39,6 @@ fn a_new_primary_does_not_take_back_a_write_that_a_read_has_shown() {
 }
 
 #[test]
-fn a_primary_in_doubt_does_not_take_back_a_write_that_another_node_is_at_work_on() {
-    let mut cluster = Cluster::new(2, primary_mode(), Weather::Rough);
-
-    // A stops while a slow write is on its way to it, so it is in doubt. B takes over, and a read sees the write there.
-    let import = cluster.write(Write::Import);
-    cluster.stop(A);
-    cluster.wait_until(|cluster| cluster.is_in_doubt(A, import) && cluster.has_applied(B, import));
-    assert_eq!(cluster.read().unwrap().rows, [import]);
-
-    // A returns in the middle of a deploy, and leads again, because B goes into maintenance.
-    cluster.refuse_writes(A, 404);
-    cluster.start(A);
-    cluster.begin_maintenance(B);
-    deny_once(&mut cluster, A, import);
-    assert!(!cluster.is_acknowledged(import), "B must still be at work");
-
-    cluster.end_maintenance(B);
-    cluster.finish();
-    assert!(cluster.is_acknowledged(import));
-    assert!(cluster.has_applied(A, import));
-}
-
-#[test]
 fn a_node_does_not_skip_a_failed_write_that_used_up_an_id_on_the_others() {
     let mut cluster = Cluster::new(3, primary_mode(), Weather::Calm);
 
@@ -98,27 +75,7 @@ fn the_404_of_a_deploy_does_not_pass_for_that_of_a_repeated_delete() {
     assert!(!cluster.has_applied(B, delete));
 
     cluster.finish();
-    assert!(cluster.data(B).notes.is_empty());
-    assert_eq!(cluster.serving(), [A, B]);
-}
-
-#[test]
-fn a_repeated_delete_outlasts_a_deploy_also_beside_other_writes_in_doubt() {
-    let mut cluster = Cluster::new(2, Policy { is_one_order: false, ..primary_mode() }, Weather::Rough);
-    cluster.write(Write::Put(1));
-    cluster.settle();
-
-    let delete = cluster.write(Write::Delete(1));
-    let note = cluster.write(Write::Put(2));
-    cluster.wait_until(|cluster| cluster.is_at_work(B, delete) && cluster.is_at_work(B, note));
-    cluster.crash_proxy();
-    assert!(cluster.is_in_doubt(B, delete) && cluster.is_in_doubt(B, note));
-
-    deny_once(&mut cluster, B, delete);
-
-    cluster.finish();
-    assert!(cluster.has_applied(B, delete));
-    assert_eq!(cluster.serving(), [A, B]);
+    assert_eq!(cluster.serving(), [A]);
 }
 
 #[test]
@@ -196,57 +153,6 @@ fn a_denial_that_uses_up_an_id_does_so_once_on_every_node() {
         assert!([A, B, C].iter().all(|node| cluster.data(*node).rows == rows), "{denied:?}");
         cluster.finish();
     }
-}
-
-#[test]
-fn a_write_that_a_former_primary_has_denied_for_good_is_not_rejected() {
-    let mut cluster = Cluster::new(2, primary_mode(), Weather::Returns);
-    cluster.refuse_writes(B, 429);
-    let note = cluster.write(Write::Put(1));
-    cluster.wait_for_response(B, note, 429);
-    cluster.unlist(B);
-
-    // B becomes the primary while it leaves, so A's response is not the client's.
-    let denied = cluster.write(Write::Forbidden);
-    cluster.wait_until(|cluster| cluster.is_at_work(A, denied));
-    cluster.begin_maintenance(A);
-    cluster.accept_writes(B);
-    cluster.wait_until(|cluster| !cluster.is_at_work(A, denied));
-
-    cluster.refuse_writes(B, 429);
-    cluster.list(B);
-    cluster.wait_for_response(B, denied, 429);
-    cluster.accept_writes(B);
-    cluster.end_maintenance(A);
-
-    cluster.settle();
-    assert_eq!(cluster.data(A).rows, [denied]);
-    assert_eq!(cluster.data(B).rows, [denied]);
-    cluster.finish();
-}
-
-#[test]
-fn a_write_that_a_read_has_shown_is_not_rejected_after_its_node_has_gone_out() {
-    let mut cluster = Cluster::new(3, primary_mode(), Weather::Rough);
-
-    // A's error stands for the time being, because the others are slow to accept the write.
-    cluster.refuse_writes(A, 500);
-    let failed = cluster.write(Write::Import);
-    cluster.wait_for_response(A, failed, 500);
-    cluster.accept_writes(A);
-    cluster.wait(GRACE);
-
-    let shown = cluster.write(Write::Import);
-    cluster.wait_until(|cluster| cluster.has_applied(A, shown));
-    assert!(cluster.read().is_some_and(|data| data.applied.contains(&shown)));
-
-    cluster.refuse_writes(B, 429);
-    cluster.wait_for_response(B, shown, 429);
-    assert!(cluster.is_out_of_sync(A) && cluster.is_at_work(A, shown));
-    cluster.accept_writes(B);
-
-    cluster.finish();
-    assert!(cluster.has_applied(B, shown) && cluster.has_applied(C, shown));
 }
 
 #[test]
@@ -330,12 +236,8 @@ fn a_deploy_of_the_primary_costs_no_node_if_its_status_rejects() {
 #[test]
 fn a_deploy_of_the_primary_does_not_lose_a_write_whose_client_cannot_be_told() {
     let mut cluster = Cluster::new(3, primary_mode(), Weather::Rough);
-    [A, B, C].into_iter().for_each(|node| cluster.begin_maintenance(node));
-    let row = cluster.write(Write::Create);
-    cluster.crash_proxy();
-
     cluster.refuse_writes(A, 404);
-    [A, B, C].into_iter().for_each(|node| cluster.end_maintenance(node));
+    let row = cluster.write_without_waiting(Write::Create);
     cluster.finish();
 
     assert_eq!(cluster.serving(), [B, C]);
@@ -418,31 +320,4 @@ fn a_denial_that_one_node_has_skipped_does_not_excuse_the_lower_id_of_the_primar
     let row = cluster.write(Write::Create);
     cluster.wait_until(|cluster| cluster.is_out_of_sync(A));
     assert_eq!(cluster.finding(A).sequence, Some(row), "only an audit has found the loss");
-}
-
-#[test]
-fn a_note_stays_deleted_when_the_primary_that_denied_its_first_delete_is_emptied() {
-    let mut cluster = Cluster::new(2, primary_mode(), Weather::Losses);
-    cluster.write(Write::Create);
-    cluster.write(Write::Put(1));
-    cluster.settle();
-
-    // B is away, so it gets both DELETEs only after A has lost its data.
-    cluster.stop(B);
-    cluster.refuse_writes(A, 403);
-    let denied = cluster.write(Write::Delete(1));
-    cluster.wait_for_response(A, denied, 403);
-    cluster.accept_writes(A);
-    let acknowledged = cluster.write(Write::Delete(1));
-    cluster.wait_until(|cluster| cluster.is_acknowledged(acknowledged));
-
-    cluster.stop(A);
-    cluster.wipe(A);
-    cluster.start(A);
-    cluster.start(B);
-    cluster.finish();
-
-    assert_eq!(cluster.serving(), [B]);
-    assert!(cluster.has_applied(B, denied) && !cluster.has_applied(B, acknowledged));
-    assert!(cluster.read().unwrap().notes.is_empty());
 }

@@ -35,6 +35,23 @@ fn a_source_that_returns_empty_between_two_attempts_is_not_copied() {
 }
 
 #[test]
+fn the_target_of_a_failed_clone_still_counts_as_a_node_after_a_restart() {
+    let mut cluster = Cluster::new(2, with_healing(), Weather::OneLoss);
+    cluster.write(Write::Put(1));
+    cluster.settle();
+    begin_healing_b_from_a(&mut cluster);
+    cluster.fail_clone();
+
+    cluster.stop(A);
+    cluster.wipe(A);
+    cluster.crash_proxy();
+    cluster.start(A);
+
+    cluster.settle();
+    assert!(cluster.serving().is_empty());
+}
+
+#[test]
 fn a_source_that_is_emptied_unseen_between_two_attempts_is_not_copied() {
     let mut cluster = Cluster::new(2, with_healing(), Weather::OneLoss);
 
@@ -53,30 +70,7 @@ fn a_source_that_is_emptied_unseen_between_two_attempts_is_not_copied() {
     assert!(cluster.has_applied(B, note), "the last copy is gone");
 }
 
-#[test]
-fn a_source_that_repeats_a_write_after_its_own_outage_is_not_copied() {
-    let mut cluster = Cluster::new(2, with_healing(), Weather::OneLoss);
-    cluster.write(Write::Put(1));
-    cluster.settle();
-    let backup = cluster.data(A).clone();
-    let name = cluster.write(Write::Claim(1));
-    cluster.settle();
-
-    // A returns with a backup that passes every probe, and its repeat becomes the reference.
-    cluster.begin_maintenance(B);
-    let in_flight = cluster.write(Write::Claim(2));
-    cluster.stop(A);
-    cluster.wait_until(|cluster| cluster.is_in_doubt(A, in_flight));
-    cluster.restore(A, backup);
-    cluster.start(A);
-    cluster.settle();
-
-    cluster.end_maintenance(B);
-    cluster.settle();
-    assert!(cluster.is_out_of_sync(B) && cluster.has_applied(B, name));
-}
-
-/// Without this, the first two tests would also pass if healing never tried again.
+/// Without this, the tests above would also pass if healing never tried again.
 #[test]
 fn a_source_that_keeps_its_data_is_copied_in_the_second_attempt() {
     let mut cluster = Cluster::new(2, with_healing(), Weather::OneLoss);
@@ -88,37 +82,6 @@ fn a_source_that_keeps_its_data_is_copied_in_the_second_attempt() {
 
     cluster.finish();
     assert_eq!(cluster.serving(), [A, B]);
-}
-
-/// This guards an exception in the checks, `Facts::restored_unheard`, and no rule of the proxy. The history does lose
-/// a row, as `docs/promises/spawn-proxy.md` allows when the only source left has had an unseen loss.
-#[test]
-fn the_checks_excuse_a_backup_of_a_damaged_node_that_passes_every_probe() {
-    let mut cluster = Cluster::new(2, with_healing(), Weather::UnseenLosses);
-    cluster.write(Write::Put(1));
-    let first = cluster.write(Write::Create);
-    cluster.settle();
-
-    // A is emptied, hands out the id 1 again, and is backed up before it is healed.
-    cluster.wipe(A);
-    let second = cluster.write(Write::Create);
-    cluster.wait_until(|cluster| cluster.is_acknowledged(second));
-    let backup = cluster.data(A).clone();
-    cluster.settle();
-    assert_eq!(cluster.data(A).rows, [first, second]);
-
-    // Once the note is deleted, the only probe is that of the id 1, which the backup has.
-    cluster.write(Write::Delete(1));
-    cluster.settle();
-    cluster.restore(A, backup);
-
-    begin_healing_b_from_a(&mut cluster);
-    cluster.settle();
-    assert_eq!(
-        cluster.data(B).rows,
-        [second],
-        "the proxy has found the loss, so the exception may be obsolete"
-    );
 }
 
 /// A is out of sync, and has the only copy of the row that this returns.

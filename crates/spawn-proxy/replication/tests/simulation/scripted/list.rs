@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use replication::{Policy, Probe, ProbeKind, StatePage};
+use replication::{Policy, Reason};
 
 use crate::faults::Weather;
 use crate::list::RETENTION;
-use crate::script::{A, B, C, Cluster, D, broadcast_mode, primary_mode, with_healing};
+use crate::script::{A, B, C, Cluster, D, broadcast_mode, primary_mode, state_page, with_healing};
 use crate::service::Write;
 
 fn in_both_modes() -> [Policy; 2] {
-    [with_healing(), Policy { has_primary: false, ..with_healing() }]
+    [with_healing(), Policy { translates: false, ..with_healing() }]
 }
 
 fn write_and_settle(cluster: &mut Cluster, write: Write) -> u64 {
@@ -20,28 +20,54 @@ fn write_and_settle(cluster: &mut Cluster, write: Write) -> u64 {
 }
 
 #[test]
-fn empty_nodes_that_agree_do_not_overwrite_those_that_they_replaced() {
-    let probe = Probe::new(ProbeKind::State, "/state", 0);
-    let state_page = Some(StatePage { probe, interval: Duration::from_secs(1) });
+fn empty_nodes_that_agree_neither_serve_nor_overwrite_those_that_they_replaced() {
     for policy in in_both_modes() {
-        let mut cluster =
-            Cluster::new(2, Policy { state_page: state_page.clone(), ..policy }, Weather::NewNodes);
+        let policy = Policy { state_page: Some(state_page()), ..policy };
+        let mut cluster = Cluster::new(2, policy, Weather::NewNodes);
         let name = write_and_settle(&mut cluster, Write::Claim(1));
 
         [A, B].into_iter().for_each(|old| cluster.unlist(old));
         (0..2).for_each(|_| cluster.add_empty_node());
         cluster.write(Write::Put(1));
         cluster.wait(RETENTION * 2);
-        [A, B].into_iter().for_each(|old| cluster.list(old));
+        assert!(cluster.serving().is_empty());
 
+        [A, B].into_iter().for_each(|old| cluster.list(old));
         cluster.settle();
         assert!(cluster.has_applied(A, name) && cluster.has_applied(B, name));
-        let advice = cluster.advice(A);
-        assert!(
-            advice.find("with this node").unwrap() < advice.find("overwrite this node").unwrap(),
-            "{advice}"
-        );
     }
+}
+
+#[test]
+fn a_new_node_serves_once_its_state_page_shows_that_it_was_filled() {
+    let policy = Policy { state_page: Some(state_page()), ..primary_mode() };
+    let mut cluster = Cluster::new(1, policy, Weather::NewNodes);
+    write_and_settle(&mut cluster, Write::Claim(1));
+
+    cluster.add_empty_node();
+    assert_eq!(cluster.finding(B).reason, Reason::New);
+    assert!(cluster.advice(B).contains("clone"), "{}", cluster.advice(B));
+
+    cluster.settle();
+    assert_eq!(cluster.serving(), [A]);
+
+    cluster.restore(B, cluster.data(A).clone());
+    cluster.settle();
+    assert_eq!(cluster.serving(), [A, B]);
+}
+
+#[test]
+fn a_new_node_is_not_compared_with_one_that_has_yet_to_get_the_earlier_writes() {
+    let policy = Policy { state_page: Some(state_page()), ..primary_mode() };
+    let mut cluster = Cluster::new(1, policy, Weather::NewNodes);
+    cluster.begin_maintenance(A);
+    let row = cluster.write(Write::Create);
+    cluster.add_empty_node();
+    cluster.end_maintenance(A);
+
+    cluster.settle();
+    assert!(cluster.has_applied(A, row));
+    assert_eq!(cluster.serving(), [A]);
 }
 
 /// No probe shows the name, and the newer note makes the nodes that were added look complete.
@@ -57,24 +83,20 @@ fn nodes_that_pass_every_probe_are_no_source_for_an_older_one_even_if_they_are_d
         cluster.restore(new, backup.clone());
     }
     cluster.settle();
-    assert_eq!(cluster.serving(), [A, B, C]);
-    assert!(!cluster.is_in_sync(B) && !cluster.is_in_sync(C), "probes have vouched for a newcomer");
+    assert_eq!(cluster.serving(), [A], "probes have vouched for a newcomer");
 
+    [B, C].into_iter().for_each(|new| cluster.declare_in_sync(new));
     cluster.unlist(A);
     cluster.configure(with_healing());
     write_and_settle(&mut cluster, Write::Put(2));
     cluster.list(A);
-    cluster.settle();
-    assert!(cluster.is_out_of_sync(A) && cluster.has_applied(A, name));
-
-    [B, C].into_iter().for_each(|new| cluster.declare_in_sync(new));
     cluster.settle();
     assert!(cluster.advice(A).contains("is a copy of the other"), "{}", cluster.advice(A));
     assert!(cluster.has_applied(A, name));
 }
 
 #[test]
-fn old_nodes_that_return_in_time_serve_instead_of_their_empty_replacements() {
+fn old_nodes_that_return_in_time_serve_and_fill_their_empty_replacements() {
     for policy in in_both_modes() {
         let mut cluster = Cluster::new(2, policy, Weather::NewNodes);
         let old_note = write_and_settle(&mut cluster, Write::Put(1));
@@ -86,9 +108,8 @@ fn old_nodes_that_return_in_time_serve_instead_of_their_empty_replacements() {
         [A, B].into_iter().for_each(|old| cluster.list(old));
 
         cluster.settle();
-        assert_eq!(cluster.serving(), [A, B]);
-        assert!(cluster.has_applied(A, old_note) && cluster.has_applied(A, new_note));
-        assert!(cluster.advice(D).contains("It is new"), "{}", cluster.advice(D));
+        assert_eq!(cluster.serving(), [A, B, C, D]);
+        assert!(cluster.has_applied(D, old_note) && cluster.has_applied(D, new_note));
     }
 }
 
@@ -106,44 +127,6 @@ fn one_node_grows_to_three_whatever_the_probes_can_show() {
             assert!(cluster.has_applied(B, first) && cluster.has_applied(C, first));
         }
     }
-}
-
-#[test]
-fn a_new_node_that_has_acknowledged_what_the_old_one_refuses_is_not_overwritten() {
-    let mut cluster =
-        Cluster::new(1, Policy { first_answers: false, heals: true, ..broadcast_mode() }, Weather::NewNodes);
-    write_and_settle(&mut cluster, Write::Put(1));
-    write_and_settle(&mut cluster, Write::Claim(1));
-
-    cluster.unlist(A);
-    cluster.add_empty_node();
-    let second_claim = cluster.write(Write::Claim(1));
-    cluster.wait_until(|cluster| cluster.is_acknowledged(second_claim));
-    cluster.list(A);
-
-    cluster.settle();
-    assert!(cluster.has_applied(B, second_claim) && !cluster.has_applied(A, second_claim));
-}
-
-/// The failed write gives the new node a first row of its own, so it passes the probe of the older nodes' row.
-#[test]
-fn a_new_node_that_has_served_and_passes_every_probe_is_neither_trusted_nor_overwritten() {
-    let mut cluster = Cluster::new(2, with_healing(), Weather::NewNodes);
-    write_and_settle(&mut cluster, Write::Create);
-    write_and_settle(&mut cluster, Write::Claim(1));
-
-    [A, B].into_iter().for_each(|old| cluster.unlist(old));
-    cluster.add_empty_node();
-    cluster.write(Write::FailsLate);
-    let second_claim = cluster.write(Write::Claim(1));
-    cluster.wait_until(|cluster| cluster.is_acknowledged(second_claim));
-
-    cluster.unlist(C);
-    [A, B].into_iter().for_each(|old| cluster.list(old));
-    cluster.settle();
-    cluster.list(C);
-    cluster.settle();
-    assert!(cluster.is_out_of_sync(C) && cluster.has_applied(C, second_claim));
 }
 
 #[test]
@@ -166,6 +149,7 @@ fn a_deploy_does_not_cost_a_write_that_only_an_absent_node_has_accepted() {
 fn after_a_restart_a_read_waits_for_a_write_of_a_node_that_has_left() {
     for is_listed_at_restart in [false, true] {
         let mut cluster = Cluster::new(2, primary_mode(), Weather::Returns);
+        let first = write_and_settle(&mut cluster, Write::Create);
         cluster.unlist(A);
         let import = write_and_settle(&mut cluster, Write::Import);
 
@@ -176,13 +160,14 @@ fn after_a_restart_a_read_waits_for_a_write_of_a_node_that_has_left() {
         cluster.refuse_writes(A, 503);
         cluster.list(A);
         if !is_listed_at_restart {
+            cluster.wait_for_response(A, import, 503);
             cluster.crash_proxy();
         }
         assert!(cluster.read().is_none());
 
         cluster.accept_writes(A);
         cluster.settle();
-        assert_eq!(cluster.read().unwrap().rows, [import]);
+        assert_eq!(cluster.read().unwrap().rows, [first, import]);
     }
 }
 
@@ -260,28 +245,10 @@ fn a_node_that_has_missed_a_write_does_not_show_that_its_resource_is_gone() {
 }
 
 #[test]
-fn a_newcomer_that_is_ahead_does_not_pass_the_probe_of_an_earlier_write() {
-    let mut cluster = Cluster::new(2, broadcast_mode(), Weather::NewNodes);
-    cluster.refuse_writes(B, 429);
-    let import = cluster.write(Write::Import);
-    cluster.add_empty_node();
-    [A, B].into_iter().for_each(|old| cluster.unlist(old));
-    cluster.write(Write::Create);
-
-    cluster.wait_until(|cluster| cluster.is_acknowledged(import));
-    cluster.begin_maintenance(C);
-    cluster.wait(Duration::from_millis(100));
-    cluster.end_maintenance(C);
-    cluster.accept_writes(B);
-
-    cluster.settle();
-    assert!(cluster.serving() == [C] && !cluster.is_in_sync(C));
-}
-
-#[test]
 fn the_error_of_an_absent_primary_stands() {
     for is_built_on in [true, false] {
         let mut cluster = Cluster::new(2, primary_mode(), Weather::NewNodes);
+        write_and_settle(&mut cluster, Write::Create);
         cluster.begin_maintenance(B);
         cluster.refuse_writes(A, 500);
         let failed = write_and_settle(&mut cluster, Write::Claim(1));

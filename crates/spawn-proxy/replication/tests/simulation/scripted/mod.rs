@@ -8,6 +8,6 @@ mod causal;
 mod clones;
 mod crashes;
 mod denials;
+mod doubt;
 mod healing;
-mod last_node;
 mod list;

@@ -18,15 +18,10 @@ impl FileLog {
         self.shared.core().notes_slot(node).is_some()
     }
 
-    /// Whether the client's response to a write came from a node whose queue has ended since. Such a node is no longer
-    /// among the [`outcomes`](Self::outcomes).
-    pub fn is_answered_by_absent_node(&self, sequence: Sequence) -> bool {
-        self.shared.core().state.is_answered_by_absent_node(sequence.0)
-    }
-
-    /// An absent node that finished a write while it had a vote, and how. The one whose response the client got comes first.
-    pub fn response_of_absent_node(&self, sequence: Sequence) -> Option<(NodeId, Progress)> {
-        self.shared.core().state.response_of_absent_node(sequence.0)
+    /// How a queue that has ended since had finished a write, if it had a vote. Such a queue is no longer among the
+    /// [`outcomes`](Self::outcomes). The response that the client got comes first.
+    pub fn response_of_ended_queue(&self, sequence: Sequence) -> Option<(NodeId, Progress)> {
+        self.shared.core().state.response_of_ended_queue(sequence.0)
     }
 
     /// Whether an absent node is expected back, since its queue was [suspended](Self::suspend).
