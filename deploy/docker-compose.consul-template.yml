@@ -106,7 +106,6 @@ services:
     mem_limit: 512m
     environment:
       SPAWN_PROXY_NODE: demo-1:8080 demo-2:8080 demo-3:8080
-      SPAWN_PROXY_ROUND_ROBIN: "true"
       SPAWN_PROXY_CHECK_SEC: 1s
       SPAWN_PROXY_CHECK_URL: /info
       SPAWN_PROXY_HEALTH_CHECK_TIMEOUT: 2s

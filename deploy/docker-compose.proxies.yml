@@ -73,9 +73,8 @@ x-proxy: &proxy
     spawn-proxy: { condition: service_healthy }
   environment:
     <<: *log
-    SPAWN_PROXY_ROUND_ROBIN: "true"
-    SPAWN_PROXY_CHECK_SEC: 1s
     SPAWN_PROXY_CHECK_URL: /info
+    SPAWN_PROXY_HEALTH_CHECK_STATE_URL: /dump
     SPAWN_PROXY_HEALTH_CHECK_TIMEOUT: 2s
     SPAWN_PROXY_TIMEOUT: 5s
     SPAWN_PROXY_UPDATES_TIMEOUT: 10s

@@ -29,7 +29,6 @@ services:
     user: "10001:10001"
     command: [--profile, registry, --node, "copy-1:5000", --node, "copy-2:5000", --node, "copy-3:5000"]
     environment:
-      SPAWN_PROXY_CHECK_SEC: 1s
       # The API has no token here, so only the container itself may reach it.
       SPAWN_PROXY_API_HOST: 127.0.0.1
     healthcheck:

@@ -20,7 +20,6 @@ x-proxy: &proxy
   image: muster/spawn-proxy:${MUSTER_TAG:-latest}
   pull_policy: never
   environment:
-    SPAWN_PROXY_CHECK_SEC: 1s
     # The API has no token here, so only the container itself may reach it.
     SPAWN_PROXY_API_HOST: 127.0.0.1
 

@@ -136,7 +136,6 @@ services:
       - -exec=trap '' HUP; exec spawn-proxy
     environment:
       SPAWN_PROXY_CONFIG: /tmp/spawn-proxy.toml
-      SPAWN_PROXY_ROUND_ROBIN: "true"
       SPAWN_PROXY_CHECK_URL: /info
       SPAWN_PROXY_HEALTH_CHECK_TIMEOUT: 2s
       # With this, the proxy can tell that an instance has kept its data through a restart.

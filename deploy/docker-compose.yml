@@ -182,13 +182,13 @@ services:
     pull_policy: never
     mem_limit: 512m
     environment:
-      SPAWN_PROXY_ROUND_ROBIN: "true"
-      SPAWN_PROXY_CHECK_SEC: 1s
       SPAWN_PROXY_CHECK_URL: /info
+      # The demos register one by one. A later one serves once this page shows that it has the same data as the first.
+      SPAWN_PROXY_HEALTH_CHECK_STATE_URL: /dump
       # A node that hangs is noticed before clients time out, so that they are sent to another node when they try again.
       SPAWN_PROXY_HEALTH_CHECK_TIMEOUT: 2s
       SPAWN_PROXY_TIMEOUT: 5s
-      # How long a write may take on a node; then it is sent again.
+      # How long a client waits for the response to a write, before it gets 504.
       SPAWN_PROXY_UPDATES_TIMEOUT: 10s
       SPAWN_PROXY_UPDATES_STATUS_URL: http://127.0.0.1:${SPAWN_PROXY_API_PORT:-7118}
       SPAWN_PROXY_API_TOKEN_FILE: /run/secrets/spawn-proxy-token

@@ -79,7 +79,7 @@ groups:
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.node }} is healthy, but still in doubt or on probation: see sync in /queues"
+          summary: "{{ $labels.node }} is healthy, but still in doubt or on probation: see spawn-proxy status"
       - alert: SpawnProxyDivergence
         # Count conflicts, not divergences, because responses that differ only in a timestamp do no harm.
         expr: increase(spawn_proxy_conflicts_total[10m]) > 0

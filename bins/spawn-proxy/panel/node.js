@@ -6,7 +6,7 @@ import { ask, explain, onPress, onSubmit, open, say } from "./dialogs.js";
 import { attribute, make, one, parts, show, text } from "./dom.js";
 import { age, count, many } from "./format.js";
 import { backlog, badge, copying, reason, remove, toggle } from "./nodes.js";
-import { isCloneTarget, putNode, refetch, state } from "./state.js";
+import { isCloneTarget, putNode, putSettings, refetch, state } from "./state.js";
 
 const dialog = one("#node");
 const { refs, curves } = parts(dialog);
@@ -109,7 +109,7 @@ async function discard() {
   const sure = await ask({
     title: `Discard the queue of ${id}?`,
     paragraphs: [
-      `${many(queue.pending, "write")} would be dropped for good. The node then lacks them: give it another node's data.`,
+      `${many(queue.pending, "write")} would be dropped for good. The node then lacks them, and is out of sync until it has another node's data.`,
       "A parked node then receives new writes again.",
     ],
     yes: "Discard",
@@ -150,7 +150,7 @@ async function giveUp() {
 
 async function setPriority() {
   const { results } = await call("PUT", nodePath(node()), { priority: Number(refs.priority.value) });
-  results.forEach(putNode);
+  results.forEach(putSettings);
   // With reads by priority, the order of the list may have changed.
   await refetch();
   say(`Priority set to ${node().priority}.`);

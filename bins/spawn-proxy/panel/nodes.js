@@ -5,7 +5,7 @@ import { draw } from "./curve.js";
 import { ask, complain, explain, onPress, onSubmit, open, say } from "./dialogs.js";
 import { attribute, copy, keyed, one, parts, show, text } from "./dom.js";
 import { age, bytes, count, many, plainly } from "./format.js";
-import { condition, idOf, putNode, refetch, state } from "./state.js";
+import { condition, idOf, putSettings, refetch, state } from "./state.js";
 
 const MOODS = ["bad", "busy", "set", "calm", "good"];
 const views = new Map();
@@ -115,7 +115,7 @@ export async function toggle(node, key) {
   const change = { [key]: !node[key] };
   const done = await orDiscard(node, `Deactivate ${node.id}?`, "deactivate it", (query) => call("PUT", nodePath(node, query), change));
   if (!done) return;
-  done.results.forEach(putNode);
+  done.results.forEach(putSettings);
   const now = state.nodes.get(node.id);
   const words = {
     active: ["is inactive", "is active"],
@@ -197,7 +197,7 @@ async function add({ address, priority, active, maintenance, tls }) {
   // No maintenance for an inactive node: it should get its writes as soon as it has been cloned.
   record.maintenance = record.active && maintenance.checked;
   const done = await call("PUT", nodePath(node), record);
-  done.results.forEach(putNode);
+  done.results.forEach(putSettings);
   one("#add").close();
   say(`${idOf(node)} is added.`);
   return true;

@@ -140,6 +140,12 @@ export function putNode(record) {
   state.nodes.set(id, known);
 }
 
+/** Stores the response to a change of settings. It only echoes them, and says nothing of the node's role or sync. */
+export function putSettings(record) {
+  const known = state.nodes.get(idOf(record));
+  putNode({ ...record, primary: known?.primary, sync: known?.sync });
+}
+
 function sample(samples, rates) {
   const now = Date.now();
   samples.push({ at: now, ...rates });

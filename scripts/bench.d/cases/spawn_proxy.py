@@ -145,15 +145,15 @@ def redis(bench, rounds, seconds):
     nodes = Nodes(bench)
     server = nodes.redis()
     writes, reads, proxies = {}, {}, []
-    for order, flag in (("global", "--ordering"), ("causal", "--ordering"), ("primary", "--mode")):
-        flags = ["--log", f"redis://127.0.0.1:{server.port}/0?stream={order}", flag, order, "--round-robin"]
+    for choice, flag in (("global", "--ordering"), ("causal", "--ordering"), ("broadcast", "--mode")):
+        flags = ["--log", f"redis://127.0.0.1:{server.port}/0?stream={choice}", flag, choice, "--round-robin"]
         # The first to start leads.
         for role in ("leader", "follower"):
-            proxy = nodes.spawn_proxy(f"spawn-proxy-{order}-{role}", *flags)
+            proxy = nodes.spawn_proxy(f"spawn-proxy-{choice}-{role}", *flags)
             proxies.append(proxy)
             load = {"connections": 256, "script": POST}
-            writes[f"{order}, {role}"] = Contender(proxy, load, after=lambda proxy=proxy: drained(proxy))
-            if order == "global":
+            writes[f"{choice}, {role}"] = Contender(proxy, load, after=lambda proxy=proxy: drained(proxy))
+            if choice == "global":
                 reads[role] = Contender(proxy, {"connections": 64})
     read_rows, write_rows = (interleaved(bench, contenders, rounds, seconds) for contenders in (reads, writes))
     bare = statistics.median(xadd(server.port, seconds) for _ in range(rounds))
@@ -162,7 +162,8 @@ def redis(bench, rounds, seconds):
     return (
         "### Two proxies on a log in Redis\n\n"
         "Redis has `appendfsync always`. `CPU us/req` and `RSS` are those of the proxy that has the clients.\n\n"
-        f"POST, 1 KiB, to three nodes, 256 connections. In `primary` mode the nodes take turns. Bare `XADD` of the same bytes: {bare:,.0f}/s.\n\n"
+        f"POST, 1 KiB, to three nodes, 256 connections. The nodes take turns in `primary` mode with `global` order, the defaults."
+        f" Bare `XADD` of the same bytes: {bare:,.0f}/s.\n\n"
         f"{contenders_table(write_rows, [('drain s', 'drain')])}\n\n"
         f"GET, 600 bytes, 64 connections:\n\n{contenders_table(read_rows)}"
     )

@@ -85,11 +85,11 @@ def one_client(bench: Bench, rounds: int, seconds: int) -> str:
     read, write = {"connections": 1}, {"connections": 1, "script": POST}
     body = []
     for name, nodes, load, mode in (
-        ("read", fast, read, "broadcast"),
-        ("write, `broadcast`", fast, write, "broadcast"),
+        ("read", fast, read, "primary"),
         ("write, `primary`", fast, write, "primary"),
-        ("write, `broadcast`, 5 ms nodes", slow, write, "broadcast"),
+        ("write, `broadcast`", fast, write, "broadcast"),
         ("write, `primary`, 5 ms nodes", slow, write, "primary"),
+        ("write, `broadcast`, 5 ms nodes", slow, write, "broadcast"),
     ):
         proxy = nodes.spawn_proxy("spawn-proxy-one-client", "--mode", mode)
         pair = {f"{name}, direct": Contender(nodes.server, load), name: through(proxy, load)}

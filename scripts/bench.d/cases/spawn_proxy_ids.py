@@ -59,7 +59,7 @@ def write(proxy: Server, ids: int) -> float:
 
 def row(name: str, nodes: IdGenerators, flags: list[str]) -> list[object]:
     """Fills the tables of one proxy, and then writes single ids."""
-    config = nodes.bench.file("ids.toml", 'mode = "primary"\nupdates.retain = "4s"\n')
+    config = nodes.bench.file("ids.toml", 'updates.retain = "4s"\n')
     proxy = nodes.spawn_proxy("spawn-proxy-ids", "--config", config, *flags)
     idle = machine.rss_mib(proxy.pid)
     for _ in range(IDS // BATCH):

@@ -21,7 +21,8 @@ def newer(one: tuple[Request, int], other: tuple[Request, int]) -> tuple[Request
 class History:
     """The one order of writes. Every write has its own value, so a node's keys show how many of them it has."""
 
-    def __init__(self) -> None:
+    def __init__(self, allows_202: bool) -> None:
+        self.own_statuses = (202, 503, 504) if allows_202 else (503, 504)
         self.keys: dict[str, str] = {}
         self.positions: dict[str, int] = {}
         self.states = {fingerprint(self.keys): 0}
@@ -39,11 +40,14 @@ class History:
         """Kind and description of each broken promise, for the requests that led to the last `extend`."""
         seen: list[tuple[Request, int]] = []
         for request in requests:
+            if request.status and request.node is None and request.status not in self.own_statuses:
+                yield "unexpected response of the proxy", f"{request} got {request.body}"
+
             if request.value is None:
                 position = self.states.get(fingerprint(request.body))
                 if request.status == 200 and position is None:
                     yield "served by a node that differs", f"{request} shows what no prefix of the writes gives: {request.body}"
-                elif position is not None and request.status == 200 and not request.marked_stale:
+                elif position is not None and request.status == 200:
                     seen.append((request, position))
             elif request.status == 503:
                 self.refused[request.value] = request
@@ -66,7 +70,7 @@ class History:
             earlier = bisect.bisect_left(ends, request.began)
             witness, floor = newest[earlier - 1] if earlier else ("the time before this fault", self.checked)
             if request.value is None and position < floor:
-                yield "stale read not marked", f"{request} shows {position} writes, but {witness} had shown {floor}"
+                yield "stale read", f"{request} shows {position} writes, but {witness} had shown {floor}"
 
 
 def longest_pause(requests: list[Request], proxy: Host, since: float) -> float:

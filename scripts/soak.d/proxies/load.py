@@ -29,7 +29,6 @@ class Request:
     status: int = 0
     body: Any = None
     node: str | None = None
-    marked_stale: bool = False
 
     def __str__(self) -> str:
         what = f"write {self.value}" if self.value else "read"
@@ -89,7 +88,6 @@ class Load:
             answer = connection.getresponse()
             body = answer.read()
             request.status, request.node = answer.status, answer.getheader("Spawn-Node")
-            request.marked_stale = answer.getheader("Spawn-Stale") == "true"
             request.body = json.loads(body) if answer.status == 200 else body
         except AWAY:
             connection.close()

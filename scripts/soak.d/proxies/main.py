@@ -57,19 +57,19 @@ def measured_delays(cluster: Cluster) -> Iterator[Delays]:
 
 
 def unserved(requests: list[Request], proxies: list[Host], since: float, reads: bool) -> str | None:
-    """Names a proxy that has answered no write, or no read without a mark, which began after `since`."""
-    good = {(r.proxy, bool(r.value)) for r in list(requests) if r.began > since and r.status == 200 and not r.marked_stale}
+    """Names a proxy that has answered no write, or no read, which began after `since`."""
+    good = {(r.proxy, bool(r.value)) for r in list(requests) if r.began > since and r.status == 200}
     for proxy, write in itertools.product(proxies, (True, False) if reads else (True,)):
         if (proxy, write) not in good:
             last = next((r for r in reversed(requests) if r.proxy is proxy and bool(r.value) == write), None)
-            return f"{proxy.name} serves no {'writes' if write else 'fresh reads'}: {last} got {last and last.body}"
+            return f"{proxy.name} serves no {'writes' if write else 'reads'}: {last} got {last and last.body}"
     return None
 
 
 class Soak:
-    def __init__(self, run: Run, cluster: Cluster, slack: float) -> None:
+    def __init__(self, run: Run, cluster: Cluster, slack: float, mode: str) -> None:
         self.run, self.cluster, self.slack = run, cluster, slack
-        self.load, self.history = Load(cluster.proxies, run.seed), History()
+        self.load, self.history = Load(cluster.proxies, run.seed), History(allows_202=mode == "broadcast")
 
     def suffer(self, fault: Fault) -> None:
         cluster = self.cluster
@@ -98,14 +98,15 @@ class Soak:
         cluster = self.cluster
         cluster.wait(cluster.node_trouble)
         out = {node: queue.get("sync") for node, queue in cluster.queues().items() if queue["state"] == "out-of-sync"}
+        if len(out) == len(cluster.nodes):
+            raise Stuck(f"every node is out of sync: {list(out.values())}")
         known = len(self.history.positions)
         orders = {node: cluster.data_of(node, f"/order?{known}") for node in cluster.nodes if node not in out}
         reference = max(orders, key=lambda node: list(orders.values()).count(orders[node]))
         self.history.extend(orders[reference])
         self.run.report(list(self.history.violations(requests)))
         for request in requests:
-            marked = " marked stale" if request.marked_stale else ""
-            self.run.counts[f"{'writes' if request.value else 'reads'} {request.status or 'unanswered'}{marked}"] += 1
+            self.run.counts[f"{'writes' if request.value else 'reads'} {request.status or 'unanswered'}"] += 1
         for node, order in orders.items():
             if order != orders[reference]:
                 pairs = enumerate(itertools.zip_longest(order, orders[reference]), known + 1)
@@ -122,7 +123,7 @@ class Soak:
 
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="scripts/soak --proxies", description=__doc__)
-    parser.add_argument("--mode", choices=["broadcast", "primary"], default="broadcast")
+    parser.add_argument("--mode", choices=["primary", "broadcast"], default="primary")
     parser.add_argument("--slack", type=float, default=1, metavar="SECONDS", help="how late writes may resume (1)")
     return parse(parser, "spawn-proxy", [f"{role} {way}" for role, ways in WAYS.items() for way in ways])
 
@@ -135,7 +136,7 @@ def main() -> int:
     run = Run(options.bin / "spawn-proxy", options.seed)
     print(f"seed {options.seed}, {options.faults} faults, {options.mode} mode, logs in {run.logs}")
     cluster = Cluster(run.data, run.logs)
-    soak = Soak(run, cluster, options.slack * PATIENCE)
+    soak = Soak(run, cluster, options.slack * PATIENCE, options.mode)
     try:
         cluster.start(run.program, options.mode)
         for number, fault in enumerate(itertools.islice(schedule(options.seed, options.only), options.faults), 1):
