@@ -322,7 +322,7 @@ paths:
               schema:
                 type: object
         '403':
-          description: Changes are not allowed on this address, or from this page
+          description: Changes are not allowed on this address, for this local user, or from this page
           content:
             application/json:
               schema:
@@ -385,7 +385,7 @@ paths:
               schema:
                 type: object
         '403':
-          description: Changes are not allowed on this address, or from this page
+          description: Changes are not allowed on this address, for this local user, or from this page
           content:
             application/json:
               schema:
@@ -526,7 +526,7 @@ paths:
               schema:
                 type: object
         '403':
-          description: Changes are not allowed on this address, or from this page
+          description: Changes are not allowed on this address, for this local user, or from this page
           content:
             application/json:
               schema:
@@ -736,7 +736,7 @@ paths:
               schema:
                 type: object
         '403':
-          description: Changes are not allowed on this address, or from this page
+          description: Changes are not allowed on this address, for this local user, or from this page
           content:
             application/json:
               schema:
@@ -825,7 +825,7 @@ paths:
               schema:
                 type: object
         '403':
-          description: Changes are not allowed on this address, or from this page
+          description: Changes are not allowed on this address, for this local user, or from this page
           content:
             application/json:
               schema:
@@ -937,7 +937,7 @@ paths:
               schema:
                 type: object
         '403':
-          description: Changes are not allowed on this address, or from this page
+          description: Changes are not allowed on this address, for this local user, or from this page
           content:
             application/json:
               schema:
@@ -1032,7 +1032,7 @@ paths:
               schema:
                 type: object
         '403':
-          description: Changes are not allowed on this address, or from this page
+          description: Changes are not allowed on this address, for this local user, or from this page
           content:
             application/json:
               schema:
@@ -1133,7 +1133,7 @@ paths:
               schema:
                 type: object
         '403':
-          description: Changes are not allowed on this address, or from this page
+          description: Changes are not allowed on this address, for this local user, or from this page
           content:
             application/json:
               schema:
@@ -1217,7 +1217,7 @@ paths:
               schema:
                 type: object
         '403':
-          description: Changes are not allowed on this address, or from this page
+          description: Changes are not allowed on this address, for this local user, or from this page
           content:
             application/json:
               schema:
@@ -1312,7 +1312,7 @@ paths:
               schema:
                 type: object
         '403':
-          description: Changes are not allowed on this address, or from this page
+          description: Changes are not allowed on this address, for this local user, or from this page
           content:
             application/json:
               schema:
@@ -1403,7 +1403,7 @@ paths:
               schema:
                 type: object
         '403':
-          description: Changes are not allowed on this address, or from this page
+          description: Changes are not allowed on this address, for this local user, or from this page
           content:
             application/json:
               schema:
@@ -1476,7 +1476,7 @@ paths:
               schema:
                 $ref: '#/components/schemas/Failure'
         '409':
-          description: The mode is broadcast, or the node does not serve clients
+          description: The node does not serve clients
           content:
             application/json:
               schema:
@@ -1488,7 +1488,7 @@ paths:
               schema:
                 type: object
         '403':
-          description: Changes are not allowed on this address, or from this page
+          description: Changes are not allowed on this address, for this local user, or from this page
           content:
             application/json:
               schema:
@@ -1541,7 +1541,7 @@ paths:
               schema:
                 type: object
         '403':
-          description: Changes are not allowed on this address, or from this page
+          description: Changes are not allowed on this address, for this local user, or from this page
           content:
             application/json:
               schema:
@@ -1735,7 +1735,7 @@ paths:
               schema:
                 type: object
         '403':
-          description: Changes are not allowed on this address, or from this page
+          description: Changes are not allowed on this address, for this local user, or from this page
           content:
             application/json:
               schema:
@@ -1847,7 +1847,7 @@ paths:
               schema:
                 type: object
         '403':
-          description: Changes are not allowed on this address, or from this page
+          description: Changes are not allowed on this address, for this local user, or from this page
           content:
             application/json:
               schema:
@@ -1929,6 +1929,12 @@ paths:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
+        '403':
+          description: This local user may not see clients' requests
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
   /updates/{sequence}:
     get:
       operationId: update
@@ -1980,6 +1986,12 @@ paths:
                           type: object
         '400':
           description: Invalid parameter
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
+        '403':
+          description: This local user may not see clients' requests
           content:
             application/json:
               schema:
@@ -2043,6 +2055,12 @@ paths:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
+        '403':
+          description: This local user may not see clients' requests
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
     delete:
       operationId: deleteDeadLetters
       summary: Deletes dead letters permanently
@@ -2095,7 +2113,7 @@ paths:
               schema:
                 type: object
         '403':
-          description: Changes are not allowed on this address, or from this page
+          description: Changes are not allowed on this address, for this local user, or from this page
           content:
             application/json:
               schema:
@@ -2174,7 +2192,7 @@ paths:
               schema:
                 type: object
         '403':
-          description: Changes are not allowed on this address, or from this page
+          description: Changes are not allowed on this address, for this local user, or from this page
           content:
             application/json:
               schema:
@@ -2252,7 +2270,7 @@ paths:
               schema:
                 type: object
         '403':
-          description: Changes are not allowed on this address, or from this page
+          description: Changes are not allowed on this address, for this local user, or from this page
           content:
             application/json:
               schema:
@@ -2351,7 +2369,7 @@ paths:
               schema:
                 type: object
         '403':
-          description: Changes are not allowed on this address, or from this page
+          description: Changes are not allowed on this address, for this local user, or from this page
           content:
             application/json:
               schema:
@@ -2403,6 +2421,12 @@ paths:
                         type: array
                         items:
                           type: object
+        '403':
+          description: This local user may not see clients' requests
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
   /divergences/reads:
     get:
       operationId: readDivergences
@@ -2440,6 +2464,12 @@ paths:
                       total:
                         type: integer
                         format: int64
+        '403':
+          description: This local user may not see clients' requests
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
   /verify:
     post:
       operationId: verify
@@ -2512,7 +2542,7 @@ paths:
               schema:
                 type: object
         '403':
-          description: Changes are not allowed on this address, or from this page
+          description: Changes are not allowed on this address, for this local user, or from this page
           content:
             application/json:
               schema:
@@ -2534,6 +2564,12 @@ paths:
             text/event-stream:
               schema:
                 type: string
+        '403':
+          description: This local user may not see clients' requests
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
         '503':
           description: 16 event streams are already open
           content:
@@ -2765,7 +2801,8 @@ components:
           format: int64
         reason:
           type: string
-          enum: [status, ids, body, dead-letter, repeated, unproven, broke-off, rejected, data, state, table-full, lost, missed]
+          enum: [status, ids, body, dead-letter, repeated, unproven, broke-off, rejected, data, state, table-full, lost, missed,
+            new, used-up, unlearnt]
         answers:
           type: object
           additionalProperties:
