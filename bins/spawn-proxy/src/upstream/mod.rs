@@ -4,6 +4,7 @@ pub mod address;
 mod alarm;
 pub mod body;
 pub mod body_relay;
+mod connections;
 pub mod descriptors;
 pub mod dictionary;
 pub mod headers;

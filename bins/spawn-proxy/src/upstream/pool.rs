@@ -6,8 +6,7 @@
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::io;
-use std::net::IpAddr;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -19,31 +18,22 @@ use common::node::NodeId;
 use http::{Method, StatusCode};
 use http_body::{Body, Frame, SizeHint};
 use http1::body::BadBody;
-use http1::client::{Client, ClientError};
+use http1::client::ClientError;
 use http1::joined::Joined;
 use http1::server::Early;
 use http1::{AnswerHead, Fields};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, timeout_at};
 use update_log::ReadCounter;
 
-use super::alarm::Alarm;
 use super::body::OutBody;
+use super::connections::{Idle, Upstream};
 use super::descriptors::{self, ReadBudget, ReadPermit};
 use super::headers;
 use super::keep_alive::ServedConnection;
 use super::state::NodeState;
-use super::stream::{self, Connected, NodeStream};
-use crate::config::tls::upstream::NodeTls;
+use super::stream::{self, NodeStream};
 
-/// Maximum number of idle connections to one node. Further ones are closed.
-const MAX_IDLE: usize = 256;
-/// An idle connection is not reused after this time, because many servers close theirs after 60 s or 75 s.
-const IDLE_FOR: Duration = Duration::from_secs(50);
-/// The limit of idle time for a request that cannot be sent again. If a server closed the connection just then, which
-/// some do after 2 s, nobody could tell whether it got the request.
-const IDLE_FOR_WRITES: Duration = Duration::from_secs(1);
 /// The time that the threads get to close their idle connections when no descriptor or port is free.
 const SHORTAGE_RETRY_DELAY: Duration = Duration::from_millis(20);
 
@@ -135,80 +125,6 @@ pub struct NodeAnswer {
     pub body: NodeBody,
 }
 
-/// A connection to a node.
-struct Upstream {
-    client: Client<NodeStream, OutBody>,
-    peer: IpAddr,
-    tls: Option<Arc<NodeTls>>,
-    reused: bool,
-    /// The node may serve further requests on it as the user of this one.
-    logged_in: bool,
-    idle_since: Instant,
-    alarm: Alarm,
-    /// `None` until its first response.
-    served: Option<ServedConnection>,
-    /// Set from its first read for a client.
-    permit: Option<ReadPermit>,
-}
-
-impl Upstream {
-    async fn connect(node_state: &NodeState) -> io::Result<Self> {
-        let Connected { stream, peer, tls } =
-            node_state.keep_alive.unblock(stream::connect(node_state)).await?;
-        Ok(Self {
-            client: Client::new(stream),
-            peer,
-            tls,
-            reused: false,
-            logged_in: false,
-            idle_since: Instant::now(),
-            alarm: Alarm::default(),
-            served: None,
-            permit: None,
-        })
-    }
-
-    /// Polls for the final head of the answer, and passes on interim ones; `None` at the deadline.
-    fn poll_head(
-        &mut self,
-        context: &mut Context<'_>,
-        early: &Early,
-        deadline: Option<Instant>,
-    ) -> Poll<Option<Result<AnswerHead, ClientError>>> {
-        loop {
-            match self.client.poll_head(context) {
-                Poll::Ready(Ok(mut head))
-                    if head.status.is_informational() && head.status != StatusCode::SWITCHING_PROTOCOLS =>
-                {
-                    headers::prepare_answer(&mut head.fields);
-                    early.send(&head);
-                }
-                Poll::Ready(head) => return Poll::Ready(Some(head)),
-                Poll::Pending => {
-                    let Some(deadline) = deadline else { return Poll::Pending };
-                    // A node that keeps sending uses up the task's budget, which would hide the timer.
-                    let alarm = unconstrained(poll_fn(|context| self.alarm.poll(context, deadline)));
-                    return pin!(alarm).poll(context).map(|()| None);
-                }
-            }
-        }
-    }
-
-    fn may_idle(&self) -> bool {
-        self.served.as_ref().is_some_and(ServedConnection::may_idle)
-    }
-
-    /// Whether the node's TLS settings and addresses are still those of this connection.
-    fn is_current(&self, tls: Option<&Arc<NodeTls>>, addresses: Option<&Arc<Vec<IpAddr>>>) -> bool {
-        let same = match (&self.tls, tls) {
-            (None, None) => true,
-            (Some(own), Some(now)) => Arc::ptr_eq(own, now),
-            _ => false,
-        };
-        same && addresses.is_none_or(|now| now.contains(&self.peer))
-    }
-}
-
 /// The idle connections of one thread.
 #[derive(Clone, Default)]
 pub struct Pool(Rc<PoolState>);
@@ -220,50 +136,6 @@ struct PoolState {
     of_one_client: bool,
 }
 
-/// The idle connections to one node.
-struct Idle {
-    node: NodeId,
-    #[expect(clippy::vec_box, reason = "a connection comes and goes with each request, and is large")]
-    waiting: RefCell<Vec<Box<Upstream>>>,
-}
-
-impl Idle {
-    /// A connection that still works. `may_resend` is false for a write, which a closed connection would leave in
-    /// doubt. So its connection is checked more closely.
-    fn take(&self, node_state: &NodeState, now: Instant, may_resend: bool) -> Option<Box<Upstream>> {
-        let idle_for = if may_resend { IDLE_FOR } else { IDLE_FOR_WRITES };
-        let mut waiting = self.waiting.borrow_mut();
-        let (tls, addresses) = (node_state.tls(), node_state.addresses.load());
-        while let Some(mut upstream) = waiting.pop() {
-            if upstream.is_current(tls.as_ref(), addresses.as_ref())
-                && !node_state.is_address_outdated()
-                && now < upstream.idle_since + idle_for
-                && (stream::is_silent(upstream.client.stream()) || upstream.client.is_free())
-                && (may_resend || !stream::is_closed(upstream.client.stream()))
-            {
-                upstream.reused = true;
-                return Some(upstream);
-            }
-        }
-        None
-    }
-
-    fn give_back(&self, mut upstream: Box<Upstream>) {
-        let mut waiting = self.waiting.borrow_mut();
-        // If the node has closed it, that is detected at its next use.
-        if upstream.client.is_whole()
-            && !upstream.logged_in
-            && upstream.may_idle()
-            && !upstream.permit.as_ref().is_some_and(ReadPermit::is_needed)
-            && waiting.len() < MAX_IDLE
-        {
-            upstream.client.release_buffers();
-            upstream.idle_since = Instant::now();
-            waiting.push(upstream);
-        }
-    }
-}
-
 impl Pool {
     /// A pool for those requests of one client connection that [log in a connection](headers::logs_in_connection).
     /// It keeps a connection after a 401, because NTLM needs the same one for its next step.
@@ -273,7 +145,7 @@ impl Pool {
 
     /// Ends the idle connections in order: a node logs an error if one is reset, or lacks the closing alert of TLS.
     pub async fn close(self) {
-        for upstream in self.0.idle.take().into_values().flat_map(|idle| idle.waiting.take()) {
+        for upstream in self.0.idle.take().into_values().flat_map(|idle| idle.take_all()) {
             let (mut stream, _) = upstream.client.into_parts();
             if stream.shutdown().await.is_ok() {
                 // Resolves when the node has closed its side, too.
@@ -287,7 +159,7 @@ impl Pool {
         if let Some(idle) = all.get(node) {
             return idle.clone();
         }
-        let idle = Rc::new(Idle { node: node.clone(), waiting: RefCell::default() });
+        let idle = Rc::new(Idle::new(node.clone()));
         all.insert(node.clone(), idle.clone());
         idle
     }
@@ -308,18 +180,15 @@ impl Pool {
 
     /// Closes all idle connections.
     pub fn close_idle(&self) {
-        self.0.idle.borrow().values().for_each(|idle| idle.waiting.borrow_mut().clear());
+        self.0.idle.borrow().values().for_each(|idle| drop(idle.take_all()));
     }
 
     /// Closes connections that are broken, have been idle for too long, or [may block others](super::keep_alive).
     pub fn sweep(&self) {
         self.0.idle.borrow_mut().retain(|_, idle| {
-            let mut waiting = idle.waiting.borrow_mut();
-            waiting.retain_mut(|upstream| {
-                upstream.idle_since.elapsed() < IDLE_FOR && upstream.may_idle() && upstream.client.is_free()
-            });
+            idle.sweep();
             // A connection that is in use will return to this list.
-            !waiting.is_empty() || Rc::strong_count(idle) > 1
+            !idle.is_empty() || Rc::strong_count(idle) > 1
         });
     }
 
