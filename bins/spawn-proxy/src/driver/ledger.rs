@@ -83,6 +83,10 @@ impl Ledger for LogLedger<'_> {
         self.0.response_of_ended_queue(Sequence(sequence))
     }
 
+    fn is_doubted_by_ended_queue(&self, sequence: u64) -> bool {
+        self.0.is_doubted_by_ended_queue(Sequence(sequence))
+    }
+
     fn can_send_once(&self, node: &NodeId, from: u64) -> bool {
         from >= self.0.oldest_stored().0 && self.0.newest_sent(node, Sequence(from), &|_| true).is_none()
     }

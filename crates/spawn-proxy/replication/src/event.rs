@@ -359,6 +359,9 @@ pub trait Ledger {
     /// first.
     fn response_of_ended_queue(&self, sequence: u64) -> Option<(NodeId, Progress)>;
 
+    /// Whether a node was in doubt about a write when its queue ended.
+    fn is_doubted_by_ended_queue(&self, sequence: u64) -> bool;
+
     /// Whether the log still has the writes from this sequence on, and none of them has been sent to the node.
     fn can_send_once(&self, node: &NodeId, from: u64) -> bool;
 }

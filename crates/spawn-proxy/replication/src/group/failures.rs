@@ -175,9 +175,11 @@ impl Step<'_> {
         self.group.policy.fails_writes && client_waits && !self.may_be_applied(sequence, outcomes)
     }
 
-    /// Whether any node may have applied the write. A read may then have shown it, and even an error may have used up an id.
+    /// Whether any node may have applied the write, also one that has left the list and may return. A read may then show
+    /// it, and even an error may have used up an id.
     pub(super) fn may_be_applied(&self, sequence: u64, outcomes: &[Outcome]) -> bool {
         outcomes.iter().any(|outcome| self.may_have_applied(sequence, outcome))
+            || self.ledger.is_doubted_by_ended_queue(sequence)
     }
 
     /// An attempt also stays in flight while its refusal is being decided on.

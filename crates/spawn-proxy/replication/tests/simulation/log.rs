@@ -211,6 +211,12 @@ impl Ledger for Log {
         responses.max_by_key(|(_, own)| own.evidence.told).map(|(node, own)| (node.clone(), *own))
     }
 
+    fn is_doubted_by_ended_queue(&self, sequence: u64) -> bool {
+        let absent = self.queues.iter().filter(|queue| !queue.is_subscribed()).map(|queue| &queue.writes);
+        let overwritten = self.ended.iter().map(|(_, writes)| writes);
+        absent.chain(overwritten).filter_map(|writes| writes.get(&sequence)).any(|own| own.evidence.in_doubt)
+    }
+
     fn can_send_once(&self, _: &NodeId, _: u64) -> bool {
         false
     }

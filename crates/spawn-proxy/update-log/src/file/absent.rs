@@ -104,6 +104,12 @@ impl State {
         });
         responses.max_by_key(|(_, progress)| progress.evidence.told)
     }
+
+    /// See [`FileLog::is_doubted_by_ended_queue`](crate::FileLog::is_doubted_by_ended_queue).
+    pub(super) fn is_doubted_by_ended_queue(&self, sequence: u64) -> bool {
+        let has_ended = |slot| self.node(slot).is_some_and(|node| !node.is_subscribed());
+        self.nodes_of(sequence).any(|(slot, progress)| progress.evidence.in_doubt && has_ended(slot))
+    }
 }
 
 impl Core {

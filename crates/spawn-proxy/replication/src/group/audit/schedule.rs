@@ -198,6 +198,10 @@ mod tests {
             None
         }
 
+        fn is_doubted_by_ended_queue(&self, _: u64) -> bool {
+            false
+        }
+
         fn can_send_once(&self, _: &NodeId, _: u64) -> bool {
             false
         }

@@ -96,6 +96,24 @@ fn the_last_node_that_is_up_gets_no_repeat_and_waits() {
 }
 
 #[test]
+fn a_write_is_not_rejected_if_a_node_that_has_left_the_list_may_have_it() {
+    for refusal in [404, 429, 503] {
+        let (mut cluster, first) = with_a_row(2);
+        cluster.lose_next_response(A);
+        cluster.refuse_writes(B, refusal);
+        let second = cluster.write(Write::Create);
+        cluster.wait_until(|cluster| cluster.is_in_doubt(A, second));
+        cluster.stop(A);
+        cluster.unlist(A);
+
+        cluster.wait_for_response(B, second, refusal);
+        cluster.accept_writes(B);
+        cluster.settle();
+        assert_eq!(cluster.data(B).rows, [first, second], "after {refusal}");
+    }
+}
+
+#[test]
 fn another_node_takes_over_from_a_primary_in_doubt() {
     let (mut cluster, first) = with_a_row(3);
     let second = cluster.write(Write::Create);

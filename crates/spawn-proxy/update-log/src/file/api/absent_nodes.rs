@@ -24,6 +24,11 @@ impl FileLog {
         self.shared.core().state.response_of_ended_queue(sequence.0)
     }
 
+    /// Whether a node was in doubt about a write when its queue ended.
+    pub fn is_doubted_by_ended_queue(&self, sequence: Sequence) -> bool {
+        self.shared.core().state.is_doubted_by_ended_queue(sequence.0)
+    }
+
     /// Whether an absent node is expected back, since its queue was [suspended](Self::suspend).
     pub fn is_awaited(&self, node: &NodeId) -> bool {
         self.shared.core().absence(node).is_some_and(|absence| absence.is_awaited)

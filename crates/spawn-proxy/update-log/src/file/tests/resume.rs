@@ -69,6 +69,8 @@ fn a_write_in_flight_stays_in_doubt_and_one_that_overtook_it_is_not_sent_again()
     let overtaking = write_to(&log, &["a", "b"]);
     wait(log.suspend(&node("b"), true)).unwrap();
     let later = write_to(&log, &["a"]);
+    let doubts = [in_flight, overtaking, later].map(|write| log.is_doubted_by_ended_queue(Sequence(write)));
+    assert_eq!(doubts, [true, false, false]);
 
     wait(log.subscribe(&node("b"))).unwrap();
 
