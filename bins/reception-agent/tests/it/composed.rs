@@ -21,6 +21,8 @@ impl Stage {
         let store = Folder::new();
         let mut proxy = Program::new(testkit::binary("spawn-proxy", "spawn-proxy"))
             .args(["--host", "127.0.0.1", "--port", "0", "--api-port", "0", "--check-sec", "1"])
+            // The instances register one by one, and all begin empty.
+            .arg("--trust-new-nodes")
             .arg("--data-dir")
             .arg(dir.join("proxy"))
             .start();
