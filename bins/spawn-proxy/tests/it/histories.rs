@@ -45,14 +45,24 @@ impl World {
         node.expect("Spawn-Node names a node").entries().into_iter().filter(|write| write.applied).collect()
     }
 
-    /// Waits until `writes` more writes are answered, or the clients are done.
-    async fn goes_on(&self, writes: usize) {
+    /// Waits until `writes` more writes are answered, or the clients are done. Returns false if the proxy behind `api`
+    /// says that it waits for other nodes.
+    async fn goes_on(&self, writes: usize, api: SocketAddr) -> bool {
         let until = self.answered.borrow().len() + writes;
         eventually("clients to be answered", SOON * 4, async || {
-            (self.answered.borrow().len() >= until || self.clients.get() == 0).then_some(())
+            if self.answered.borrow().len() >= until || self.clients.get() == 0 {
+                return Some(true);
+            }
+            has_unvouched_node(api).await.then_some(false)
         })
-        .await;
+        .await
     }
+}
+
+/// A node that was still catching up when the others failed has returned alone, and so may serve nobody.
+async fn has_unvouched_node(api: SocketAddr) -> bool {
+    let queues = ask("GET", "/queues").within(Duration::from_millis(100)).try_of(api).await;
+    queues.is_ok_and(|queues| queues.text().contains("nothing shows that it has kept its data"))
 }
 
 struct Client<'a> {
@@ -128,7 +138,10 @@ impl Client<'_> {
 async fn faults(world: &World, proxies: &mut [ProxyProcess], redis: Option<&Share>, mut rng: Rng) {
     let mut unavailable = HashSet::new();
     while world.clients.get() > 0 {
-        world.goes_on(rng.within(2..25) as usize).await;
+        if !world.goes_on(rng.within(2..25) as usize, proxies[0].api).await {
+            unavailable.drain().for_each(|node: usize| back(&mut world.nodes.borrow_mut()[node]));
+            continue;
+        }
         if rng.percent(15) {
             let victim = rng.within(0..proxies.len() as u64) as usize;
             if let Some(redis) = redis {
