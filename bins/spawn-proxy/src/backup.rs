@@ -1,7 +1,7 @@
 //! `backup` and `restore`, which also move a log between files and Redis.
 
 use std::io::Write;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, ensure};
@@ -43,24 +43,32 @@ pub(crate) async fn restore(config: &Config, dir: &Path) -> anyhow::Result<()> {
     )?)
 }
 
-/// Refuses to begin an empty log in Redis while the data directory has a log with translations. Clients would notice
-/// their loss only at the next change of primary.
+/// Refuses to begin an empty log in Redis while one of the `earlier_logs` has translations. Clients would notice their
+/// loss only at the next change of primary.
 pub(crate) async fn check_nothing_is_left_behind(
     config: &Config,
+    earlier_logs: &[PathBuf],
     redis: &RedisConnection,
 ) -> anyhow::Result<()> {
-    let dir = config.data_dir.join("log");
-    if !dir.exists() || !redis.look(None).await.is_ok_and(|observation| observation.is_unused()) {
+    if earlier_logs.is_empty() || !redis.look(None).await.is_ok_and(|observation| observation.is_unused()) {
         return Ok(());
     }
-    let log = storage::open_log(&dir, config)?;
+
+    for dir in earlier_logs {
+        check_has_no_translations(config, dir).await?;
+    }
+    Ok(())
+}
+
+async fn check_has_no_translations(config: &Config, dir: &Path) -> anyhow::Result<()> {
+    let log = storage::open_log(dir, config)?;
     let has_pairs = !dictionary::nodes_with_tables(&log).is_empty();
     log.close().await?;
     let advice = format!(
         "{} has translations that the new log in Redis lacks: run `spawn-proxy restore {}` with these settings, or \
          move that directory away if it is outdated",
         dir.display(),
-        operand(&dir)
+        operand(dir)
     );
     ensure!(!has_pairs, Failure::configuration(advice));
     Ok(())

@@ -2,6 +2,7 @@
 //!
 //! By default, each port has a directory of its own. A port only suggests a service, so the stored nodes must agree.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use common::node::Node;
@@ -28,6 +29,10 @@ pub(super) fn choose(values: &Values) -> Option<PathBuf> {
         return Some(state_path::anchor(values, key!("data-dir"), Path::new(IN_WORKING_DIRECTORY)));
     }
 
+    default_for_files(values)
+}
+
+fn default_for_files(values: &Values) -> Option<PathBuf> {
     let port: u16 = values.opt_integer(key!("port"))?;
     Some(state_path::default_dir(PROGRAM.name).join(port.to_string()))
 }
@@ -65,8 +70,7 @@ pub(super) fn check_default_fits_nodes(values: &Values, config: &Config) -> Resu
 }
 
 fn check_same_service(config: &Config, stored: &StoredNodes) -> Result<(), Failure> {
-    let is_managed_through_api = config.nodes.is_empty() && stored.configured.is_empty();
-    if stored.nodes.is_empty() || is_managed_through_api || knows_a_node(stored, config) {
+    if may_be_same_service(stored, config) {
         return Ok(());
     }
 
@@ -78,10 +82,7 @@ fn check_same_service(config: &Config, stored: &StoredNodes) -> Result<(), Failu
 }
 
 fn check_no_other_log_has_nodes(config: &Config) -> Result<(), Failure> {
-    let parents = state_path::default_dirs(PROGRAM.name);
-    let entries = parents.iter().filter_map(|parent| parent.read_dir().ok()).flatten().flatten();
-    let has_nodes = |dir: &PathBuf| stored_nodes(dir).is_some_and(|stored| knows_a_node(&stored, config));
-    let Some(other) = entries.map(|entry| entry.path()).find(has_nodes) else { return Ok(()) };
+    let Some(other) = defaults_with_configured_nodes(config).pop() else { return Ok(()) };
 
     Err(Failure::configuration(format!(
         "{} has a log for some of these nodes, which a new log in {} would lack: pass --data-dir {} to go on with it, \
@@ -90,6 +91,29 @@ fn check_no_other_log_has_nodes(config: &Config) -> Result<(), Failure> {
         config.data_dir.display(),
         operand(&other)
     )))
+}
+
+/// Where this service may have had a log in files, before it got one in Redis and with it another default directory.
+pub(super) fn earlier_log_dirs(values: &Values, config: &Config) -> Vec<PathBuf> {
+    let fits = |dir: &PathBuf| stored_nodes(dir).is_some_and(|stored| may_be_same_service(&stored, config));
+
+    let mut data_dirs = BTreeSet::from([config.data_dir.clone()]);
+    data_dirs.extend(default_for_files(values).filter(fits));
+    data_dirs.extend(defaults_with_configured_nodes(config));
+    data_dirs.iter().map(|dir| dir.join("log")).filter(|dir| dir.exists()).collect()
+}
+
+/// The default directories, of any port, that have one of the configured nodes.
+fn defaults_with_configured_nodes(config: &Config) -> Vec<PathBuf> {
+    let parents = state_path::default_dirs(PROGRAM.name);
+    let entries = parents.iter().filter_map(|parent| parent.read_dir().ok()).flatten().flatten();
+    let has_nodes = |dir: &PathBuf| stored_nodes(dir).is_some_and(|stored| knows_a_node(&stored, config));
+    entries.map(|entry| entry.path()).filter(has_nodes).collect()
+}
+
+fn may_be_same_service(stored: &StoredNodes, config: &Config) -> bool {
+    let is_managed_through_api = config.nodes.is_empty() && stored.configured.is_empty();
+    stored.nodes.is_empty() || is_managed_through_api || knows_a_node(stored, config)
 }
 
 /// Whether a configured node is stored at its address, under its name, or at the address that it has moved from.

@@ -4,6 +4,7 @@ mod data_dir;
 mod parse;
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -84,7 +85,13 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
             control.block_on(run_alone(Listeners::bind(&start, files)?, state, log))
         }
         LogLocation::Redis(options) => {
-            control.block_on(run_on_shared_log(Listeners::bind(&start, files)?, state, options))
+            let earlier_logs = data_dir::earlier_log_dirs(start.loaded.values(), &config);
+            control.block_on(run_on_shared_log(
+                Listeners::bind(&start, files)?,
+                state,
+                options,
+                &earlier_logs,
+            ))
         }
     }
 }
@@ -129,14 +136,21 @@ async fn run_on_shared_log(
     listeners: Listeners,
     state: Arc<StateDir>,
     options: &RedisOptions,
+    earlier_logs: &[PathBuf],
 ) -> anyhow::Result<()> {
     let (config, peers) = (&listeners.config, Arc::new(LeaderClient::new(options.takeover)));
     let shared =
         Arc::new(Shared::new(config, listeners.api_url(), listeners.read_budget(), Some(peers.clone())));
     let (spawner, jobs) = Workers::prepare(config.workers);
     let workers = Workers::start(&spawner, jobs, &shared)?;
-    let shared_log =
-        SharedLog::start(config, options.clone(), state, (shared.clone(), peers.clone()), spawner.clone());
+    let shared_log = SharedLog::start(
+        config,
+        options.clone(),
+        earlier_logs,
+        state,
+        (shared.clone(), peers.clone()),
+        spawner.clone(),
+    );
     let shared_log = Arc::new(shared_log.await?);
     shared_log.keep_ready(&listeners.lifecycle.readiness);
     let own = shared_log.clone();

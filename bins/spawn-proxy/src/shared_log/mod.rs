@@ -15,6 +15,7 @@ mod reports;
 mod tables;
 mod views;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
@@ -62,6 +63,7 @@ impl SharedLog {
     pub(crate) async fn start(
         config: &Config,
         options: RedisOptions,
+        earlier_logs: &[PathBuf],
         state: Arc<StateDir>,
         (shared, peers): (Arc<Shared<()>>, Arc<LeaderClient>),
         spawner: Spawner<()>,
@@ -78,7 +80,7 @@ impl SharedLog {
                 connected => break connected.map_err(failure)?,
             }
         };
-        backup::check_nothing_is_left_behind(config, &connection).await?;
+        backup::check_nothing_is_left_behind(config, earlier_logs, &connection).await?;
         let (upstream_tls, stopping) =
             (watch::Sender::new(config.upstream_tls.clone()), watch::Sender::new(None));
         let follower =

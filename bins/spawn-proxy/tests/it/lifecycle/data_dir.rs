@@ -3,16 +3,22 @@
 use std::time::Duration;
 
 use testkit::http::ask;
-use testkit::{Program, RecorderNode, TempDir, eventually, free_port};
+use testkit::{Program, RecorderNode, RedisServer, TempDir, eventually, free_port};
 
-use crate::harness::SOON;
+use crate::copies::three;
+use crate::harness::{ProxyProcess, SOON};
+use crate::shared_log::Database;
 
 /// A proxy of the user with this home, started in one of its subdirectories.
 fn proxy(home: &TempDir, folder: &str, port: u16, node: &RecorderNode) -> Program {
+    without_nodes(home, folder, port).arg(format!("--node={}", node.addr()))
+}
+
+fn without_nodes(home: &TempDir, folder: &str, port: u16) -> Program {
     std::fs::create_dir_all(home.join(folder)).unwrap();
     Program::new(env!("CARGO_BIN_EXE_spawn-proxy"))
         .args(["--log-format=json", "--host=127.0.0.1", "--api-port=0"])
-        .args([format!("--port={port}"), format!("--node={}", node.addr())])
+        .arg(format!("--port={port}"))
         .env("STATE_DIRECTORY", "")
         .env("XDG_STATE_HOME", "")
         .env("HOME", home.join(""))
@@ -71,6 +77,24 @@ async fn with_a_log_in_redis_the_directory_is_in_the_working_directory() {
     eventually("the directory to be made", SOON, async || home.join("one/spawn-data").exists().then_some(()))
         .await;
     assert!(!home.join(".local").exists());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_move_to_redis_leaves_no_translations_behind_in_the_default_directory() {
+    let (home, port, copies) = (TempDir::new(), free_port(), three(true));
+    let redis = RedisServer::start().await;
+    let nodes = copies.each_ref().map(|copy| format!("--node={}", copy.addr));
+    let program = |port| without_nodes(&home, "one", port).args(nodes.clone());
+
+    let mut in_files = ProxyProcess::of(program(port).start(), TempDir::new()).await;
+    in_files.create("1").await;
+    in_files.caught_up().await;
+    assert!(in_files.process.stop().await.success());
+
+    let advice = format!("restore {}", home.join(format!(".local/state/spawn-proxy/{port}/log")).display());
+    for new_port in [port, free_port()] {
+        assert_refused(program(new_port).args(["--log", &redis.log_url()]), &advice).await;
+    }
 }
 
 #[tokio::test]
