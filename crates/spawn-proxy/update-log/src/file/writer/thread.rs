@@ -110,8 +110,10 @@ impl Writer {
         let core = self.shared.core();
         // If nothing is being delivered, clients wait only for the log, so do not delay them.
         let is_delivering = !core.unwritten_records.is_empty() || !self.unsynced.is_empty();
+        // If each attempt waits for a sync, a delay would slow down the very queues that are long.
+        let may_delay = self.last_batch_len > 0 && is_delivering && !self.boot.syncs_attempts;
 
-        if self.last_batch_len > 0 && is_delivering && core.state.least_pending() >= LONG_QUEUE {
+        if may_delay && core.state.least_pending() >= LONG_QUEUE {
             LONG_QUEUE_DELAY
         } else if self.last_batch_len >= LARGE_BATCH {
             self.last_sync_duration.min(LARGE_BATCH_DELAY)
