@@ -15,8 +15,9 @@ from collections.abc import Iterable
 from pathlib import Path
 
 import fuse
+import last_release
 from progress import shortened
-from stages import LEVELS, Stage, filter_of
+from stages import LEVELS, UPGRADES, Stage, filter_of
 from summary import Summary
 
 # How many tests run at a time for each core.
@@ -51,6 +52,7 @@ def names_packages(arguments: list[str]) -> bool:
 
 class Run:
     def __init__(self, target: Path, level: str, arguments: list[str], scratch: Path) -> None:
+        self.target = target
         self.programs = target / "debug"
         self.level = level
         self.is_whole = not arguments
@@ -71,8 +73,7 @@ class Run:
             self.step("doctests", ["cargo", "test", "--workspace", "--doc", "--quiet"])
 
         for stage in stages:
-            may_be_left_out = stage.offers == "fuse" and self.level == "default"
-            if may_be_left_out and (obstacle := fuse.obstacle()):
+            if obstacle := self.obstacle_of(stage):
                 self.leave_out(stage, obstacle)
                 continue
 
@@ -84,6 +85,12 @@ class Run:
         if self.is_whole and self.level == "all":
             for name, options in SHORT_SOAKS.items():
                 self.step(name, ["scripts/soak", *options, "--bin", str(self.programs)])
+
+    def obstacle_of(self, stage: Stage) -> str | None:
+        """Why a stage is left out, if it is."""
+        if stage.tests == UPGRADES:
+            return last_release.obstacle(self.target)
+        return fuse.obstacle() if stage.offers == "fuse" and self.level == "default" else None
 
     def run_stage(self, stage: Stage) -> None:
         # A selection need not have tests in every stage.
@@ -99,7 +106,7 @@ class Run:
 
     def shared_stores(self, stage: Stage) -> list[str]:
         """The command that starts one server of each store for a whole stage. Without it, each test starts its own."""
-        if stage.computes or not self.is_whole or self.level == "machines":
+        if stage.computes or stage.tests == UPGRADES or not self.is_whole or self.level == "machines":
             return []
 
         with_stores = str(self.programs / "with-stores")

@@ -88,6 +88,9 @@ SLOW = any_of(
 
 CONTAINERS = "binary(/^(composed|installed|systemd)$/) - test(among_plain_processes)"
 
+# They need the program of the last release, which only sources with their history can build.
+UPGRADES = tests_of("standby-runner", "upgrade::from_last_release::")
+
 # Of the stories on whole machines, --all has one for a unit and one for a compose project.
 LONG_STORIES = "binary(installed) - test(/^setup::a_(unit|project)_goes_to_three_machines_and_back$/)"
 
@@ -122,6 +125,7 @@ FOR_EVERYONE = [
 FOR_CI = [
     Stage("mounts-and-builds", any_of(NEEDS_MORE, SLOW), offers="everything", computes=True),
     Stage("stores-and-services", f"{any_of(NEEDS_MORE, SLOW)} - {COMPUTES}", offers="everything"),
+    Stage("upgrades", UPGRADES, offers="everything"),
     Stage("containers", CONTAINERS, offers="everything"),
 ]
 FOR_SOAKS = [

@@ -40,7 +40,7 @@ impl Follower {
         let dir = TempDir::new();
         shell(&dir, "truncate -s 400M image; mkfs.ext4 -q -m 0 image; mkdir disk; mount -o loop image disk");
 
-        let process = Program::new(RUNNER)
+        let process = Program::new(&group.program)
             .name("follower")
             .args(["backup", "--follow", "--id", group.id, "--machine", &group.machines[2].address])
             .args(flags)

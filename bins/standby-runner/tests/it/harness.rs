@@ -42,6 +42,8 @@ pub(crate) struct Group {
     pub(crate) service: String,
     /// A shell line that runs before the runner, in a mount namespace of its own.
     pub(crate) prelude: Option<&'static str>,
+    /// The program of the runners and commands that are started from now on.
+    pub(crate) program: PathBuf,
     /// A library for `LD_PRELOAD`.
     pub(crate) preload: Option<PathBuf>,
     pub(crate) dir: TempDir,
@@ -72,6 +74,7 @@ impl Group {
             has_own_files: false,
             service: "exec python3 -S notes.py $0 $1".into(),
             prelude: None,
+            program: RUNNER.into(),
             preload: None,
             dir,
         }
@@ -122,10 +125,10 @@ impl Group {
 
     fn program(&self, words: &str) -> Program {
         let program = match self.prelude {
-            Some(line) => {
-                Program::new("unshare").args(["-m", "sh", "-ec", &format!("{line} \"$0\" \"$@\""), RUNNER])
-            }
-            None => Program::new(RUNNER),
+            Some(line) => Program::new("unshare")
+                .args(["-m", "sh", "-ec", &format!("{line} \"$0\" \"$@\"")])
+                .arg(&self.program),
+            None => Program::new(&self.program),
         };
         let program = match &self.preload {
             Some(library) => program.env("LD_PRELOAD", library),

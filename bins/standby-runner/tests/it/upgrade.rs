@@ -6,9 +6,12 @@ use std::process::Command;
 
 use mirror::Time;
 use serde_json::json;
+use standby_backup::Follower;
 use testkit::snapshot;
 
 use crate::harness::Group;
+
+mod from_last_release;
 
 #[tokio::test]
 async fn the_state_directories_and_the_record_of_0_3_0_open() {
@@ -18,6 +21,37 @@ async fn the_state_directories_and_the_record_of_0_3_0_open() {
 #[tokio::test]
 async fn the_state_directories_and_the_record_of_0_4_0_open() {
     open_samples("tests/it/written-by-0.4.0").await;
+}
+
+#[tokio::test]
+async fn the_state_directories_and_the_record_of_0_6_0_open() {
+    open_samples("tests/it/written-by-0.6.0").await;
+}
+
+/// The sample has three copies, and its follower was killed once. The note has another text at each of these times.
+#[tokio::test]
+async fn a_backup_of_0_6_0_is_sound_and_each_of_its_seconds_is_restored() {
+    testkit::needs::root();
+    let group = Group::new();
+    let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/backup-0.6.0.tar.gz");
+    assert!(Command::new("tar").arg("-xf").arg(sample).current_dir(&*group.dir).status().unwrap().success());
+
+    for is_adopted in [false, true] {
+        if is_adopted {
+            Follower::open(&group.dir.join("backup"), "notes").unwrap();
+        }
+        group.says("restore --from backup --verify", 0, "found no damage").await;
+
+        for (note, second) in ["first", "second", "third", "fourth"].iter().zip((1_799_170_003..).step_by(5))
+        {
+            let target = format!("{note}-{is_adopted}");
+            group.done(&format!("restore --from backup --at @{second} --into {target}")).await;
+
+            let files = group.dir.join(target);
+            assert_eq!(std::fs::read_to_string(files.join("note")).unwrap(), *note);
+            assert_eq!(files.join("same").metadata().unwrap().nlink(), 2);
+        }
+    }
 }
 
 async fn open_samples(directory: &str) {
