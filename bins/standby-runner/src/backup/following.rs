@@ -99,6 +99,11 @@ impl Following {
             io::ErrorKind::PermissionDenied => {
                 format!("it cannot write {error}: run it as root, so that files keep their owners")
             }
+            io::ErrorKind::TooManyLinks => {
+                format!(
+                    "its file system allows a file fewer names than the server's ({error}): move it to XFS"
+                )
+            }
             _ => format!("it cannot write to {directory} ({error}): check that disk"),
         }
     }

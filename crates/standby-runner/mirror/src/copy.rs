@@ -20,25 +20,13 @@ const CHUNK: u64 = 256 << 10;
 ///
 /// That directory gets its own attributes last. So if only root could enter it, nobody can interfere with the copy.
 pub fn copy_tree(from: &Tree, to: &Tree) -> io::Result<()> {
-    fill(from, to, |_| false)
-}
-
-/// Like [`copy_tree`], but each regular file gets another name instead of a copy. That takes no room.
-pub fn link_tree(from: &Tree, to: &Tree) -> io::Result<()> {
-    fill(from, to, |inode| inode.kind().is_file())
-}
-
-fn fill(from: &Tree, to: &Tree, is_linked: impl Fn(&Inode) -> bool) -> io::Result<()> {
     let mut applier = Applier::new(to.clone());
     let mut links = Links::new();
     let mut walk = from.walk(RelativePath::root());
     let (root, top) = walk.next()?.ok_or(io::ErrorKind::NotFound)?;
 
     while let Some((path, inode)) = walk.next()? {
-        let made = match is_linked(&inode) {
-            true => applier.link_to(&path, &inode),
-            false => Copier::new(from, &mut links, &mut applier).create(&path, &inode),
-        };
+        let made = Copier::new(from, &mut links, &mut applier).create(&path, &inode);
         made.map_err(|error| path.blame(error))?;
     }
     Copier::new(from, &mut links, &mut applier).attributes(&root, &top).map_err(|error| root.blame(error))

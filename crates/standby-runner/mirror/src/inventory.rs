@@ -87,7 +87,7 @@ impl<'a> ContentReader<'a> {
         let found = inode.metadata()?;
         let version = (inode.id, ctime(&found));
 
-        let checksum = match self.of_last_tree.get(&version) {
+        let checksum = match self.of_last_tree.get(&version).or_else(|| self.of_this_tree.get(&version)) {
             Some(known) => *known,
             None => {
                 let file = inode.open(false)?;

@@ -22,6 +22,8 @@ mod fuse;
 mod identity;
 mod inventory;
 mod journal;
+mod link_index;
+mod linking;
 mod live_copy;
 mod parts;
 mod path;
@@ -46,15 +48,16 @@ pub use aside::{UNFINISHED, keep_aside};
 pub use audit::{audit, send_version};
 pub use change::{Attributes, Change, Edit, Operation, Time};
 pub use compare::{Mismatch, verify};
-pub use copy::{copy_tree, link_tree};
+pub use copy::copy_tree;
 pub use fuse::{
     Mount, MountInfo, MountWatch, PendingSync, abort_mount, abort_mount_at, mounts, mounts_of,
     remove_stale_mount,
 };
 pub use inventory::{ContentReader, hard_links, outline, sockets, totals};
 pub use journal::{Journal, Reader, Spent};
+pub use linking::{link_part, link_tree, take_over};
 pub use live_copy::LiveCopy;
-pub use parts::{copy_part, link_part, remove_unless, take_over};
+pub use parts::{copy_part, remove_unless};
 pub use path::RelativePath;
 pub use refill::refill;
 pub use rescue::rescue;

@@ -1,4 +1,4 @@
-//! Copies, links and removes parts of trees that are at rest, as a backup does when it restores and repairs.
+//! Copies and removes parts of trees that are at rest, as a backup does when it restores.
 
 use std::io;
 
@@ -33,36 +33,6 @@ pub fn copy_part(
     }
     copier.attributes(&root, &top).map_err(|error| root.blame(error))?;
     Ok(unreadable)
-}
-
-/// Creates the paths of a scope in an empty directory. Each regular file gets another name, which takes no room.
-pub fn link_part(from: &Tree, scope: Scope, to: &Tree) -> io::Result<()> {
-    let mut walk = scope.walk(from);
-    while let Some((path, ..)) = walk.next()? {
-        take_over(from, to, &path)?;
-    }
-    Ok(())
-}
-
-/// Makes one path of `to` what it is in `from`. A regular file becomes a link to the other, and a directory keeps its
-/// entries.
-pub fn take_over(from: &Tree, to: &Tree, path: &RelativePath) -> io::Result<()> {
-    let take = || {
-        let model = from.inode(path)?;
-        let mut applier = Applier::new(to.clone());
-        let mut links = Links::new();
-
-        if model.kind().is_dir() && to.is_directory(path)? {
-            return Copier::new(from, &mut links, &mut applier).attributes(path, &model);
-        }
-
-        applier.apply(&Change::keeping_time(path, Operation::Purge))?;
-        match model.kind().is_file() {
-            true => applier.link_to(path, &model),
-            false => Copier::new(from, &mut links, &mut applier).create(path, &model),
-        }
-    };
-    take().map_err(|error| path.blame(error))
 }
 
 /// Removes each path that is not to be kept, with everything below it. The root stays.

@@ -1,7 +1,6 @@
 //! A copy that shares its unchanged files with an earlier one, as hard links.
 
-use std::collections::hash_map::Entry;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::io;
 
 use rustix::fs::FallocateFlags;
@@ -9,6 +8,8 @@ use rustix::fs::FallocateFlags;
 use crate::apply::Applier;
 use crate::change::{Change, Edit, Operation};
 use crate::copy::Copier;
+use crate::link_index::LinkIndex;
+use crate::linking::link_tree_and_visit;
 use crate::path::RelativePath;
 use crate::ranges::BLOCK;
 use crate::scan::{Links, Scan};
@@ -23,6 +24,8 @@ pub struct SharedCopy {
     single: HashSet<InodeId>,
     /// Those that the service has given several.
     linked: HashSet<InodeId>,
+    /// The names of those.
+    names: LinkIndex,
     /// See [`Self::hollow`].
     is_hollow: bool,
 }
@@ -30,22 +33,22 @@ pub struct SharedCopy {
 impl SharedCopy {
     /// A copy that shares nothing, whatever it holds.
     pub fn of_its_own(tree: Tree) -> Self {
-        Self { tree, single: HashSet::new(), linked: HashSet::new(), is_hollow: false }
+        Self {
+            tree,
+            single: HashSet::new(),
+            linked: HashSet::new(),
+            names: LinkIndex::default(),
+            is_hollow: false,
+        }
     }
 
     /// Makes an empty directory equal to the earlier copy.
     pub fn begin(earlier: &Tree, tree: Tree) -> io::Result<Self> {
-        let mut applier = Applier::new(tree.clone());
-        let mut copy = Self::of_its_own(tree);
-        let mut links = Links::new();
-        let mut walk = earlier.walk(RelativePath::root());
+        let mut copy = Self::of_its_own(tree.clone());
+        link_tree_and_visit(earlier, &tree, |id| copy.count_name(id))?;
 
-        while let Some((path, inode)) = walk.next()? {
-            let made = match inode.kind().is_file() {
-                true => applier.link_to(&path, &inode).map(|()| copy.count_name(inode.id)),
-                false => Copier::new(earlier, &mut links, &mut applier).create(&path, &inode),
-            };
-            made.map_err(|error| path.blame(error))?;
+        if !copy.linked.is_empty() {
+            copy.names.add_within(&tree, &RelativePath::root(), &copy.linked)?;
         }
         Ok(copy)
     }
@@ -74,17 +77,23 @@ impl SharedCopy {
     /// Applies a change. A shared file that it would alter is replaced by a copy first.
     pub fn apply(&mut self, change: &Change<'_>, applier: &mut Applier) -> io::Result<()> {
         self.prepare_for(change, applier)?;
-        applier.apply(change)?;
+        match (applier.apply(change), &change.operation) {
+            // The other copies have used up the names that the file system allows.
+            (Err(error), Operation::Link { existing }) if error.kind() == io::ErrorKind::TooManyLinks => {
+                self.unshare(existing, applier).map_err(|error| existing.blame(error))?;
+                applier.apply(change)?;
+            }
+            (applied, _) => applied?,
+        }
 
         match &change.operation {
             Operation::Create { .. } => self.adopt(&change.path, applier),
-            Operation::Link { .. } => {
+            Operation::Link { existing } => {
                 let id = applier.inode(&change.path)?.id;
-                if self.single.contains(&id) {
-                    self.count_name(id);
-                }
+                self.note_link(id, [existing, &change.path]);
                 Ok(())
             }
+            Operation::Rename { to, .. } => self.note_rename([&change.path, to]),
             Operation::Edit(Edit::Write { .. } | Edit::Allocate { .. }) if self.is_hollow => {
                 drop_content(&change.path, applier)
             }
@@ -92,44 +101,43 @@ impl SharedCopy {
         }
     }
 
+    fn note_link(&mut self, id: InodeId, names: [&RelativePath; 2]) {
+        if self.single.contains(&id) {
+            self.count_name(id);
+        }
+        if self.linked.contains(&id) {
+            names.into_iter().for_each(|name| self.names.add(name.clone(), id));
+        }
+    }
+
+    /// It looks at what is there now, since a rename can also swap two paths, or leave both as they were.
+    fn note_rename(&mut self, ends: [&RelativePath; 2]) -> io::Result<()> {
+        let had_names = ends.map(|end| self.names.remove_within(end));
+        if !had_names.contains(&true) {
+            return Ok(());
+        }
+        ends.into_iter().try_for_each(|end| self.names.add_within(&self.tree, end, &self.linked))
+    }
+
     /// Gives this copy a file of its own, if the change would alter a shared one.
     pub fn prepare_for(&mut self, change: &Change<'_>, applier: &mut Applier) -> io::Result<()> {
         let Operation::Edit(_) = change.operation else { return Ok(()) };
-        let path = &change.path;
-
-        let mut unshare = || {
-            let file = applier.inode(path)?;
-            if self.single.contains(&file.id) {
-                self.replace_by_copy(path, &file, applier)?;
-            } else if self.linked.contains(&file.id) {
-                self.unshare_all_links(applier)?;
-            }
-            Ok(())
-        };
-        unshare().map_err(|error| path.blame(error))
+        self.unshare(&change.path, applier).map_err(|error| change.path.blame(error))
     }
 
-    /// Only a walk finds the other names of a file, so one walk serves all such files.
-    fn unshare_all_links(&mut self, applier: &mut Applier) -> io::Result<()> {
-        let linked = std::mem::take(&mut self.linked);
-        let mut first_names: HashMap<InodeId, RelativePath> = HashMap::new();
-        let mut walk = self.tree.walk(RelativePath::root());
+    /// Replaces a shared file by a copy, under all of its names.
+    fn unshare(&mut self, path: &RelativePath, applier: &mut Applier) -> io::Result<()> {
+        let file = applier.inode(path)?;
+        let names = match self.linked.remove(&file.id) {
+            true => self.names.take_names(&self.tree, file.id)?,
+            false if self.single.contains(&file.id) => Vec::new(),
+            false => return Ok(()),
+        };
 
-        while let Some((path, file)) = walk.next()? {
-            if !linked.contains(&file.id) {
-                continue;
-            }
-
-            match first_names.entry(file.id) {
-                Entry::Vacant(first) => self.replace_by_copy(first.insert(path), &file, applier)?,
-                Entry::Occupied(first) => {
-                    applier.apply(&Change::keeping_time(&path, Operation::Remove))?;
-                    applier.apply(&Change::keeping_time(
-                        &path,
-                        Operation::Link { existing: first.get().clone() },
-                    ))?;
-                }
-            }
+        self.replace_by_copy(path, &file, applier)?;
+        for name in names.iter().filter(|name| *name != path) {
+            applier.apply(&Change::keeping_time(name, Operation::Remove))?;
+            applier.apply(&Change::keeping_time(name, Operation::Link { existing: path.clone() }))?;
         }
         Ok(())
     }

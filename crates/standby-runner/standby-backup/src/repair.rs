@@ -155,9 +155,7 @@ fn mend<'a>(copy: &Copy, mut flaws: Vec<Flaw>, sources: impl Iterator<Item = &'a
 
         let tree = copy.tree()?;
         let right = right_versions(&source, &flaws, &mut reader);
-        for path in &right {
-            mirror::take_over(&source, &tree, path)?;
-        }
+        mirror::take_over(&source, &tree, &right)?;
         flaws.retain(|flaw| right.binary_search(&flaw.path).is_err());
     }
 

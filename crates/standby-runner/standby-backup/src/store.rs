@@ -149,7 +149,10 @@ impl Archive {
 
             fs::create_dir_all(link.parent().unwrap_or(copy))?;
             let _ = fs::remove_file(&link);
-            fs::hard_link(stored, link)?;
+            match fs::hard_link(&stored, &link) {
+                Err(error) if error.kind() == io::ErrorKind::TooManyLinks => _ = fs::copy(stored, link)?,
+                linked => linked?,
+            }
         }
         Ok(())
     }

@@ -5,10 +5,13 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use bytes::Bytes;
-use mirror::{Applier, Change, Checksums, RelativePath, Scan, Scope, SharedCopy, Target, Tree};
+use mirror::{
+    Applier, Change, Checksums, Edit, Operation, RelativePath, Scan, Scope, SharedCopy, Target, Tree,
+};
 use testkit::workload::Workload;
 use testkit::{Rng, TempDir, snapshot};
 
+use crate::disk::Disk;
 use crate::rig::{Primary, rounds, shell};
 
 struct Backup {
@@ -72,6 +75,95 @@ fn unchanged_files_are_shared_and_of_the_others_only_differences_are_sent() {
 
     let names = ["d/same", "edited", "private"].map(|name| tuesday.join(name).metadata().unwrap().nlink());
     assert_eq!((names, sent), ([2, 1, 1], 64 << 10));
+}
+
+#[test]
+fn a_change_to_one_hard_link_leaves_the_other_linked_files_shared() {
+    let primary = &Primary::new();
+    shell(&primary.at, "mkdir d; seq 300000 >d/film; echo hello >d/subtitles; cp -al d library");
+    let (monday, _) = back_up(primary, &TempDir::new());
+
+    shell(&primary.at, "touch -d @1 library/subtitles");
+    let (tuesday, _) = back_up(primary, &monday);
+
+    let names = ["d/film", "d/subtitles"].map(|name| tuesday.join(name).metadata().unwrap().nlink());
+    assert_eq!(names, [4, 2]);
+}
+
+#[test]
+fn a_shared_file_is_copied_under_all_names_that_renames_and_links_have_given_it() {
+    let [earlier, new] = [TempDir::new(), TempDir::new()];
+    shell(&earlier, "mkdir d e; echo old | tee d/a e/x >single; ln d/a d/b; ln d/a gone; ln e/x y");
+    let tree = Tree::open(&new).unwrap();
+    let mut shared = SharedCopy::begin(&Tree::open(&earlier).unwrap(), tree.clone()).unwrap();
+
+    let path = |text: &str| RelativePath::new(text.as_bytes()).unwrap();
+    let write = Operation::Edit(Edit::Write { offset: 0, data: b"new" });
+    let mut applier = Applier::new(tree);
+    for (name, operation) in [
+        ("d", Operation::Rename { to: path("e"), flags: 2 }),
+        ("y", Operation::Rename { to: path("gone"), flags: 0 }),
+        ("second", Operation::Link { existing: path("single") }),
+        ("e/a", write.clone()),
+        ("second", write),
+    ] {
+        shared.apply(&Change::keeping_time(&path(name), operation), &mut applier).unwrap();
+    }
+
+    shell(
+        &new,
+        "[ e/a -ef e/b -a single -ef second -a gone -ef d/x ]; grep new e/b; grep new single; grep old gone",
+    );
+    shell(&new, &format!("[ gone -ef {}/y ]", earlier.display()));
+    shell(&earlier, "grep old d/b; grep old single");
+}
+
+struct Mounted(TempDir);
+
+impl Drop for Mounted {
+    fn drop(&mut self) {
+        let _ = rustix::mount::unmount(&*self.0, rustix::mount::UnmountFlags::DETACH);
+    }
+}
+
+/// Gives a file as many names as its file system allows, except for a few.
+fn use_up_names(file: &Path, directory: &Path, left: usize) {
+    std::fs::create_dir(directory).unwrap();
+    let name = |number: usize| directory.join(number.to_string());
+    assert!((0..70_000).any(|number| std::fs::hard_link(file, name(number)).is_err()));
+    (0..left).for_each(|number| std::fs::remove_file(name(number)).unwrap());
+}
+
+#[test]
+fn a_file_that_can_get_no_more_names_is_copied_and_stays_one_file() {
+    let disk = Disk::new("ext4", "64M");
+    let mounted = Mounted(TempDir::new());
+    let top: &Path = &mounted.0;
+    disk.mount(top);
+
+    shell(top, "mkdir monday; cd monday; echo dear all >a; ln a b; ln a c");
+    use_up_names(&top.join("monday/a"), &top.join("other-days"), 3);
+    let monday = Tree::open(&top.join("monday")).unwrap();
+    let empty = |name: &str| {
+        std::fs::create_dir(top.join(name)).unwrap();
+        Tree::open(&top.join(name)).unwrap()
+    };
+    let [a, b, c] = [b"a", b"b", b"c"].map(|name| RelativePath::new(name).unwrap());
+
+    // The names suffice for this copy, but not for the one that the service adds.
+    let tuesday = empty("tuesday");
+    let mut shared = SharedCopy::begin(&monday, tuesday.clone()).unwrap();
+    let added = RelativePath::new(b"added").unwrap();
+    let link = Change::keeping_time(&added, Operation::Link { existing: a.clone() });
+    shared.apply(&link, &mut Applier::new(tuesday)).unwrap();
+    shell(top, "[ tuesday/added -ef tuesday/c ]; ln monday/a one-more");
+
+    SharedCopy::begin(&monday, empty("wednesday")).unwrap();
+    mirror::link_part(&monday, Scope::everything(), &empty("disputed")).unwrap();
+    mirror::take_over(&monday, &empty("repaired"), &[a, b, c]).unwrap();
+    for copy in ["tuesday", "wednesday", "disputed", "repaired"] {
+        shell(&top.join(copy), "[ a -ef b -a a -ef c -a ! a -ef ../monday/a ]; grep 'dear all' c");
+    }
 }
 
 #[test]
