@@ -74,7 +74,13 @@ impl Image {
         self.created.parse().ok().map(jiff::Timestamp::as_second)
     }
 
-    /// The name under which a registry has exactly this image, if it was pulled.
+    /// Whether a registry is known to have it. The classic store has a digest only for an image that was pulled or
+    /// pushed. containerd's store makes one from the id for every tag, so there it proves nothing.
+    pub(crate) fn is_known_to_registry(&self) -> bool {
+        self.pulled_as().is_some_and(|name| name.rsplit('@').next() != Some(self.id.as_str()))
+    }
+
+    /// The name under which a registry has exactly this image, if any has it.
     pub(crate) fn pulled_as(&self) -> Option<&str> {
         self.repo_digests.as_ref()?.first().map(String::as_str)
     }
@@ -192,6 +198,18 @@ mod tests {
         assert_eq!(original, fingerprint("index", "one", json!({"Env": ["A=1"]})));
         assert_ne!(original, fingerprint("config", "two", json!({"Env": ["A=1"]})));
         assert_ne!(original, fingerprint("config", "one", json!({"Env": ["A=2"]})));
+    }
+
+    #[test]
+    fn a_digest_of_containerds_store_does_not_prove_that_an_image_was_pulled() {
+        let is_known = |digests: Value| {
+            let image = json!({"Id": "sha256:0a", "RepoDigests": digests});
+            serde_json::from_value::<Image>(image).unwrap().is_known_to_registry()
+        };
+
+        assert!(is_known(json!(["db@sha256:0b"])));
+        assert!(!is_known(json!(["web@sha256:0a"])));
+        assert!(!is_known(json!([])));
     }
 
     #[test]

@@ -33,6 +33,9 @@ struct NeededImage {
     /// The project builds it. Some engines give such an image a digest too.
     #[serde(default)]
     is_built: bool,
+    /// Nothing shows that a registry has it, whether or not it has a digest.
+    #[serde(default)]
+    may_be_local: bool,
 }
 
 /// How a machine gets the images of a project whose server is gone.
@@ -79,7 +82,11 @@ impl EngineNeeds {
         for (name, image) in engine::images(docker, &definition.all_images(name)) {
             let pulled_as = image.pulled_as().map(str::to_owned);
             let is_built = built.contains(&name);
-            needs.images.insert(name, NeededImage { fingerprint: image.fingerprint(), pulled_as, is_built });
+            let may_be_local = !name.contains('@') && !image.is_known_to_registry();
+            needs.images.insert(
+                name,
+                NeededImage { fingerprint: image.fingerprint(), pulled_as, is_built, may_be_local },
+            );
         }
 
         let external = definition.external_networks();
@@ -92,7 +99,10 @@ impl EngineNeeds {
 
     /// The name and the fingerprint of each image that no registry is known to have.
     pub fn own_images(&self) -> impl Iterator<Item = (&str, &str)> {
-        let own = self.images.iter().filter(|(_, image)| image.is_built || image.pulled_as.is_none());
+        let own = self
+            .images
+            .iter()
+            .filter(|(_, image)| image.is_built || image.may_be_local || image.pulled_as.is_none());
         own.map(|(name, image)| (name.as_str(), image.fingerprint.as_str()))
     }
 
@@ -319,7 +329,12 @@ mod tests {
     }
 
     fn image(pulled_as: Option<&str>) -> NeededImage {
-        NeededImage { fingerprint: "0f".to_owned(), pulled_as: pulled_as.map(str::to_owned), is_built: false }
+        NeededImage {
+            fingerprint: "0f".to_owned(),
+            pulled_as: pulled_as.map(str::to_owned),
+            is_built: false,
+            may_be_local: false,
+        }
     }
 
     #[test]
