@@ -24,6 +24,7 @@ pub(super) fn list(backup: &Path) -> anyhow::Result<()> {
     let _held = archive.hold()?;
     let timeline = archive.timeline()?;
     archive.note_damage_in(&timeline);
+    archive.note_missing_files(timeline.copies())?;
 
     write!(io::stdout(), "{}", overview(&archive, &timeline, backup, &clock))?;
     fail_for(archive.faults()?)
@@ -33,19 +34,17 @@ pub(super) fn verify(backup: &Path) -> anyhow::Result<()> {
     let archive = Archive::open(backup)?;
     let _held = archive.hold()?;
 
+    let unchecked = archive.timeline()?.copies().iter().find(|copy| !copy.has_checksums()).map(Copy::label);
+
     let progress = byte_counter("verifying");
     archive.verify(&mut |bytes| progress.inc(bytes))?;
     drop(progress);
     fail_for(archive.faults()?)?;
 
-    let timeline = archive.timeline()?;
-    let unchecked = timeline.copies().iter().filter(|copy| !copy.has_checksums());
-    for copy in unchecked {
-        writeln!(
-            io::stdout(),
-            "The copy {} has no checksums, so damage in it is not noticed.",
-            word(copy.label())
-        )?;
+    if let Some(label) = unchecked {
+        bail!(
+            "the copy {label} cannot be verified before it has got its checksums: try again when `backup --follow` has read it"
+        );
     }
     Ok(writeln!(io::stdout(), "Read all of {}, and found no damage.", word(backup))?)
 }

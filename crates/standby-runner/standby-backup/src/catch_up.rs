@@ -8,6 +8,7 @@ use mirror::{Applier, Change, RelativePath, Scope};
 use parking_lot::MutexGuard;
 
 use crate::copy::{FORMAT, Point, scope_of};
+use crate::disk;
 use crate::draft::Draft;
 use crate::follower::{Follower, Origin, Tip};
 use crate::log::{self, Writer};
@@ -179,13 +180,18 @@ impl CatchUp<'_> {
         let changes = follower.archive.changes();
 
         let tip = follower.tip.lock();
-        let last_used =
-            log::numbers(&changes)?.last().copied().max(tip.newest.as_ref().map(|newest| newest.end.file));
+        // The number of a file that was lost is not used again, so that the gap stays visible.
+        let last_used = [
+            log::numbers(&changes)?.last().copied(),
+            tip.newest.as_ref().map(|newest| newest.end.file),
+            follower.archive.recorded_changes().map(|kept| kept.last),
+        ];
         let last_description = || follower.archive.text_of_description(tip.newest.as_ref()?).ok()?;
         let description = tip.description.clone().or_else(last_description);
         drop(tip);
 
-        let writer = Writer::begin(&changes, last_used.unwrap_or_default() + 1)?;
+        disk::create_directory(&changes)?;
+        let writer = Writer::begin(&changes, last_used.into_iter().flatten().max().unwrap_or_default() + 1)?;
         let point = Point {
             format: FORMAT,
             name: self.origin.name.clone(),
@@ -197,8 +203,10 @@ impl CatchUp<'_> {
             sockets: Vec::new(),
             size: None,
             contents: BTreeSet::new(),
+            promises_checksums: true,
         };
-        let copy = self.next_copy()?.seal(&follower.archive, point)?.publish(&follower.archive)?;
+        let finished = self.next_copy()?.seal(&follower.archive, point)?.without_checksums()?;
+        let copy = finished.publish(&follower.archive)?;
         *self.next_copy = None;
 
         let mut tip = follower.tip.lock();

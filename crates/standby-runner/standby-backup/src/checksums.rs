@@ -15,6 +15,8 @@ use twox_hash::XxHash3_64;
 use crate::disk;
 
 pub(crate) const CHECKSUMS: &str = "checksums";
+/// Stands in for them until they are made. If a copy has neither, its checksums were lost.
+pub(crate) const UNCHECKED: &str = "unchecked";
 /// In a copy: the service's files, and what they are a copy of.
 pub(crate) const FILES: &str = "files";
 pub(crate) const POINT: &str = "point.json";
@@ -55,6 +57,11 @@ fn line_of_point(copy: &Path) -> io::Result<Vec<u8>> {
         let length = bytes.len();
         point.consume(length);
     }
+}
+
+/// Notes that a copy is still to get its checksums.
+pub(crate) fn postpone(copy: &Path) -> io::Result<()> {
+    disk::write_durably(&copy.join(UNCHECKED), &[])
 }
 
 /// Reads all files of a copy, and writes their checksums beside them.

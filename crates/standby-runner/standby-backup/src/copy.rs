@@ -11,11 +11,12 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Deserializer, Serialize};
 use standby::Id;
 
-use crate::checksums::{CHECKSUMS, Checksums, FILES, Flaw, POINT};
+use crate::checksums::{CHECKSUMS, Checksums, FILES, Flaw, POINT, UNCHECKED};
 use crate::log::Cursor;
 use crate::mark::Mark;
 
 pub(crate) const FORMAT: u64 = 1;
+pub(crate) const LOST_CHECKSUMS: &str = "its checksums are missing";
 
 /// What a copy is a copy of.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -42,6 +43,9 @@ pub(crate) struct Point {
     /// The keys of the contents that its description names.
     #[serde(default)]
     pub(crate) contents: BTreeSet<String>,
+    /// The copy was made with its checksums, or with the note [`UNCHECKED`]. Versions up to 0.6 write no such note.
+    #[serde(default)]
+    pub(crate) promises_checksums: bool,
 }
 
 /// How much a copy has.
@@ -151,9 +155,22 @@ impl Copy {
         self.path.join(CHECKSUMS).exists()
     }
 
+    /// Whether it is the first copy of a chain, and its files have not all been read yet.
+    pub(crate) fn awaits_checksums(&self) -> bool {
+        self.path.join(UNCHECKED).exists()
+    }
+
+    /// The note goes only after the checksums have come, so it is looked at first.
+    pub(crate) fn has_lost_checksums(&self) -> bool {
+        !self.awaits_checksums() && !self.has_checksums()
+    }
+
     /// Where it differs from its checksums. It fails if the damage is not one of single paths.
     pub(crate) fn flaws(&self, scope: &Scope, reader: &mut ContentReader<'_>) -> io::Result<Vec<Flaw>> {
         let tree = self.tree()?;
+        if self.has_lost_checksums() {
+            return Err(io::Error::other(LOST_CHECKSUMS));
+        }
         Checksums::of(&self.path)?.map_or(Ok(Vec::new()), |checksums| checksums.compare(&tree, scope, reader))
     }
 

@@ -20,7 +20,7 @@ use crate::log::{Cursor, Depth, Writer};
 use crate::mark::Mark;
 use crate::next_copy::{NEXT, NextCopy};
 use crate::timeline::State;
-use crate::{disk, place};
+use crate::{checksums, disk, log, place};
 
 /// Locked for as long as a follower runs.
 const RUNNING: &str = "follower.lock";
@@ -134,6 +134,9 @@ impl Follower {
         prepare(directory).with_context(cannot_write)?;
 
         let archive = Archive::at(directory);
+        if let Err(error) = begin_records(&archive) {
+            tracing::warn!("cannot note what {shown} has: {error:#}");
+        }
         let tip = find_tip(&archive)?;
         Ok(Self {
             archive,
@@ -297,16 +300,38 @@ fn create_lock_file(path: &Path) -> io::Result<File> {
     Ok(file)
 }
 
+/// A backup that is new, or that a version up to 0.6 has kept, is taken as it is. From then on, a loss is noticed.
+fn begin_records(archive: &Archive) -> anyhow::Result<()> {
+    if archive.recorded_changes().is_some() {
+        return Ok(());
+    }
+
+    let may_be_unchecked = |copy: &Copy| !copy.point.promises_checksums && !copy.has_checksums();
+    if let Some(copy) = archive.newest_copy()?.filter(may_be_unchecked) {
+        checksums::postpone(&copy.path)?;
+    }
+    Ok(archive.record_changes(archive.kept_changes()?)?)
+}
+
+/// The chain would seem to end earlier than it did.
+fn lost_last_file(archive: &Archive) -> Option<String> {
+    let last = archive.recorded_changes().map(|kept| kept.last).filter(|last| *last > 0)?;
+    let path = log::path_of(&archive.changes(), last);
+    (!path.exists()).then(|| format!("{} is missing", path.display()))
+}
+
 fn find_tip(archive: &Archive) -> anyhow::Result<Tip> {
     let Some(copy) = archive.newest_copy()? else { return Ok(Tip::default()) };
 
     let ending = archive.walk(&copy, None, Depth::Marks, |_| {});
-    if let Some(damage) = &ending.damage {
+    let damage = ending.damage.map(|damage| damage.to_string()).or_else(|| lost_last_file(archive));
+    if let Some(damage) = &damage {
         tracing::error!("{damage}; check the disk; the backup goes on with a new copy");
-        archive.note(Part::Changes(copy.label()), Some(damage.to_string()));
+        archive.note(Part::Changes(copy.label()), Some(damage.clone()));
     }
 
     // A copy that an archiver has given back lacks the sockets, and cannot become a link.
     let is_own = copy.path.starts_with(archive.directory.join(COPIES));
-    Ok(Tip { is_open: ending.is_end_of_log && is_own, newest: Some(ending.last), ..Tip::default() })
+    let is_open = ending.is_end_of_log && damage.is_none() && is_own;
+    Ok(Tip { is_open, newest: Some(ending.last), ..Tip::default() })
 }

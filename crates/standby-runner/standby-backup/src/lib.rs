@@ -5,7 +5,7 @@
 //! | module | what it does |
 //! | --- | --- |
 //! | `mark`, `moment`, `time_words` | the states that can be restored; times as people type them |
-//! | `log`, `replay` | the files of changes: their format, their reader and their writer |
+//! | `log`, `replay`, `kept_changes` | the files of changes: their format, their reader and their writer; which there should be |
 //! | `archive`, `copy`, `checksums` | the directory; one plain copy; notices damage in it |
 //! | `disk`, `place` | durable files; whether a file system will do |
 //! | `chronology`, `timeline` | which state a time names; which states a backup has |
@@ -32,6 +32,7 @@ mod dispute;
 mod draft;
 mod faults;
 mod follower;
+mod kept_changes;
 mod log;
 mod losses;
 mod mark;

@@ -74,6 +74,11 @@ impl NextCopy {
 }
 
 impl Finished {
+    /// The first copy of a chain gets them later, since the primary's changes cannot wait until all files are read.
+    pub(crate) fn without_checksums(self) -> io::Result<Self> {
+        checksums::postpone(&self.path).map(|()| self)
+    }
+
     pub(crate) fn publish(self, archive: &Archive) -> io::Result<Copy> {
         // A clock that was set back can give two copies the same time.
         let mut path = archive.directory.join(COPIES).join(moment::name_of(self.point.mark.second()));
@@ -125,6 +130,7 @@ impl Archive {
                 made,
                 next_change: state.end,
                 description,
+                promises_checksums: true,
                 ..state.copy.point.clone()
             };
             let finished = next.seal(self, point)?;
@@ -239,8 +245,11 @@ fn create_files_in(copy: &Path) -> io::Result<Tree> {
     Tree::open(&copy.join(FILES))
 }
 
-/// Whether the disk would take no other files either.
+/// Whether the disk refuses what it is given, which is no sign of damage.
 fn is_refusal(error: &io::Error) -> bool {
     mirror::is_full(error)
-        || matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem)
+        || matches!(
+            error.kind(),
+            io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem | io::ErrorKind::TooManyLinks
+        )
 }

@@ -10,7 +10,7 @@ use safe_path::Handle;
 
 use crate::archive::Archive;
 use crate::checksums::{Checksums, Flaw, flaws_in_words};
-use crate::copy::{Copy, scope_of};
+use crate::copy::{Copy, LOST_CHECKSUMS, scope_of};
 use crate::description::Description;
 use crate::disk;
 use crate::faults::Part;
@@ -84,9 +84,10 @@ impl Archive {
             }
         }
 
+        let rest = if own.has_lost_checksums { "its files unchecked" } else { "all other files" };
         ensure!(
             request.is_partial,
-            "the copy {label} is damaged ({damage}): choose a time of another copy, or add --partial to get all other files"
+            "the copy {label} is damaged ({damage}): choose a time of another copy, or add --partial to get {rest}"
         );
         restoring.finish(restoring.begin_at(&state.copy)?)
     }
@@ -173,11 +174,13 @@ struct Begun<'a> {
     writer: Writer,
     /// An error if the damage is not one of single paths.
     flaws: io::Result<Vec<Flaw>>,
+    has_lost_checksums: bool,
 }
 
 impl Begun<'_> {
     fn damage(&self) -> Option<String> {
         match &self.flaws {
+            Ok(_) if self.has_lost_checksums => Some(LOST_CHECKSUMS.to_owned()),
             Ok(flaws) => (!flaws.is_empty()).then(|| flaws_in_words(flaws)),
             Err(error) => Some(error.to_string()),
         }
@@ -212,9 +215,13 @@ impl Restoring<'_> {
             (None, Some(path)) => Err(io::Error::other(format!("{path} cannot be read"))),
             (None, None) => Ok(Vec::new()),
         });
+
+        // A copy of an earlier version may never have had any. Only its follower can tell.
+        let should_have_checksums = copy.point.promises_checksums || self.archive.is_damaged(copy);
+        let has_lost_checksums = should_have_checksums && copy.has_lost_checksums();
         match flaws {
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Err(cannot_write(error)),
-            flaws => Ok(Begun { copy, needed, writer, flaws }),
+            flaws => Ok(Begun { copy, needed, writer, flaws, has_lost_checksums }),
         }
     }
 
@@ -233,7 +240,7 @@ impl Restoring<'_> {
         Ok(if pairs.len() < MOST_PAIRS { wanted.widened_by(pairs) } else { Selection::of(&[]) })
     }
 
-    fn finish(&self, Begun { copy, needed, mut writer, flaws }: Begun<'_>) -> anyhow::Result<Restored> {
+    fn finish(&self, Begun { copy, needed, mut writer, flaws, .. }: Begun<'_>) -> anyhow::Result<Restored> {
         let mut restored = Restored::default();
         let flaws = flaws.map_err(|error| {
             anyhow!(

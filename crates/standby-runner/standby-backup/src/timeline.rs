@@ -8,7 +8,7 @@ use crate::archive::Archive;
 use crate::chronology::{Chronology, Sighting};
 use crate::copy::Copy;
 use crate::description::Description;
-use crate::log::{self, Cursor, Damage, Depth, Entry, Reader};
+use crate::log::{Cursor, Damage, Depth, Entry, Reader};
 use crate::mark::{Mark, SECOND};
 use crate::moment::{Clock, StateName, Wanted};
 
@@ -205,12 +205,6 @@ impl Archive {
         let ended: Result<bool, Damage> = read();
 
         Ending { last: state, is_end_of_log: matches!(ended, Ok(true)), damage: ended.err() }
-    }
-
-    /// Whether the changes after this copy are gone because they were old.
-    pub(crate) fn have_changes_expired(&self, copy: &Copy, is_newest: bool) -> std::io::Result<bool> {
-        let first_file = log::numbers(&self.changes())?.first().copied();
-        Ok(!is_newest && first_file.is_none_or(|first| copy.point.next_change.file < first))
     }
 
     /// It reads the marks, and not the changes between them, so a restore can still find damage in those.

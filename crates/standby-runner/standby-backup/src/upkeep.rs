@@ -8,9 +8,10 @@ use std::time::SystemTime;
 use mirror::ContentReader;
 
 use crate::archive::{COPIES, Copies, LATEST, LOCK};
-use crate::checksums::{self, POINT};
+use crate::checksums::{self, POINT, UNCHECKED};
 use crate::copy::Copy;
 use crate::follower::Follower;
+use crate::kept_changes::KeptChanges;
 use crate::mark::milliseconds;
 use crate::next_copy::Alignment;
 use crate::retention::{Candidate, Retention, Times};
@@ -65,11 +66,13 @@ impl Follower {
     pub fn tidy(&self, retention: &Retention) -> anyhow::Result<()> {
         self.check_is_in_place()?;
         let copies = self.archive.copies()?.usable;
+        self.archive.note_missing_files(&copies)?;
         if let Some(path) = self.missing_part() {
             self.give_chain_up(format_args!("{} is missing or damaged", path.display()));
         }
 
-        let Some((newest_copy, newest_mark)) = copies.last().zip(self.newest()) else { return Ok(()) };
+        let newest = self.tip.lock().newest.clone();
+        let Some((newest_copy, newest)) = copies.last().zip(newest) else { return Ok(()) };
 
         let lock = File::open(self.archive.directory.join(LOCK))?;
         match lock.try_lock() {
@@ -78,23 +81,27 @@ impl Follower {
                 locked?;
                 self.point_latest_at(newest_copy)?;
                 let now =
-                    Times { of_primary: newest_mark.time, of_follower: milliseconds(SystemTime::now()) };
-                self.delete_expired(&copies, retention, now)?;
+                    Times { of_primary: newest.mark.time, of_follower: milliseconds(SystemTime::now()) };
+                self.delete_expired(&copies, retention, now, newest.end.file)?;
             }
         }
         drop(lock);
 
         disk::remove_tree(&self.archive.directory.join(EXPIRED))?;
         self.archive.forget_notes_of_lost_parts()?;
-        Ok(self.add_checksums(newest_copy)?)
+        Ok(copies.iter().try_for_each(|copy| self.add_checksums(copy))?)
     }
 
-    /// The first copy of a chain gets them later, since the primary's changes cannot wait until all files are read.
+    /// Checksums that were lost are never made again: they would vouch for whatever has happened to the files since.
     fn add_checksums(&self, copy: &Copy) -> io::Result<()> {
-        if copy.has_checksums() || self.archive.is_damaged(copy) {
+        if !copy.awaits_checksums() || self.archive.is_damaged(copy) {
             return Ok(());
         }
-        checksums::write(&copy.path, &mut ContentReader::default())
+
+        if !copy.has_checksums() {
+            checksums::write(&copy.path, &mut ContentReader::default())?;
+        }
+        fs::remove_file(copy.path.join(UNCHECKED))
     }
 
     /// Something that the newest state needs. The writer would not notice its loss, and the backup would seem current.
@@ -130,21 +137,26 @@ impl Follower {
         disk::rename(&new, &latest)
     }
 
-    fn delete_expired(&self, copies: &[Copy], retention: &Retention, now: Times) -> anyhow::Result<()> {
+    fn delete_expired(
+        &self,
+        copies: &[Copy],
+        retention: &Retention,
+        now: Times,
+        last_file: u64,
+    ) -> anyhow::Result<()> {
         let candidate = |copy: &Copy| Candidate {
             times: Times { of_primary: copy.mark().second(), of_follower: copy.point.made },
             is_damaged: self.archive.is_damaged(copy),
         };
         let expiry = retention.expiry(&copies.iter().map(candidate).collect::<Vec<_>>(), now);
 
-        let changes = self.archive.changes();
-        let first_needed = copies[expiry.first_with_changes].point.next_change.file;
-        let mut old_changes = log::numbers(&changes)?;
+        let mut kept = self.archive.kept_changes()?;
+        kept.last = kept.last.max(last_file);
         // Before the oldest copy, there may be one that cannot be read now, and whose changes are not old yet.
-        old_changes.retain(|number| expiry.first_with_changes > 0 && *number < first_needed);
-        for number in &old_changes {
-            fs::remove_file(log::path_of(&changes, *number))?;
+        if expiry.first_with_changes > 0 {
+            kept.first = kept.first.max(copies[expiry.first_with_changes].point.next_change.file);
         }
+        let has_deleted_changes = self.keep_only(kept)?;
 
         let expired = self.archive.directory.join(EXPIRED);
         for copy in
@@ -154,11 +166,28 @@ impl Follower {
             disk::rename(&copy.path, &expired)?;
         }
 
-        if old_changes.is_empty() && expiry.copies.is_empty() {
+        if !has_deleted_changes && expiry.copies.is_empty() {
             Ok(())
         } else {
             self.delete_unneeded_contents()
         }
+    }
+
+    /// Returns whether it has deleted a file. A full disk may take the record only afterwards, or even later.
+    fn keep_only(&self, kept: KeptChanges) -> io::Result<bool> {
+        let record = || match self.archive.record_changes(kept) {
+            Err(error) if mirror::is_full(&error) => Ok(()),
+            recorded => recorded,
+        };
+        record()?;
+
+        let changes = self.archive.changes();
+        let mut old_changes = log::numbers(&changes)?;
+        old_changes.retain(|number| *number < kept.first);
+        for number in &old_changes {
+            fs::remove_file(log::path_of(&changes, *number))?;
+        }
+        record().map(|()| !old_changes.is_empty())
     }
 }
 

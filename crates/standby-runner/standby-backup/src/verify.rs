@@ -7,11 +7,11 @@ use mirror::{ContentReader, RelativePath, Scope};
 
 use crate::archive::Archive;
 use crate::checksums::{Flaw, flaws_in_words};
-use crate::copy::Copy;
-use crate::disk;
+use crate::copy::{Copy, LOST_CHECKSUMS};
 use crate::faults::Part;
 use crate::log::Depth;
 use crate::timeline::Timeline;
+use crate::{disk, log};
 
 /// Has the label of the copy that was verified last.
 const VERIFIED: &str = "verified";
@@ -52,6 +52,33 @@ impl Archive {
         }
     }
 
+    /// Notes the checksums and the files of changes that were deleted. That takes only a look at their names, so it
+    /// need not wait for the next [`Self::verify`].
+    ///
+    /// # Errors
+    /// If the directory cannot be read.
+    pub fn note_missing_files(&self, copies: &[Copy]) -> io::Result<()> {
+        let last_file = self.kept_changes()?.last;
+        let present = log::numbers(&self.changes())?;
+
+        for (index, copy) in copies.iter().enumerate() {
+            if copy.has_lost_checksums() && !self.is_damaged(copy) {
+                self.note(Part::Copy(copy.label()), Some(LOST_CHECKSUMS.to_owned()));
+            }
+
+            let next = copies.get(index + 1);
+            let mut numbers =
+                copy.point.next_change.file..=next.map_or(last_file, |next| next.point.next_change.file);
+            let is_news = numbers.any(|number| present.binary_search(&number).is_err())
+                && !self.has_note(&Part::Changes(copy.label()))
+                && !self.have_changes_expired(copy, next.is_none())?;
+            if is_news {
+                self.verify_changes(copy, next, &mut ContentReader::default());
+            }
+        }
+        Ok(())
+    }
+
     fn verify_contents(&self, reader: &mut ContentReader<'_>) -> anyhow::Result<()> {
         for key in self.needed_contents()?.keys {
             let pace = |piece: &[u8]| {
@@ -77,6 +104,8 @@ impl Archive {
 
         match flaws {
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return Err(error),
+            // What was found while it still had them says more.
+            Err(_) if copy.has_lost_checksums() && self.is_damaged(copy) => {}
             Err(error) => self.note(part, Some(error.to_string())),
             Ok(flaws) if !flaws.is_empty() => {
                 self.note(part, Some(flaws_in_words(&flaws)));

@@ -40,7 +40,8 @@ impl Writer {
 
     /// Goes on after the last mark of a chain. What has been written since then no longer counts.
     pub(crate) fn continue_at(directory: &Path, cursor: Cursor) -> io::Result<Self> {
-        for number in numbers(directory)?.into_iter().rev().take_while(|number| *number > cursor.file) {
+        // The next file is replaced in one step, so that no crash makes it look lost.
+        for number in numbers(directory)?.into_iter().rev().take_while(|number| *number > cursor.file + 1) {
             fs::remove_file(path_of(directory, number))?;
         }
 

@@ -2,8 +2,9 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use standby_backup::{Request, Wanted};
+use standby_backup::{Request, Retention, Wanted};
 use testkit::Rng;
 
 use crate::rig::{KEEP_ALL, Rig, flip_a_bit};
@@ -91,6 +92,92 @@ fn damaged_changes_are_found_although_their_marks_can_be_read() {
     assert!(rig.faults_after_verifying().contains("is damaged at byte"));
 }
 
+#[test]
+fn lost_checksums_are_damage_and_are_never_made_from_the_files_again() {
+    let mut rig = Rig::with(&[("a", "a photo")]);
+    let copy = rig.copies().remove(0);
+    flip_a_bit(&copy.files().join("a"), 3);
+    fs::remove_file(copy.files().with_file_name("checksums")).unwrap();
+
+    let refusal = rig.restore(Wanted::Newest, &Request::default()).unwrap_err();
+    assert!(refusal.to_string().contains("its checksums are missing"), "{refusal}");
+    let (_, restored) =
+        rig.restore(Wanted::Newest, &Request { is_partial: true, ..Request::default() }).unwrap();
+    assert!(restored.remarks[0].contains("has no checksums"), "{restored:?}");
+
+    fs::remove_dir_all(rig.top.join("backup/damage")).unwrap();
+    rig = rig.restarted_after(|_| {});
+    assert!(rig.faults().contains("its checksums are missing") && !copy.has_checksums());
+
+    rig.repair();
+    assert_eq!(rig.read("a"), "a photo");
+}
+
+#[test]
+fn a_first_copy_gets_its_checksums_after_a_restart_too() {
+    let mut rig = Rig::with(&[("a", "a photo")]).restarted_after(|backup| {
+        fs::remove_dir_all(backup).unwrap();
+    });
+    rig.refill();
+
+    let rig = rig.restarted_after(|_| {});
+    assert!(rig.copies()[0].has_checksums());
+    assert_eq!(rig.faults_after_verifying(), "");
+}
+
+/// Each restart begins a file, so there are two for the first day, and two for the second.
+fn four_files_of_changes() -> Rig {
+    let mut rig = Rig::with(&[("b", "")]);
+    for number in 1..=4 {
+        rig = if number > 1 { rig.restarted_after(|_| {}) } else { rig };
+        rig.write("b", &[number]);
+        rig.pass(1000);
+        if number == 3 {
+            rig.follower.make_copy(&Retention { copy_every: Duration::from_secs(1), ..KEEP_ALL }).unwrap();
+        }
+        rig.follower.tidy(&KEEP_ALL).unwrap();
+    }
+    rig
+}
+
+#[test]
+fn deleted_changes_are_damage_whichever_they_are_until_they_would_have_expired() {
+    for numbers in [&[1][..], &[1, 2], &[2], &[4], &[1, 2, 3, 4]] {
+        for is_stopped in [false, true] {
+            let delete = |backup: &Path| {
+                for number in numbers {
+                    fs::remove_file(backup.join(format!("changes/{number:09}.zst"))).unwrap();
+                }
+            };
+
+            let mut rig = four_files_of_changes();
+            if is_stopped {
+                rig = rig.restarted_after(delete);
+            } else {
+                delete(&rig.top.join("backup"));
+                rig.follower.tidy(&KEEP_ALL).unwrap();
+            }
+            rig.repair();
+            assert!(rig.faults().contains(".zst is missing"), "{numbers:?} {is_stopped}");
+            assert!(rig.faults_after_verifying().contains(".zst is missing"), "{numbers:?} {is_stopped}");
+
+            rig = rig.restarted_after(|_| {});
+            rig.expire_changes();
+            assert_eq!(rig.faults_after_verifying(), "", "{numbers:?} {is_stopped}");
+        }
+    }
+}
+
+#[test]
+fn changes_that_have_expired_before_the_record_was_kept_are_no_damage() {
+    let mut rig = four_files_of_changes();
+    rig.expire_changes();
+    assert!(!rig.top.join("backup/changes/000000001.zst").exists());
+
+    let rig = rig.restarted_after(|backup| fs::remove_file(backup.join("kept-changes.json")).unwrap());
+    assert_eq!(rig.faults_after_verifying(), "");
+}
+
 fn files_below(directory: &Path) -> Vec<PathBuf> {
     let mut paths: Vec<PathBuf> = directory.read_dir().unwrap().map(|entry| entry.unwrap().path()).collect();
     paths.sort();
@@ -113,7 +200,7 @@ fn no_damage_costs_a_second_in_silence() {
             files.retain(|file| file.metadata().unwrap().len() > 0);
             let victim = rng.pick(&files);
             match rng.within(0..4) {
-                0 if !victim.ends_with("checksums") => fs::remove_file(victim).unwrap(),
+                0 => fs::remove_file(victim).unwrap(),
                 _ => flip_a_bit(victim, rng.within(0..victim.metadata().unwrap().len())),
             }
 

@@ -66,8 +66,24 @@ impl Rig {
         Origin { name: "wiki".to_owned(), group: Id(1) }
     }
 
-    /// With a refill that replaces every file.
+    /// `meanwhile` gets the backup's directory while no follower runs.
+    pub(crate) fn restarted_after(self, meanwhile: impl FnOnce(&Path)) -> Self {
+        let backup = self.top.join("backup");
+        drop(self.follower);
+        meanwhile(&backup);
+
+        let follower = Follower::open(&backup, "wiki").unwrap();
+        follower.tidy(&KEEP_ALL).unwrap();
+        Self { follower, ..self }
+    }
+
     pub(crate) fn catch_up(&mut self) {
+        self.refill();
+        self.follower.tidy(&KEEP_ALL).unwrap();
+    }
+
+    /// It replaces every file.
+    pub(crate) fn refill(&mut self) {
         let mut catch_up = self.follower.catch_up(&Self::origin()).unwrap();
         for name in NAMES.iter().filter(|name| !name.contains('/')) {
             catch_up.apply(&Change::keeping_time(&path(name), Operation::Purge).encode()).unwrap();
@@ -78,7 +94,6 @@ impl Rig {
         self.mark.time += 1000;
         catch_up.finish(self.mark).unwrap();
         self.states.push((self.mark.time, snapshot(&self.top.join("server"))));
-        self.follower.tidy(&KEEP_ALL).unwrap();
     }
 
     /// Returns whether the server's files allow it.
