@@ -65,8 +65,8 @@ pub(crate) struct LocalCopy {
     journal: Mutex<Option<Arc<Journal>>>,
     reached: Reached,
     vetting: Option<Vetting>,
-    /// The position that the copy had when another program changed its files. A refill undoes that change.
-    pub(crate) changed_by_stranger_at: Mutex<Option<Position>>,
+    /// The last epoch that the runner before this one has seen.
+    earlier_epoch: u64,
     /// `None` if the disk had no room even for an empty file.
     reserve: Option<Reserve>,
     has_room: AtomicBool,
@@ -112,6 +112,13 @@ impl LocalCopy {
         let reached = Reached::open(&reached).with_context(|| {
             format!("cannot use {}: check the disk and the permissions", reached.display())
         })?;
+
+        // Without a trail or a clean stop, nothing shows that the files are those that the last runner has left.
+        let earlier_epoch = stored.marks.epoch.max(reached.get().map_or(0, |reached| reached.epoch));
+        if vetting.is_none() && stored.marks.group.is_some() {
+            stored.suspect_after = Some(earlier_epoch);
+        }
+
         let copy = Self {
             id: stored.marks.copy,
             tree: Tree::open(&data)?,
@@ -123,7 +130,7 @@ impl LocalCopy {
             journal: Mutex::new(position.map(Journal::new)),
             reached,
             vetting,
-            changed_by_stranger_at: Mutex::default(),
+            earlier_epoch,
             reserve: Reserve::open(&dir.file(reserve::FILE_NAME)).ok(),
             has_room: AtomicBool::new(true),
             stuck: Mutex::default(),
@@ -149,14 +156,26 @@ impl LocalCopy {
 
     /// After a crash the finding may be wrong, so the copy is only compared, and may still lead.
     pub(crate) fn distrust(&self, finding: &ForeignChange) {
+        self.stored.lock().suspect_after = Some(self.earlier_epoch);
         if finding.had_position {
             tracing::warn!("{}: this copy is no longer intact", finding.description);
-            *self.changed_by_stranger_at.lock() = self.reached.get();
             self.doubt();
         } else {
             tracing::warn!("{}: all files will be compared", finding.description);
+            // If the disk refuses, the next write of the marks has it.
+            let _ = self.mark(|_| {});
             self.forget_history();
         }
+    }
+
+    /// See [`Stored::suspect_after`].
+    pub(crate) fn suspect_after(&self) -> Option<u64> {
+        self.stored.lock().suspect_after
+    }
+
+    /// A refill undoes whatever has happened to the files.
+    pub(crate) fn end_suspicion(&self) {
+        self.stored.lock().suspect_after = None;
     }
 
     /// The marks of a directory that a runner may be using.

@@ -25,6 +25,10 @@ pub(crate) struct Stored {
     /// Version 0.3 keeps no trail, and drops this field when it writes.
     #[serde(default)]
     pub(crate) keeps_trail: bool,
+    /// After this epoch, something else than a runner may have changed the files. A backup that has seen no later one
+    /// keeps its own aside.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) suspect_after: Option<u64>,
 }
 
 impl Stored {
@@ -66,6 +70,7 @@ impl Stored {
                     directory,
                     has_files: true,
                     keeps_trail: false,
+                    suspect_after: None,
                 })
             }
             _ => {
@@ -73,7 +78,8 @@ impl Stored {
                            interrupted init left them; else move them away, and name them in `init --from`";
                 ensure!(is_empty, Failure::configuration(format!("{} {why}", data.display())));
 
-                let stored = Self { marks: new, directory, has_files: false, keeps_trail: false };
+                let stored =
+                    Self { marks: new, directory, has_files: false, keeps_trail: false, suspect_after: None };
                 dir.write_atomic(MARKS, &stored.sector()?)
                     .with_context(|| format!("cannot write to {}", dir.path().display()))?;
                 Ok(stored)

@@ -199,25 +199,6 @@ async fn a_file_that_rots_on_the_server_replaces_nothing_and_status_fails() {
 }
 
 #[tokio::test]
-async fn files_that_the_only_server_loses_while_it_is_stopped_are_kept_and_status_fails() {
-    testkit::needs::root();
-    let mut group = Group::new();
-    group.dir.write("seed/archive", "as it was");
-    group.done("init --state-dir state2 --from seed --min-copies 1").await;
-    group.start(2);
-    let follower = Follower::of(&group, &[]);
-    follower.until_current().await;
-
-    group.runner(2).stop().await;
-    fs::remove_file(group.data(2).join("archive")).unwrap();
-    group.start(2);
-
-    group.status("has differed from the server's").await;
-    let dispute = follower.entries("disputed").remove(0);
-    assert_eq!(fs::read_to_string(dispute.join("of-backup/archive")).unwrap(), "as it was");
-}
-
-#[tokio::test]
 async fn a_missing_disk_is_not_taken_for_an_empty_backup() {
     let (group, follower) = followed(&[]).await;
     let said = group.says("status", 0, "BACKUP").await;

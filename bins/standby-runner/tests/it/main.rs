@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "the helpers of tests may panic")]
 
 mod backup_history;
+mod backup_of_only_server;
 mod backups;
 mod bad_input;
 mod bare;

@@ -67,7 +67,7 @@ impl fmt::Display for Mismatch {
 }
 
 /// Merges two scans. For each step, `visit` gets the bytes read, the difference if there is one, and our and their
-/// checksum. It returns whether to go on.
+/// checksum. It returns whether to go on. What they have below a replaced path is no further difference.
 pub(crate) fn compare(
     ours: &mut Scan,
     mut theirs: Checksums,
@@ -108,8 +108,11 @@ pub(crate) fn compare(
             our = ours.advance()?;
         }
         if there.is_some() {
-            let is_skipped = |next: &Checksum| is_replaced && next.path.is_within(path);
-            their = theirs.find(|next| !next.as_ref().is_ok_and(is_skipped)).transpose()?;
+            their = theirs.next().transpose()?;
+            while let Some(skipped) = their.take_if(|next| is_replaced && next.path.is_within(path)) {
+                visit(0, None, [None, Some(&skipped)])?;
+                their = theirs.next().transpose()?;
+            }
         }
     }
 }

@@ -7,6 +7,7 @@ use standby::{Dispute, Repair};
 
 use crate::compare::{Difference, compare};
 use crate::dirty::Dirty;
+use crate::loss::LossWatch;
 use crate::path::RelativePath;
 use crate::ranges::{BLOCK, Ranges};
 use crate::resume::doubts_of_source;
@@ -41,6 +42,7 @@ pub(crate) fn differences(
 ) -> io::Result<Findings> {
     let our_doubts = doubts_of_source(source, target)?;
     let their_doubts = target.doubts()?;
+    let mut loss_watch = LossWatch::begin(source, target)?;
     let compares_all_content = scope.is_everything();
     let theirs = target.scan(&scope)?;
     let mut ours = Scan::within(&source.tree, scope);
@@ -59,6 +61,13 @@ pub(crate) fn differences(
 
     compare(&mut ours, theirs, |bytes, difference, both| {
         inquiry.target.compared(bytes);
+        if let Some(watch) = &loss_watch
+            && watch.is_loss(tracker, difference.as_ref(), both)?
+        {
+            inquiry.target.keep_aside(&RelativePath::root(), Vec::new())?.map_err(io::Error::other)?;
+            loss_watch = None;
+        }
+
         match difference {
             None => {}
             Some(Difference::Replaced(path, _)) => inquiry.replace(path),

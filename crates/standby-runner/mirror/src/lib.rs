@@ -25,6 +25,7 @@ mod journal;
 mod link_index;
 mod linking;
 mod live_copy;
+mod loss;
 mod parts;
 mod path;
 mod ranges;

@@ -45,6 +45,11 @@ pub trait Target {
     fn may_have_more(&self) -> bool {
         false
     }
+    /// Whether nobody else has the files that the source may have lost in a crash. If so, it is asked to keep all of its
+    /// files aside at the first sign of that.
+    fn is_only_other_copy(&self) -> bool {
+        false
+    }
     /// Has it [rescue](crate::rescue) a part of its files. With `is_last`, no other part has such changes.
     fn rescue(&mut self, _scope: &Scope, _is_last: bool) -> io::Result<()> {
         Err(io::Error::other("no third copy has its versions of some files, and it cannot keep them"))

@@ -31,15 +31,16 @@ const MOST_PARCELS: usize = 64;
 /// A backup, as the target of a refill.
 struct Backup {
     revision: u32,
-    /// When another program has changed the primary's files, if it has. The only server leads with them all the same.
-    changed_by_stranger_at: Option<Position>,
+    /// See [`crate::marks_file::Stored::suspect_after`]. The only server leads with such files all the same.
+    suspect_after: Option<u64>,
+    is_of_only_server: bool,
 }
 
 impl Backup {
     /// It keeps no trail, and knows only the first orders.
-    const OF_OLD_VERSION: Self = Self { revision: 0, changed_by_stranger_at: None };
+    const OF_OLD_VERSION: Self = Self { revision: 0, suspect_after: None, is_of_only_server: false };
     /// It tells its position, and has nothing to rescue.
-    const WITH_HISTORY: Self = Self { revision: 2, changed_by_stranger_at: None };
+    const WITH_HISTORY: Self = Self { revision: 2, ..Self::OF_OLD_VERSION };
 }
 
 impl Recipient for Backup {
@@ -66,7 +67,11 @@ impl Recipient for Backup {
 
     fn may_have_better_files(&self, history: &History) -> bool {
         let last_epoch = history.spans.last().map(|span| span.epoch);
-        last_epoch.zip(self.changed_by_stranger_at).is_some_and(|(epoch, changed)| epoch <= changed.epoch)
+        last_epoch.zip(self.suspect_after).is_some_and(|(epoch, suspect_after)| epoch <= suspect_after)
+    }
+
+    fn is_only_other_copy(&self) -> bool {
+        self.is_of_only_server
     }
 }
 
@@ -102,8 +107,11 @@ pub(crate) async fn serve(node: &Node, term: &Arc<Term>, feed: Feed, mut stream:
                 stream_changes(node, term, &link, &term.journal.reader_for_backup(position), None).await
             }
             Feed::CatchUp => {
-                let changed_by_stranger_at = *node.copy.changed_by_stranger_at.lock();
-                let backup = Backup { changed_by_stranger_at, ..Backup::WITH_HISTORY };
+                let backup = Backup {
+                    suspect_after: node.copy.suspect_after(),
+                    is_of_only_server: node.record().is_some_and(|record| record.copies.len() == 1),
+                    ..Backup::WITH_HISTORY
+                };
                 let reader = refill::refill(&link, term.source.clone(), backup).await?.reader;
                 let refilled = Mark::new(reader.position(), reader.created());
                 stream_changes(node, term, &link, &reader, Some(refilled)).await

@@ -24,6 +24,11 @@ pub(super) trait Recipient: Send + 'static {
     fn may_have_better_files(&self, _: &History) -> bool {
         false
     }
+
+    /// See [`Target::is_only_other_copy`].
+    fn is_only_other_copy(&self) -> bool {
+        false
+    }
 }
 
 pub(super) struct Refilled {
@@ -165,6 +170,10 @@ impl<R: Recipient> Target for Remote<R> {
 
     fn may_have_more(&self) -> bool {
         self.recipient.may_have_more()
+    }
+
+    fn is_only_other_copy(&self) -> bool {
+        self.recipient.is_only_other_copy()
     }
 
     fn rescue(&mut self, scope: &Scope, is_last: bool) -> io::Result<()> {

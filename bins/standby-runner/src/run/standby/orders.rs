@@ -102,7 +102,7 @@ impl<'a> Standby<'a> {
             Order::Follow(position) => self.begin_following(position)?,
             Order::Refill => {
                 tracing::info!("this copy is being refilled");
-                *copy.changed_by_stranger_at.lock() = None;
+                copy.end_suspicion();
                 self.stage = Stage::Comparing;
             }
             Order::Flush => self.written(copy.sync()).and_then(|()| self.replica.reply(&Reply::Done))?,
