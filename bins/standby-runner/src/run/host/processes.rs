@@ -113,6 +113,14 @@ impl View {
             return Location::Mirrored;
         }
 
+        // A sandbox that has kept our mount has our path too, even if we have another one for the same file.
+        let is_same = |own: &MountInfo| {
+            (&own.device, &own.root, &own.path) == (&mount.device, &mount.root, &mount.path)
+        };
+        if mount_of(path, ours).is_some_and(is_same) {
+            return Location::Host(path.to_owned());
+        }
+
         let root = Path::new("/");
         if mount.path == root && mount_of(root, ours).is_some_and(|own_root| own_root.device != mount.device)
         {
@@ -152,6 +160,13 @@ mod tests {
             receives_mounts: false,
         };
         rows.iter().map(mount).collect()
+    }
+
+    #[test]
+    fn a_sandbox_has_our_paths_where_it_has_our_mounts() {
+        let rows = [["sda1", "8:1", "/", "/"], ["sda1", "8:1", "/data/srv", "/srv"]];
+        let view = View::Other { ours: mounts(&rows), theirs: mounts(&rows) };
+        assert_eq!(view.locate(Path::new("/srv/a")), Location::Host("/srv/a".into()));
     }
 
     #[test]
