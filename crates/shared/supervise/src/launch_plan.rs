@@ -36,6 +36,7 @@ pub(crate) struct LaunchPlan {
     pub(crate) credentials: Option<Credentials>,
     /// The child gets no ambient capabilities.
     pub(crate) clear_ambient: bool,
+    pub(crate) hidden_file: Option<OsString>,
     /// The runner's process id, if it must be killed when the child outlives the deadline.
     pub(crate) runner_to_kill: Option<u32>,
     pub(crate) fence: Fence,
@@ -79,6 +80,7 @@ impl LaunchPlan {
             groups.iter().for_each(|group| number(&mut to, u64::from(*group)));
         }
         number(&mut to, u64::from(self.clear_ambient));
+        optional_text(&mut to, self.hidden_file.as_ref());
         number(&mut to, self.runner_to_kill.map_or(0, u64::from));
         encode_fence(&mut to, &self.fence);
         optional_text(&mut to, self.executor_role.as_ref());
@@ -106,6 +108,7 @@ impl LaunchPlan {
             Some(Credentials { uid, gid, groups: take_list(&mut from, take_id)? })
         };
         let clear_ambient = take_number(&mut from)? != 0;
+        let hidden_file = take_optional_text(&mut from)?;
         let runner_to_kill = Some(take_id(&mut from)?).filter(|pid| *pid != 0);
         let fence = take_fence(&mut from)?;
         let executor_role = take_optional_text(&mut from)?;
@@ -123,6 +126,7 @@ impl LaunchPlan {
             open_files,
             credentials,
             clear_ambient,
+            hidden_file,
             runner_to_kill,
             fence,
             executor_role,
@@ -210,6 +214,7 @@ mod tests {
             open_files: Some(1024),
             credentials: Some(Credentials { uid: 1, gid: 2, groups: vec![2, 3] }),
             clear_ambient: true,
+            hidden_file: Some("/etc/secret".into()),
             runner_to_kill: Some(7),
             fence: Fence {
                 permit: Some("/run/permit".into()),

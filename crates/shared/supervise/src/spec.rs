@@ -62,6 +62,7 @@ pub struct Spec {
     open_files: Option<u64>,
     credentials: Option<Credentials>,
     clear_ambient: bool,
+    hidden_file: Option<PathBuf>,
     kill_runner: bool,
     pub(crate) fence: Fence,
 }
@@ -86,6 +87,7 @@ impl Spec {
             open_files: None,
             credentials: None,
             clear_ambient: false,
+            hidden_file: None,
             kill_runner: false,
             fence: Fence::default(),
         }
@@ -215,6 +217,13 @@ impl Spec {
         self
     }
 
+    /// The child cannot open this file, whose path must have no links. For that, it gets a mount namespace of its own,
+    /// and loses `CAP_SYS_PTRACE`. A child that keeps root's other capabilities can undo that on purpose.
+    pub fn hide_file(mut self, file: PathBuf) -> Self {
+        self.hidden_file = Some(file);
+        self
+    }
+
     /// The guard kills this process if the child or a descendant still exists one second after the deadline. For a
     /// runner that serves a FUSE mount: while it is frozen, a child that waits for the mount cannot die.
     ///
@@ -304,6 +313,7 @@ impl Spec {
             open_files: self.open_files,
             credentials: self.credentials.clone(),
             clear_ambient: self.clear_ambient,
+            hidden_file: self.hidden_file.clone().map(PathBuf::into_os_string),
             runner_to_kill: self.kill_runner.then(std::process::id),
             fence: self.fence.clone(),
             executor_role: self.will.as_ref().map(|(role, _)| role.into()),

@@ -63,6 +63,12 @@ pub(crate) fn fork() -> io::Result<Option<Pid>> {
     Ok(Pid::from_raw(pid))
 }
 
+/// Gives this process a mount namespace of its own.
+pub(crate) fn unshare_mounts() -> rustix::io::Result<()> {
+    // SAFETY: only unsharing the table of descriptors could invalidate any.
+    unsafe { rustix::thread::unshare_unsafe(rustix::thread::UnshareFlags::NEWNS) }
+}
+
 /// Duplicates `fd` onto `number`, replacing whatever was there. The duplicate survives exec.
 pub(crate) fn place(fd: BorrowedFd<'_>, number: RawFd) -> io::Result<()> {
     // SAFETY: only the forked process calls this, just before exec; the old descriptor at `number` is not

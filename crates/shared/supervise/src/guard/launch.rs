@@ -11,7 +11,7 @@ use std::process::Command;
 use rustix::pipe::{PipeFlags, pipe_with};
 use rustix::process::{Pid, Resource, Rlimit, Signal, getpid, getppid, getrlimit, setrlimit, setsid};
 
-use super::privileges;
+use super::{hiding, privileges};
 use crate::launch_plan::LaunchPlan;
 use crate::protocol::{StartStep, encode_start_failure};
 use crate::sys;
@@ -52,6 +52,9 @@ fn become_child(
 ) -> (StartStep, io::Error) {
     if let Err(error) = plan.fence.open() {
         return (StartStep::Setup, error);
+    }
+    if let Some(file) = &plan.hidden_file {
+        hiding::hide(file.as_ref());
     }
     // Before the rest, because a change of user clears the parent-death signal.
     if let Err(error) = privileges::reduce(plan) {

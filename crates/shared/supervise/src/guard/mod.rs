@@ -1,5 +1,6 @@
 //! The guard process: no async runtime, and one `poll`. Only work that may block, such as the [`watchdog`], has a thread.
 
+mod hiding;
 mod input;
 mod kill_tree;
 mod launch;
