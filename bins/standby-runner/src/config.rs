@@ -30,7 +30,7 @@ pub(crate) const LOCK_VARIABLE: &str = "STANDBY_RUNNER_LOCK";
 pub struct Config {
     pub(crate) id: Id,
     pub(crate) lock: Arc<dyn Lock>,
-    secret_file: Option<PathBuf>,
+    pub(crate) secret_file: Option<PathBuf>,
     state_dir: Option<PathBuf>,
     pub(crate) advertise: Option<String>,
     pub(crate) user: Option<User>,

@@ -8,16 +8,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
+use daemon::Failure;
 use daemon::state_dir::StateDir;
 use mirror::{Change, Journal, Operation, OwnChanges, Time, Trail, Tree};
 use parking_lot::Mutex;
 use standby::{CopyMarks, Halt, Id, Integrity, Local, Position, Record};
 
-use crate::last_record;
 use crate::marks_file::{MARKS, Stored};
 use crate::reached::{self, Reached};
 use crate::reserve::{self, Reserve};
+use crate::{last_record, privacy};
 
 const FORMAT: u32 = 1;
 pub(crate) const DATA: &str = "data";
@@ -88,6 +89,11 @@ impl LocalCopy {
         dir.check_format("standby-runner", FORMAT)?;
         // A service that found the plain files could change them behind the mirror's back.
         dir.restrict(|name| [DATA, OUTVOTED, RESCUED].contains(&name) || BOOKKEEPING.contains(&name));
+        if let Some(exposure) = privacy::exposure_of_state_dir(path) {
+            // A machine of a group keeps running, and fails `status` instead.
+            let is_in_use = Self::peek(path)?.is_some_and(|marks| marks.group.is_some());
+            ensure!(is_in_use, Failure::configuration(exposure));
+        }
         fs::create_dir_all(&data).with_context(|| format!("cannot create {}", data.display()))?;
 
         let cannot_write = || format!("cannot write to {}", path.display());

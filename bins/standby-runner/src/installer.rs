@@ -194,10 +194,14 @@ fn setup_from_backup(
 
     let directory = real_path(&values.path(key!("from")))?;
     let chosen = Chosen::find(&directory, values)?;
-    let description = chosen.archive.description(&chosen.state)?.ok_or(Failure::running(
-        "the backup does not say how to run its service, probably because the group was set up by hand: \
+    let description = chosen
+        .archive
+        .description(&chosen.state)?
+        .filter(|found| !found.installer.is_empty())
+        .ok_or(Failure::running(
+            "the backup does not say how to run its service, probably because the group was set up by hand: \
          create a new group from it with `standby-runner init --from`",
-    ))?;
+        ))?;
 
     let mut arguments_of_init =
         vec!["--from".into(), text_of(&directory), "--at".into(), chosen.state.name().to_string()];

@@ -39,6 +39,7 @@ mod needs;
 mod own_program;
 mod peer;
 mod port;
+mod privacy;
 pub mod protocol;
 mod reached;
 mod replica;

@@ -50,6 +50,8 @@ pub enum Call {
     ReportBackup(BackupReport),
     /// Takes the backup with this name out of the record.
     ForgetBackup(String),
+    /// Answered with [`Introduction::relies_on_parents`].
+    ReliesOnParents,
     /// Answered with an [`Introduction`]. The description of the service follows, without frames.
     Describe,
     /// Like `Describe`, for a backup of version 0.5, which takes all contents within the description.
@@ -146,6 +148,9 @@ pub struct Introduction {
     /// Why no description follows, although the service should have one.
     #[serde(default)]
     pub trouble: Option<String>,
+    /// See [`standby_backup::Description::relies_on_parents`].
+    #[serde(default)]
+    pub relies_on_parents: bool,
 }
 
 /// A part of a single file or an image.

@@ -116,6 +116,8 @@ pub enum Concern {
     OldProgram,
     /// The runner does not apply what the record has of `protect` and `ignore`.
     Amendment,
+    /// Other users can get at this machine's copy.
+    Privacy,
     /// Data can be left behind. A concern of a later version counts as this one.
     #[serde(other)]
     Write,

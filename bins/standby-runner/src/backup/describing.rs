@@ -57,8 +57,8 @@ impl Schedule {
 /// What the primary has said of its group and its service.
 pub(super) struct Introduced {
     pub(super) known: Known,
-    /// Empty for a group that was set up by hand. An error says why there is none.
-    pub(super) description: Result<String, String>,
+    /// Nearly empty for a group that was set up by hand. An error says why there is none.
+    pub(super) description: Result<Description, String>,
 }
 
 pub(super) async fn ask(peer: &Peer) -> io::Result<Introduced> {
@@ -73,8 +73,10 @@ pub(super) async fn ask(peer: &Peer) -> io::Result<Introduced> {
         let text =
             String::from_utf8(stream.receiver.rest(LARGEST_DESCRIPTION).await?).map_err(io::Error::other)?;
 
-        let Introduction { group, machines, trouble } = introduction;
-        Ok(Introduced { known: Known { group, machines }, description: trouble.map_or(Ok(text), Err) })
+        let Introduction { group, machines, trouble, relies_on_parents } = introduction;
+        let description =
+            Description { relies_on_parents, ..threads::blocking(|| Description::parse(text)).await };
+        Ok(Introduced { known: Known { group, machines }, description: trouble.map_or(Ok(description), Err) })
     };
     within(INTRODUCTION_TIMEOUT, ask).await
 }
@@ -83,7 +85,7 @@ pub(super) async fn ask(peer: &Peer) -> io::Result<Introduced> {
 pub(super) async fn store(
     shared: &Arc<Following>,
     primary: &str,
-    description: Result<String, String>,
+    description: Result<Description, String>,
 ) -> bool {
     let fault = |why: &str| {
         format!("it lacks the present settings, single files or images of the service, because {why}")
@@ -91,8 +93,9 @@ pub(super) async fn store(
     let own = shared.clone();
     let primary = primary.to_owned();
     let stored = threads::blocking(move || {
-        let text = description.map_err(|trouble| format!("the server cannot describe them ({trouble})"))?;
-        if text.is_empty() { Ok(()) } else { store_now(&own, &primary, text) }
+        let description =
+            description.map_err(|trouble| format!("the server cannot describe them ({trouble})"))?;
+        store_now(&own, &primary, description)
     });
 
     tokio::pin!(stored);
@@ -108,9 +111,8 @@ pub(super) async fn store(
     stored.is_ok()
 }
 
-fn store_now(shared: &Following, primary: &str, text: String) -> Result<(), String> {
-    let description =
-        standby_setup::with_files_apart(Description::parse(text)).map_err(|error| format!("{error:#}"))?;
+fn store_now(shared: &Following, primary: &str, description: Description) -> Result<(), String> {
+    let description = standby_setup::with_files_apart(description).map_err(|error| format!("{error:#}"))?;
     let description = Description { reached_at: Some(primary.to_owned()), ..description };
 
     let stored = shared

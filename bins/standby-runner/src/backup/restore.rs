@@ -58,6 +58,8 @@ pub(crate) struct Chosen {
     pub(crate) state: State,
     pub(crate) request: Request,
     pub(crate) clock: Clock,
+    /// What is private today is private in earlier states too, of which an earlier version may not have noted it.
+    relies_on_parents_now: bool,
     _held: Option<File>,
 }
 
@@ -70,9 +72,13 @@ impl Chosen {
 
         let archive = Archive::open(backup)?;
         let held = archive.hold()?;
-        let state = archive.timeline()?.find(&wanted, &clock)?;
+        let timeline = archive.timeline()?;
+        let state = timeline.find(&wanted, &clock)?;
+
+        let newest = timeline.newest().and_then(|newest| archive.description(&newest).ok()?);
+        let relies_on_parents_now = newest.is_some_and(|newest| newest.relies_on_parents);
         let request = Request { is_partial: values.switch(key!("partial")), ..Request::default() };
-        Ok(Self { archive, state, request, clock, _held: held })
+        Ok(Self { archive, state, request, clock, relies_on_parents_now, _held: held })
     }
 
     /// Its time, how long ago that was, and the zone that was assumed.
@@ -106,6 +112,7 @@ fn restore(backup: &Path, target: &Path, values: &Values) -> anyhow::Result<()> 
     let mut chosen = Chosen::find(backup, values)?;
     let description = chosen.archive.description(&chosen.state)?.unwrap_or_default();
     chosen.request.description = standby_setup::with_files_apart(description)?;
+    chosen.request.description.relies_on_parents |= chosen.relies_on_parents_now;
     chosen.request.paths = paths;
 
     ensure!(

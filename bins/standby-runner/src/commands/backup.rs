@@ -7,7 +7,7 @@ use anyhow::{Context, anyhow, ensure};
 use daemon::Failure;
 use daemon::settings::{Values, key};
 use mirror::{Change, RelativePath, Tree};
-use safe_path::{Handle, real_path};
+use safe_path::real_path;
 use standby::Position;
 use standby_backup::Draft;
 use standby_setup::{HumanBytes, ProgressBar, byte_counter, spinner};
@@ -19,7 +19,7 @@ use crate::backup::orders::{Orders, Refilled};
 use crate::config::Config;
 use crate::mount_name::mount_name;
 use crate::peer::Keys;
-use crate::protocol::{self, Feed, Order, unix_time};
+use crate::protocol::{self, Call, Feed, Order, unix_time};
 use crate::replica::{BACKUP_TOO_SLOW, unexpected};
 
 /// A backup of which the new one shares the unchanged files.
@@ -52,10 +52,11 @@ pub(crate) async fn run(config: &Config, values: &Values, dir: &Path) -> anyhow:
     check_is_outside_group(config, &group, &dir)?;
     let earlier = earlier.map(|earlier| open_earlier(config, &group, &earlier, &dir)).transpose()?.flatten();
 
+    standby_backup::create_parent(&dir, relies_on_parents(&group).await?)?;
+
     // It gets its name last, so that half a backup is never taken for a whole one.
     let partial = dir.with_added_extension(format!("partial-{:08x}", rand::random::<u32>()));
     let written = async {
-        Handle::create_directories(dir.parent().unwrap_or(&dir), 0o777)?;
         let tree = Tree::of(&safe_path::Entry::at(&partial)?.create_private_directory()?)?;
         let (received, entry) = fill(config, &group, tree.clone(), earlier).await?;
 
@@ -77,6 +78,20 @@ pub(crate) async fn run(config: &Config, values: &Values, dir: &Path) -> anyhow:
         "{shown} holds the backup, for which {received} were fetched. To restore it, `pause` the service and copy \
          the files back with `exec`, or create a new group from it with `init --from`."
     ))
+}
+
+async fn relies_on_parents(group: &Group) -> anyhow::Result<bool> {
+    // That is all that a version up to 0.6 says to a call which it does not know.
+    let is_unknown_call = |error: &anyhow::Error| {
+        error
+            .downcast_ref::<io::Error>()
+            .is_some_and(|error| error.kind() == io::ErrorKind::ConnectionAborted)
+    };
+
+    match group.call_primary(&Call::ReliesOnParents).await {
+        Err(error) if is_unknown_call(&error) => Ok(false),
+        answer => Ok(answer?.0),
+    }
 }
 
 fn check_is_outside_group(config: &Config, group: &Group, dir: &Path) -> anyhow::Result<()> {

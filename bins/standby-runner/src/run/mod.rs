@@ -34,7 +34,7 @@ use tokio::task::JoinSet;
 use crate::config::Config;
 use crate::copy::LocalCopy;
 use crate::store::Store;
-use checks::{kept, owners, preflight, probe, upkeep, usage};
+use checks::{kept, owners, preflight, privacy, probe, upkeep, usage};
 use clients::gate;
 use preparation::{Prepared, prepare_with_amendments};
 use primary::{floating, service};
@@ -90,6 +90,7 @@ pub(crate) async fn run(start: &Start<Config>) -> anyhow::Result<()> {
     tasks.spawn(calls::listen(node.clone(), peers));
     tasks.spawn(preflight::keep_inspecting(node.clone()));
     tasks.spawn(owners::keep_looking(node.clone()));
+    tasks.spawn(privacy::keep_looking(node.clone()));
     tasks.spawn(recorder.keep_recording(uses));
     tasks.spawn(timers::keep_following(node.clone()));
     tasks.spawn(amendments::restart_in_turn(node.clone()));

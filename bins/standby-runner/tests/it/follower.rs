@@ -38,7 +38,10 @@ impl Follower {
     /// It is told of only one machine, which is no primary at first.
     pub(crate) fn of(group: &Group, flags: &[&str]) -> Self {
         let dir = TempDir::new();
-        shell(&dir, "truncate -s 400M image; mkfs.ext4 -q -m 0 image; mkdir disk; mount -o loop image disk");
+        shell(
+            &dir,
+            "chmod 700 .; truncate -s 400M image; mkfs.ext4 -q -m 0 image; mkdir disk; mount -o loop image disk",
+        );
 
         let process = Program::new(&group.program)
             .name("follower")

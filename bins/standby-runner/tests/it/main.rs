@@ -22,6 +22,7 @@ mod join_token;
 mod links;
 mod needs;
 mod pause;
+mod privacy;
 mod protect;
 mod services;
 mod setbacks;

@@ -23,6 +23,12 @@ class Notes(socketserver.StreamRequestHandler):
                     return
                 case ["get", name]:
                     answer = Path(name).read_text() if Path(name).exists() else "none"
+                case ["open", name]:
+                    try:
+                        os.close(os.open(name, os.O_RDONLY))
+                        answer = "ok"
+                    except PermissionError:
+                        answer = "denied"
                 case ["list", name]:
                     answer = " ".join(sorted(os.listdir(name)))
                 case ["slow", name]:

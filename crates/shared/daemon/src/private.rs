@@ -12,6 +12,32 @@ const OTHERS: u32 = 0o077;
 /// Marks a directory that is meant to be shared, such as `/tmp`.
 const STICKY: u32 = 0o1000;
 
+/// Who can get through some directories, by their modes. An ACL shows there as the group's access.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Audience {
+    /// Only the owner of one of them, and root.
+    Owner,
+    /// Also the members of a group.
+    Group,
+    /// Any user.
+    Everyone,
+}
+
+impl Audience {
+    /// Those who can enter all of these. One that cannot be looked at keeps nobody out.
+    pub fn of<'a>(directories: impl IntoIterator<Item = &'a Path>) -> Self {
+        let of_mode = |mode: u32| match (mode & 0o010, mode & 0o001) {
+            (0, 0) => Self::Owner,
+            (_, 0) => Self::Group,
+            _ => Self::Everyone,
+        };
+
+        let modes =
+            directories.into_iter().filter_map(|directory| Some(fs::metadata(directory).ok()?.mode()));
+        modes.map(of_mode).min().unwrap_or(Self::Everyone)
+    }
+}
+
 /// Creates a directory and its missing parents with mode 0700. Existing ones keep their modes.
 ///
 /// # Errors

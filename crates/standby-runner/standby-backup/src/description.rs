@@ -21,6 +21,10 @@ pub struct Description {
     pub images: Vec<Image>,
     /// The address at which the backup has found the primary. Behind a NAT, that does not know it.
     pub reached_at: Option<String>,
+    /// Only the directories above the service's own keep other users from its files, so a plain copy needs a private
+    /// place too.
+    #[serde(default)]
+    pub relies_on_parents: bool,
     /// Contents that version 0.5 has put into the description itself, by their checksums.
     #[serde(skip)]
     pub inline: BTreeMap<String, Vec<u8>>,

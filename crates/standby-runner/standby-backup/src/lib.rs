@@ -7,7 +7,7 @@
 //! | `mark`, `moment`, `time_words` | the states that can be restored; times as people type them |
 //! | `log`, `replay`, `kept_changes` | the files of changes: their format, their reader and their writer; which there should be |
 //! | `archive`, `copy`, `checksums` | the directory; one plain copy; notices damage in it |
-//! | `disk`, `place` | durable files; whether a file system will do |
+//! | `disk`, `place` | durable files; whether a place will do |
 //! | `chronology`, `timeline` | which state a time names; which states a backup has |
 //! | `restore`, `selection`, `losses` | writes the files of one state; only some paths; all but the damaged ones |
 //! | `follower`, `catch_up` | takes what the primary sends; what it has missed |
@@ -62,7 +62,7 @@ pub use draft::Draft;
 pub use follower::{Follower, Origin};
 pub use mark::Mark;
 pub use moment::{Clock, StateName, Wanted};
-pub use place::check_file_system;
+pub use place::{check_file_system, create_parent};
 pub use restore::{Request, Restored};
 pub use retention::Retention;
 pub use single_files::LIST_OF_SINGLE_FILES;

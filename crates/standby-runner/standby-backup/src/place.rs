@@ -1,10 +1,11 @@
-//! Tries whether a file system keeps what a backup needs. Some accept any owner and mode, and forget them in silence.
+//! Whether a place will do for a copy. Some file systems accept any owner and mode, and forget them in silence.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::{fs, io};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
+use daemon::private::Audience;
 use rustix::io::Errno;
 use safe_path::{Entry, Handle};
 
@@ -29,6 +30,29 @@ pub fn check_file_system(directory: &Path) -> anyhow::Result<()> {
             "the file system of {shown} would lose {what}: name a directory on one such as ext4, XFS or Btrfs"
         ),
     }
+}
+
+/// Creates the directories above a plain copy, whose path has no links.
+///
+/// Files that [rely on their parents](crate::Description::relies_on_parents) get a private one. The copy's own top
+/// cannot be closed instead, since `rsync -a` would give that mode to the service's directory.
+///
+/// # Errors
+/// Also if those files would be open to other users there.
+pub fn create_parent(copy: &Path, relies_on_parents: bool) -> anyhow::Result<Handle> {
+    let parent = copy.parent().unwrap_or(copy);
+    let mode = if relies_on_parents { 0o700 } else { 0o777 };
+    let created = Handle::create_directories(parent, mode)
+        .with_context(|| format!("cannot create {}", parent.display()))?;
+
+    ensure!(
+        !relies_on_parents || Audience::of(parent.ancestors()) == Audience::Owner,
+        "other users could read the service's files in {}, since only the directories above them keep those out on the \
+         server: name a directory inside one that has mode 0700 or does not exist yet, such as {}",
+        copy.display(),
+        copy.join("files").display()
+    );
+    Ok(created)
 }
 
 fn first_loss(trial: &Entry) -> io::Result<Option<&'static str>> {

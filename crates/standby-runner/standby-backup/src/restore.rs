@@ -6,13 +6,11 @@ use std::path::Path;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use mirror::{Applier, Attributes, Change, ContentReader, Edit, Operation, RelativePath, Scope, Tree};
-use safe_path::Handle;
 
 use crate::archive::Archive;
 use crate::checksums::{Checksums, Flaw, flaws_in_words};
 use crate::copy::{Copy, LOST_CHECKSUMS, scope_of};
 use crate::description::Description;
-use crate::disk;
 use crate::faults::Part;
 use crate::log::Depth;
 use crate::losses::{Effect, Losses};
@@ -20,6 +18,7 @@ use crate::moment::Clock;
 use crate::replay::ReplayError;
 use crate::selection::{Selection, pair_in};
 use crate::timeline::State;
+use crate::{disk, place};
 
 /// With more renames and links in a day, all files are restored to get some.
 const MOST_PAIRS: usize = 1_000_000;
@@ -131,8 +130,8 @@ impl Archive {
         );
 
         let cannot_create = || format!("cannot create {shown}");
-        let (parent, name) = target.parent().zip(target.file_name()).with_context(cannot_create)?;
-        let parent = Handle::create_directories(parent, 0o777).with_context(cannot_create)?;
+        let name = target.file_name().with_context(cannot_create)?;
+        let parent = place::create_parent(target, request.description.relies_on_parents)?;
         let partial =
             parent.entry(Path::new(name).with_added_extension(format!("partial-{}", std::process::id())));
         let tree =

@@ -255,7 +255,8 @@ impl Archive {
         Ok(self.newest_copy()?.map(|copy| self.walk(&copy, None, Depth::Marks, |_| {}).last.mark))
     }
 
-    /// What a machine needed to run the service in this state. Only a group that `setup` has made has it.
+    /// What a machine needed to run the service in this state. Of a group that was set up by hand, it says
+    /// next to nothing.
     ///
     /// # Errors
     /// If it is damaged.

@@ -61,7 +61,7 @@ pub(super) struct Work {
 type Row = (&'static str, Outcome, fn(&Facts<'_>) -> Vec<Flaw>);
 
 /// The most urgent comes first, since its first sentence is the advice.
-const CHECKS: [Row; 34] = [
+const CHECKS: [Row; 35] = [
     ("copies_equal", Outcome::Failed, copies::are_equal),
     ("primary_disk_responds", Outcome::Failed, copies::primary_disk_responds),
     ("enough_copies", Outcome::Failed, copies::are_enough),
@@ -87,6 +87,7 @@ const CHECKS: [Row; 34] = [
     (CHECKS_OF_COVERAGE[7], Outcome::Failed, service::nothing_is_undecided),
     ("programs_current", Outcome::Failed, service::runs_its_installed_programs),
     ("starts_succeed", Outcome::Failed, service::has_started_everywhere),
+    ("data_private", Outcome::Failed, service::data_is_private),
     (CHECKS_OF_BACKUPS[0], Outcome::Failed, backups::are_current),
     (CHECKS_OF_BACKUPS[1], Outcome::Failed, backups::are_sound),
     (VERSIONS_EQUAL, Outcome::Warning, needs::versions_are_equal),

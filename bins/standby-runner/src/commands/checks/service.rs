@@ -94,6 +94,10 @@ pub(super) fn runs_its_installed_programs(facts: &Facts<'_>) -> Vec<Flaw> {
     reported(facts, Concern::OldProgram)
 }
 
+pub(super) fn data_is_private(facts: &Facts<'_>) -> Vec<Flaw> {
+    reported(facts, Concern::Privacy)
+}
+
 /// What the runners have found, each thing once, and that of the primary first.
 pub(super) fn reported(&Facts { survey, .. }: &Facts<'_>, concern: Concern) -> Vec<Flaw> {
     let mut texts = Vec::new();

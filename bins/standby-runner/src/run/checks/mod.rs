@@ -7,6 +7,7 @@ pub(super) mod kept;
 pub(super) mod old_programs;
 pub(super) mod owners;
 pub(super) mod preflight;
+pub(super) mod privacy;
 pub(super) mod probe;
 pub(super) mod unprotected;
 pub(super) mod upkeep;

@@ -9,8 +9,10 @@ use standby_setup::InstalledGroup;
 use tokio::runtime::Handle;
 use twox_hash::XxHash3_64;
 
+use crate::copy::DATA;
 use crate::own_program::this_machine;
 use crate::peer::{Sender, Stream};
+use crate::privacy;
 use crate::protocol::{Answer, Introduction, Piece};
 use crate::run::state::node::Node;
 
@@ -36,14 +38,29 @@ async fn ask_installer<T: Send + 'static>(
     threads::blocking(find_and_ask).await
 }
 
+pub(crate) async fn relies_on_parents(node: &Node) -> bool {
+    let layout = node.layout();
+    let data = node.copy.path().join(DATA);
+    threads::blocking(move || privacy::relies_on_parents(&layout, &data)).await
+}
+
 /// Differs whenever a new description is worth asking for. A new image shows as a new run of the service.
 pub(super) async fn version(node: &Arc<Node>, record: &Record) -> u64 {
     let of_files = ask_installer(node, |installed| Ok(installed.version_of_description())).await.ok();
     let run = node.service().map(|service| service.child.pid());
+    let relies_on_parents = relies_on_parents(node).await;
 
     let layout = node.layout();
-    let facts =
-        (record.group, record.epoch, &record.copies, node.amendments(), layout.places(), of_files, run);
+    let facts = (
+        record.group,
+        record.epoch,
+        &record.copies,
+        node.amendments(),
+        layout.places(),
+        of_files,
+        run,
+        relies_on_parents,
+    );
     XxHash3_64::oneshot(&serde_json::to_vec(&facts).unwrap_or_default())
 }
 
@@ -67,7 +84,10 @@ pub(crate) async fn introduce(node: Arc<Node>, version: Version, sender: &mut Se
             (String::new(), Some(format!("{error:#}")))
         }
     };
-    sender.json(&Answer::Ok(Introduction { group: record.group, machines, trouble })).await?;
+    let relies_on_parents = relies_on_parents(&node).await;
+    sender
+        .json(&Answer::Ok(Introduction { group: record.group, machines, trouble, relies_on_parents }))
+        .await?;
     sender.bytes(description.into()).await?;
     sender.finish()
 }

@@ -12,7 +12,8 @@ use tokio::net::unix::pipe;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::config::LOCK_VARIABLE;
+use crate::config::{Config, LOCK_VARIABLE};
+use crate::privacy;
 use crate::run::checks::used_files;
 use crate::run::host::file_events::FileEvents;
 use crate::run::host::gaps::Gap;
@@ -77,8 +78,8 @@ fn spec(node: &Node, term: &Term, fence: &Fence) -> anyhow::Result<Spec> {
     }
     if launch.is_driver {
         spec = spec.stdout(Io::Pipe);
-    } else if let Some(user) = &node.config.user {
-        spec = spec.user(user.clone());
+    } else {
+        spec = confined(spec, &node.config);
     }
     if let Some(limit) = node.open_files {
         spec = spec.open_files(limit);
@@ -90,6 +91,18 @@ fn spec(node: &Node, term: &Term, fence: &Fence) -> anyhow::Result<Spec> {
         spec = spec.unlock_last(lock.try_clone()?);
     }
     Ok(spec)
+}
+
+/// A command gets its own user, and not the group's secret.
+fn confined(mut spec: Spec, config: &Config) -> Spec {
+    let user = config.user.as_ref();
+    if let Some(secret) = config.secret_file.as_ref().and_then(|file| privacy::secret_to_hide(file, user)) {
+        spec = spec.hide_file(secret);
+    }
+    if let Some(user) = user {
+        spec = spec.user(user.clone());
+    }
+    spec
 }
 
 /// Opens the service's entrances once it has started. With a driver, it returns when that ends, with its reason.

@@ -45,6 +45,7 @@ async fn keep_writing(ports: [u16; 3], is_over: &Cell<bool>) -> Vec<String> {
 /// Each machine leads once in each mixed group, so that either version leads the other.
 async fn upgrade_each_machine(group: &mut Group) {
     group.program = RUNNER.into();
+    group.done("backup from-old-primary").await;
 
     for upgraded in 0..3 {
         assert!(group.runner(upgraded).stop().await.success());
