@@ -12,8 +12,11 @@ use crate::harness::Group;
 const SERVER: usize = 2;
 
 async fn followed_server() -> (Group, Follower) {
+    follow(Group::new()).await
+}
+
+async fn follow(mut group: Group) -> (Group, Follower) {
     testkit::needs::root();
-    let mut group = Group::new();
     fs::create_dir(group.dir.join("seed/photos")).unwrap();
     group.dir.write("seed/photos/old", "as it was");
     group.done("init --state-dir state2 --from seed --min-copies 1").await;
@@ -72,7 +75,12 @@ async fn a_loss_in_a_crash_is_remembered_until_the_backup_connects_and_is_report
 
 #[tokio::test]
 async fn a_directory_that_a_crash_drops_from_a_busy_one_is_kept() {
-    let (mut group, follower) = followed_server().await;
+    // With slow syncs, the trail would count the whole tree as in use.
+    let in_memory = tempfile::tempdir_in("/dev/shm").unwrap();
+    let group = Group::new();
+    std::os::unix::fs::symlink(in_memory.path(), group.dir.join("state2")).unwrap();
+
+    let (mut group, follower) = follow(group).await;
     work(&group, &follower).await;
     group.cut_power(&[SERVER]);
     fs::remove_dir_all(group.data(SERVER).join("photos")).unwrap();
