@@ -294,6 +294,16 @@ impl LocalCopy {
         self.reached.note(journal.head()).map_err(|error| self.blame(&error))
     }
 
+    /// Like [`Self::note_position`], and waits for the disk.
+    pub(crate) fn secure_position(&self) -> io::Result<()> {
+        self.note_position()?;
+        self.reached.sync().map_err(|error| self.blame(&error))
+    }
+
+    pub(crate) fn secured_position(&self) -> Option<Position> {
+        self.reached.synced()
+    }
+
     pub(crate) fn forget_position(&self) {
         *self.journal.lock() = None;
     }

@@ -1,7 +1,7 @@
 //! The file that says how far a copy had come at least, for when its runner was killed and its position is unknown.
 //!
-//! It is written before each acknowledgement and never synced. That is enough, because a copy that loses the page
-//! cache is no longer intact anyway.
+//! It is written before each acknowledgement. A copy that loses the page cache is no longer intact, and may then lead
+//! only as the last primary. So only a primary syncs it, before it raises the floor.
 
 use std::fs::File;
 use std::io;
@@ -18,6 +18,8 @@ pub(crate) struct Reached {
     file: Mutex<File>,
     /// What the file holds. It has a lock of its own, so that asking never waits for the disk.
     noted: Mutex<Option<Position>>,
+    /// What a power cut would leave at least.
+    synced: Mutex<Option<Position>>,
 }
 
 impl Reached {
@@ -26,7 +28,7 @@ impl Reached {
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
         let file = File::options().read(true).write(true).create(true).truncate(false).open(path)?;
         let noted = parse(&String::from_utf8_lossy(&std::fs::read(path)?));
-        Ok(Self { file: Mutex::new(file), noted: Mutex::new(noted) })
+        Ok(Self { file: Mutex::new(file), noted: Mutex::new(noted), synced: Mutex::default() })
     }
 
     pub(crate) fn get(&self) -> Option<Position> {
@@ -40,6 +42,18 @@ impl Reached {
         file.write_all_at(line.as_bytes(), 0)?;
 
         *self.noted.lock() = Some(position);
+        Ok(())
+    }
+
+    pub(crate) fn synced(&self) -> Option<Position> {
+        *self.synced.lock()
+    }
+
+    pub(crate) fn sync(&self) -> io::Result<()> {
+        let file = self.file.lock();
+        file.sync_data()?;
+
+        *self.synced.lock() = self.get();
         Ok(())
     }
 }

@@ -7,7 +7,7 @@ use anyhow::{Context, bail, ensure};
 use daemon::Failure;
 use daemon::settings::{Values, key};
 use daemon::state_dir::StateDirError;
-use standby::{Amendments, CopyMarks, Halt, Integrity, Record, Setback};
+use standby::{CopyMarks, Halt, Integrity, Record, Setback};
 use standby_setup::InstalledGroup;
 
 use super::checks::leadership::candidate;
@@ -161,17 +161,13 @@ pub(crate) async fn promote(config: &Config, values: &Values) -> anyhow::Result<
     ensure!(values.switch(key!("accept-loss")), Failure::usage(warning));
     let old = match stored {
         Some(record) => record,
-        None => Record {
-            amendments: remembered_amendments(config)?,
-            backups: last_record::read(config.state_dir()?)?.map(|last| last.backups).unwrap_or_default(),
-            ..Record::new(group, marks.copy, 2)
-        },
+        None => remembered_record(config, Record::new(group, marks.copy, 2))?,
     };
     // Other copies may have seen later records than this one has. The clock is ahead of them all.
     let now = (unix_time() + 1) * 1000;
     let (epoch, counter) = (now.max(old.epoch.max(marks.epoch) + 1), now.max(old.counter.max(marks.counter)));
     let in_sync = BTreeSet::from([marks.copy]);
-    let setback = Some(Setback::by_promotion(epoch));
+    let setback = Some(Setback::for_all(epoch));
     let promoted =
         Record { epoch, counter, primary: marks.copy, in_sync, floor: None, successor: None, setback, ..old };
     write(&mut store, &promoted).await?;
@@ -181,8 +177,14 @@ pub(crate) async fn promote(config: &Config, values: &Values) -> anyhow::Result<
     ))
 }
 
-fn remembered_amendments(config: &Config) -> anyhow::Result<Amendments> {
-    Ok(last_record::read(config.state_dir()?)?.map(|record| record.amendments).unwrap_or_default())
+/// A new record, with what the operator had set in the one that the store has lost.
+fn remembered_record(config: &Config, new: Record) -> anyhow::Result<Record> {
+    let Some(Record { min_copies, paused, amendments, backups, .. }) =
+        last_record::read(config.state_dir()?)?
+    else {
+        return Ok(new);
+    };
+    Ok(Record { min_copies, paused, amendments, backups, ..new })
 }
 
 /// A directory that was restored gets its new id only when it is opened.

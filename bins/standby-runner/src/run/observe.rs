@@ -120,10 +120,11 @@ async fn correct(store: &mut Store, record: &Record, corrected: Record) -> anyho
 }
 
 /// The primary notes a floor on its own disk first. It goes on if that disk is sick, because the record must still
-/// change then: at worst, this copy later leaves the lead to another one.
+/// change then: at worst, this copy is later taken for a snapshot, and does not lead.
 async fn note_floor(node: &Arc<Node>, record: &Record) {
-    if record.floor > node.copy.local().reached {
-        let _ = timeout(SILENCE, node.on_disk(LocalCopy::note_position)).await;
+    let is_raised = node.ask(|machine| machine.record().is_some_and(|old| record.floor > old.floor));
+    if is_raised && record.floor > node.copy.secured_position() {
+        let _ = timeout(SILENCE, node.on_disk(LocalCopy::secure_position)).await;
     }
 }
 

@@ -94,7 +94,7 @@ impl CopyMarks {
 
     /// Rule 11. A copy that has accepted a later epoch has dealt with this setback then.
     fn was_spared_by(&self, setback: &Setback) -> bool {
-        self.group.is_some() && self.epoch < setback.epoch && !setback.also_hit.contains(&self.copy)
+        self.group.is_some() && self.epoch < setback.epoch && !setback.exempt.contains(&self.copy)
     }
 
     /// Why the copy must not act on what the store has, if so.

@@ -18,20 +18,28 @@ impl Id {
     }
 }
 
-/// The group has gone on from a copy that may lack changes which clients have seen: after a power cut, or by a
-/// promotion. Other copies may still have them (rule 11).
+/// The group has gone on from a copy that may lack changes which clients have seen: after a power cut, by a
+/// promotion, or from a disk that could be a snapshot. Other copies may still have them (rule 11).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Setback {
     /// The first epoch after it.
     pub epoch: u64,
-    /// The copies that were known to have lost power too. Their unsynced changes are given up, as on one server.
-    pub also_hit: BTreeSet<Id>,
+    /// The copies that are known to have nothing to rescue.
+    #[serde(rename = "also_hit")]
+    pub exempt: BTreeSet<Id>,
 }
 
 impl Setback {
-    /// Any other copy may have more than a promoted one, even changes that were synced.
-    pub fn by_promotion(epoch: u64) -> Self {
-        Self { epoch, also_hit: BTreeSet::new() }
+    /// Any other copy may have more than the primary of this epoch.
+    pub fn for_all(epoch: u64) -> Self {
+        Self { epoch, exempt: BTreeSet::new() }
+    }
+
+    /// Only members may have more than the primary of this epoch, and the copies that an earlier setback still concerns.
+    pub(crate) fn for_members(epoch: u64, record: &Record) -> Self {
+        let is_settled = |copy: &Id| record.setback.as_ref().is_none_or(|last| last.exempt.contains(copy));
+        let outsiders = record.copies.keys().copied().filter(|copy| !record.in_sync.contains(copy));
+        Self { epoch, exempt: outsiders.filter(is_settled).collect() }
     }
 }
 

@@ -382,6 +382,12 @@ impl Term {
             new.copies.retain(|copy, address| *address != hello.address || stays(copy));
             new.copies.insert(hello.copy, hello.address.clone());
         }
+
+        // Rule 11: a copy that has acknowledged this history has rescued what it had beyond that.
+        if let Some(setback) = &mut new.setback {
+            setback.exempt.extend(self.confirmed.keys().chain([&self.me]));
+            setback.exempt.retain(|copy| new.copies.contains_key(copy));
+        }
         new
     }
 }

@@ -10,9 +10,13 @@ pub(super) fn without_primary(survey: &Survey) -> String {
     let answers = |copy| survey.answering().find(|machine| machine.report.copy == copy);
     let missing = record.in_sync.iter().filter(|copy| answers(**copy).is_none());
     let missing: Vec<_> = missing.filter_map(|copy| record.copies.get(copy).cloned()).collect();
-    let best = answers(record.primary).map_or("the machine with the best copy".to_owned(), |last| {
-        format!("the last primary, {}", last.address)
-    });
+    let best = match answers(record.primary) {
+        Some(last) if last.report.is_rolled_back => {
+            format!("another machine that was in sync, since {} was rolled back", last.address)
+        }
+        Some(last) => format!("the last primary, {}", last.address),
+        None => "the machine with the best copy".to_owned(),
+    };
     let last_resort = format!("run `standby-runner promote --accept-loss` on {best}");
     if record.primary_address().is_none() {
         "No machine leads yet: start `standby-runner run` on the one that has the data.".to_owned()
@@ -39,8 +43,8 @@ pub(super) fn without_primary(survey: &Survey) -> String {
     }
 }
 
-/// Whether the last primary only waits for absent members, as after a power cut. One that was rolled back still has a
-/// position, and waits for good.
+/// Whether the last primary only waits for absent members, as after a power cut. One that was rolled back waits for
+/// good.
 fn resumes_soon(survey: &Survey, last_primary: &Details) -> bool {
     let Local { integrity, position, .. } = last_primary.report.local;
     let is_hit = |machine: &&Details| {
@@ -50,6 +54,7 @@ fn resumes_soon(survey: &Survey, last_primary: &Details) -> bool {
 
     integrity == Integrity::Doubtful
         && position.is_none()
+        && !last_primary.report.is_rolled_back
         && survey.answering().count() < survey.machines.len()
         && survey.answering().filter(is_hit).count() * 2 > survey.record.copies.len()
 }

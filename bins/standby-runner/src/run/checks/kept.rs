@@ -19,7 +19,7 @@ const LIST_EVERY_OUT_OF_SYNC: Duration = Duration::from_millis(50);
 
 const ABOUT_OUTVOTED: &str = "has versions of files that a repair has replaced: check that the service's own are right, and then delete them";
 const ABOUT_RESCUED: &str = "has versions of files that only this machine had, such as writes that the group lost \
-                             in a power cut or a promotion: take what you need, and then delete them";
+                             in a power cut, a rollback or a promotion: take what you need, and then delete them";
 
 /// Saves a part of this copy that a refill is about to overwrite. Waits for the disk.
 pub(crate) fn rescue(node: &Node, scope: &Scope) -> Answer<()> {

@@ -94,9 +94,7 @@ impl Machine {
         let mut new = Record { epoch: lease.epoch, primary: self.me, successor: None, ..record.clone() };
         new.copies.retain(|copy, address| *address != self.address || record.in_sync.contains(copy));
         new.copies.insert(self.me, self.address.clone());
-        if self.local.integrity != Integrity::Intact {
-            new.setback = Some(self.setback(lease.epoch, record));
-        }
+        new.setback = self.setback(lease.epoch, record).or(new.setback);
 
         lease.resigned.or(self.reason_to_decline(lease, record)).is_none().then_some(new)
     }

@@ -5,9 +5,20 @@ use std::time::Duration;
 use super::{Machine, Report};
 use crate::copy::Integrity;
 use crate::record::{Id, Record, Setback};
+use crate::ring::Position;
 
 /// After a power cut, how long the last primary waits for members that may have more than it has.
 const WAIT_FOR_ABSENT: Duration = Duration::from_secs(30);
+
+/// What shows that a copy is no snapshot. The floor cannot, because it lags.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Freshness {
+    /// Only its disk says how far it has come.
+    Unknown,
+    /// A primary was at this position after the runner had started, so all that clients had seen lies before it.
+    ProvenAt(Position),
+    Proven,
+}
 
 impl Machine {
     /// Whether this copy is a member that lacks changes which it once acknowledged, as after a rollback to a
@@ -16,9 +27,31 @@ impl Machine {
         let Some(record) = &self.record else { return false };
         let Some(reached) = self.local.position.or(self.local.reached) else { return false };
 
-        self.local.integrity == Integrity::Intact
+        let is_reached_reliable = match self.local.integrity {
+            Integrity::Intact => true,
+            // Only a primary syncs that note before the floor passes it.
+            Integrity::Doubtful => record.primary == self.me,
+            Integrity::Partial => false,
+        };
+        is_reached_reliable
             && record.in_sync.contains(&self.me)
             && record.floor.is_some_and(|floor| reached < floor)
+    }
+
+    /// A copy is proven once it has caught up with a primary, or has led and so recorded its setback.
+    pub(super) fn watch_freshness(&mut self) {
+        self.freshness = match self.freshness {
+            _ if self.term().is_some() => Freshness::Proven,
+            Freshness::Unknown => self.head_of_primary().map_or(Freshness::Unknown, Freshness::ProvenAt),
+            Freshness::ProvenAt(head) if self.local.position >= Some(head) => Freshness::Proven,
+            unchanged => unchanged,
+        };
+    }
+
+    fn head_of_primary(&self) -> Option<Position> {
+        let record = self.record.as_ref()?;
+        let primary = self.peer(record.primary).filter(|peer| peer.leads && peer.epoch == record.epoch)?;
+        primary.local.position
     }
 
     /// The integrity that other machines are told.
@@ -66,12 +99,12 @@ impl Machine {
         record.primary == self.me && (are_all_members_hit || is_majority_hit && has_waited)
     }
 
-    /// What the record says when this copy resumes by rule 5.
-    pub(super) fn setback(&self, epoch: u64, record: &Record) -> Setback {
-        // A copy that has not read the record may have been spared by the setback which this one replaces.
-        let informed = self.peers.values().filter(|(peer, _)| peer.epoch == record.epoch);
-        let hit = informed.map(|(peer, _)| peer.copy).filter(|copy| self.is_known_not_intact(*copy));
-        Setback { epoch, also_hit: hit.chain([self.me]).collect() }
+    /// Rule 11: what the record has to say if this copy leads, and may lack something that clients have seen.
+    pub(super) fn setback(&self, epoch: u64, record: &Record) -> Option<Setback> {
+        if self.local.integrity != Integrity::Intact {
+            return Some(Setback::for_all(epoch));
+        }
+        (self.freshness != Freshness::Proven).then(|| Setback::for_members(epoch, record))
     }
 
     fn is_known_not_intact(&self, copy: Id) -> bool {

@@ -78,6 +78,9 @@ pub struct Report {
     pub contends: bool,
     /// It could follow a primary, and has reached none for a while.
     pub stranded: bool,
+    /// It lacks changes that it once had. Version 0.6 does not say.
+    #[serde(default)]
+    pub is_rolled_back: bool,
     /// Its disk has completed no write for some seconds.
     #[serde(default)]
     pub disk_stalls: bool,
@@ -138,6 +141,7 @@ pub struct Machine {
     last_with_room: Duration,
     /// See [`Machine::original`].
     original: Option<String>,
+    freshness: eligibility::Freshness,
     service: Retry,
     restarts: service::Restarts,
     disk: Retry,
@@ -181,6 +185,7 @@ impl Machine {
             last_without_successor: now,
             last_with_room: now,
             original: None,
+            freshness: eligibility::Freshness::Unknown,
             service: retry(),
             restarts: service::Restarts::default(),
             disk: retry(),
@@ -193,6 +198,7 @@ impl Machine {
         (self.now, self.local) = (now, local);
         self.peers.retain(|_, (_, heard)| now < *heard + REPORT_AGE);
         self.watch_for_intact_members();
+        self.watch_freshness();
         self.watch_room();
         self.leave_hung_disk();
         self.compare_uplinks(reaches);
@@ -286,6 +292,7 @@ impl Machine {
             leads: self.term().is_some(),
             contends: self.contends() && self.reaches_store,
             stranded: self.is_stranded(),
+            is_rolled_back: self.is_rolled_back(),
             disk_stalls: self.disk_stalls(),
             uplink_is_lost: self.uplink.is_lost,
         }

@@ -57,7 +57,10 @@ impl World {
         host.faults.insert(fault);
         match fault {
             Wiped => (host.marks, host.files) = (CopyMarks::new(Id(host.marks.copy.0 + 3)), Vec::new()),
-            PowerCut => host.files.truncate(self.rng.random_range(host.synced..=host.files.len())),
+            PowerCut => {
+                host.files.truncate(self.rng.random_range(host.synced..=host.files.len()));
+                host.reached = if self.rng.random() { host.reached } else { host.reached_on_disk };
+            }
             Killed => return self.kill_runner(machine),
             _ => return,
         }

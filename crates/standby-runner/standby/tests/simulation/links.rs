@@ -156,6 +156,9 @@ impl World {
             link.follows |= matches!(order, Order::Follow(..));
             self.obey(at, order)?;
         }
+        if self.standbys_sync_first {
+            self.hosts[at].sync_if_asked();
+        }
         self.hosts[at].note_position();
         link.heartbeats
             .push_back(self.runner(at).ring.as_ref().filter(|_| link.follows).map(|ring| ring.head().number));

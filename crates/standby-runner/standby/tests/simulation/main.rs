@@ -98,7 +98,6 @@ fn any_faults_that_spare_the_disks_heal_without_a_person() {
         world.storm(&Fault::ALL[2..]);
         world.expect("three copies again", 90 + LONGEST_EXCLUSION, World::is_whole);
         assert_eq!(world.resumptions, 0);
-        world.require(world.hosts.iter().all(|host| host.disk.rescued.is_empty()), "nothing to be rescued");
     });
 }
 

@@ -49,6 +49,5 @@ fn a_member_that_a_power_cut_has_spared_rescues_what_the_others_have_lost() {
         let is_rescued =
             matches!(&world.hosts[spared].disk.rescued[..], [files] if files.starts_with(&acknowledged));
         world.require(is_rescued, "the acknowledged writes to be rescued, once");
-        world.require(hit.iter().all(|at| world.hosts[*at].disk.rescued.is_empty()), "no other rescue");
     });
 }

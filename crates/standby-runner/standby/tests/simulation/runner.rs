@@ -78,7 +78,12 @@ impl Host {
         self.reached = position.or(self.reached);
     }
 
-    fn sync_if_asked(&mut self) {
+    pub(crate) fn sync(&mut self) {
+        self.synced = self.files.len();
+        self.reached_on_disk = self.reached;
+    }
+
+    pub(crate) fn sync_if_asked(&mut self) {
         if self.files.last().is_some_and(|write| write % 2 == 0) {
             self.synced = self.files.len();
         }
@@ -143,7 +148,7 @@ impl World {
         } else if !self.runner(at).must_read
             && let Some(record) = self.runner(at).machine.propose()
         {
-            self.hosts[at].note_position();
+            self.note_floor(at, &record);
             let version = self.runner(at).version;
             if !self.reaches_store(at) || self.suffers(at, &[Fault::StoreFlaky]) && self.chance(50) {
                 self.late.push((version, record));
@@ -158,12 +163,22 @@ impl World {
                 self.hosts[at].marks.objection(Some(&record)).is_none(),
                 "no objection to the record",
             );
-            self.hosts[at].marks.accept(&record);
+            if self.hosts[at].marks.group.is_some() {
+                self.hosts[at].marks.accept(&record);
+            }
             self.runner(at).machine.read(record);
             self.runner(at).version = self.version;
             self.runner(at).must_read = false;
         } else if !self.reaches_store(at) {
             self.runner(at).machine.store_failed();
+        }
+    }
+
+    fn note_floor(&mut self, at: usize, record: &Record) {
+        if record.floor > self.runner(at).machine.record().and_then(|old| old.floor) {
+            let host = &mut self.hosts[at];
+            host.note_position();
+            host.reached_on_disk = host.reached;
         }
     }
 
@@ -242,7 +257,7 @@ impl World {
 
     fn sync_before_claim(&mut self, at: usize) {
         if self.runner(at).token.is_some() && self.disk_responds(at) {
-            self.hosts[at].synced = self.hosts[at].files.len();
+            self.hosts[at].sync();
             self.runner(at).machine.copy_synced();
         }
     }
@@ -289,8 +304,9 @@ impl World {
             match (gate, files) {
                 (Gate::Wait, files) => return self.runner(at).answers.push_front((epoch, number, files)),
                 (Gate::Closed, _) | (Gate::Open, None) => {}
-                (Gate::Open, Some(files)) if files.starts_with(&self.seen) => {
+                (Gate::Open, Some(files)) if files.starts_with(&self.seen) || self.may_go_back => {
                     self.require(self.record.in_sync.len() >= 2, "two members behind an answer");
+                    self.promised.extend(files.last().filter(|write| write.is_multiple_of(2)));
                     self.seen = files;
                 }
                 (Gate::Open, Some(files)) => {
@@ -311,7 +327,8 @@ impl World {
             .take_if(|runner| runner.leaves && runner.token.is_none() && !runner.machine.is_bound())
         {
             host.marks.stop(runner.ring.map(|ring| ring.head()));
-            (host.synced, host.boot) = (host.files.len(), host.boot + 1);
+            host.sync();
+            host.boot += 1;
             if !self.suffers(at, &[Fault::Stopped]) {
                 self.start(at);
             }

@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use standby::{CopyMarks, Duty, Id, Integrity, Machine, Position, Record, Report, Resignation};
+use standby::{CopyMarks, Duty, Id, Integrity, Machine, Position, Record, Report, Resignation, Setback};
 
 use crate::faults::Fault;
-use crate::histories;
 use crate::rules::{attach, local, machine, primary, step};
 use crate::world::{Files, World};
+use crate::{LONGEST_EXCLUSION, histories};
 
 /// A machine's disk at one moment.
 struct Snapshot {
@@ -16,6 +16,8 @@ struct Snapshot {
     files: Files,
     reached: Option<Position>,
 }
+
+const ENDINGS: [Fault; 3] = [Fault::Killed, Fault::PowerCut, Fault::Stopped];
 
 impl World {
     fn snapshot(&self, machine: usize) -> Snapshot {
@@ -34,6 +36,28 @@ impl World {
         host.synced = snapshot.files.len();
         host.files = snapshot.files;
         host.reached = snapshot.reached;
+        host.reached_on_disk = snapshot.reached;
+    }
+
+    /// As `promote` does.
+    fn promote(&mut self, machine: usize) {
+        let primary = self.hosts[machine].marks.copy;
+        self.lease.0 += 1;
+        let epoch = self.lease.0;
+
+        let setback = Some(Setback::for_all(epoch));
+        let in_sync = [primary].into();
+        let record = Record { epoch, primary, in_sync, floor: None, setback, ..self.record.next() };
+        assert!(self.compare_and_set(self.version, &record));
+    }
+
+    fn require_promised_writes(&self) {
+        let is_kept = |write: &u64| {
+            let mut versions =
+                self.hosts.iter().flat_map(|host| host.disk.rescued.iter().chain([&host.files]));
+            versions.any(|files| files.contains(write))
+        };
+        self.require(self.promised.iter().all(is_kept), "each acknowledged and synced write to be on a disk");
     }
 
     fn stop(&mut self, machine: usize) {
@@ -74,6 +98,92 @@ fn a_machine_that_was_rolled_back_overwrites_nothing() {
         world.expect_answer(60);
         world.expect("three copies again", 60, World::is_whole);
         assert_eq!(world.resumptions, 0);
+    });
+}
+
+#[test]
+fn no_rollback_destroys_a_synced_write() {
+    histories(|world| {
+        world.standbys_sync_first = true;
+        world.may_go_back = true;
+        world.run_for(1);
+
+        // Any state of the group, and a snapshot of any age.
+        if world.chance(50) {
+            world.storm(&Fault::ALL[1..]);
+            world.run_for_up_to(10);
+        }
+        let machine = world.any_machine();
+        let snapshot = world.snapshot(machine);
+        let age = world.pick(&[1, 3, 20]);
+        world.run_for_up_to(age);
+
+        let common_ending = world.pick(&ENDINGS);
+        for other in 0..3 {
+            let own_ending = world.pick(&ENDINGS);
+            let ending = world.pick(&[common_ending, common_ending, own_ending]);
+            if world.chance(90) {
+                world.inject(other, ending);
+            }
+        }
+        world.run_for_up_to(2);
+
+        world.roll_back(machine, snapshot);
+        if world.chance(50) {
+            world.inject(machine, Fault::PowerCut);
+        }
+        let first = world.any_machine();
+        for other in [first, (first + 1) % 3, (first + 2) % 3] {
+            world.repair(other);
+            world.run_for_up_to(15);
+        }
+
+        world.run_for(60);
+        if world.hosts.iter().flat_map(|host| &host.runner).all(|runner| runner.plan.lead.is_none()) {
+            let has_files = |at: &usize| world.hosts[*at].marks.integrity != Integrity::Partial;
+            let usable: Vec<usize> = (0..3).filter(has_files).collect();
+            let chosen = world.pick(&usable);
+            world.promote(chosen);
+        }
+        world.expect("three copies again", 90 + LONGEST_EXCLUSION, World::is_whole);
+        world.require_promised_writes();
+    });
+}
+
+#[test]
+fn after_a_power_cut_a_last_primary_below_the_floor_does_not_resume() {
+    histories(|world| {
+        world.run_for(1);
+        let primary = world.primary();
+        let snapshot = world.snapshot(primary);
+        world.run_for(6);
+
+        (0..3).for_each(|machine| world.inject(machine, Fault::PowerCut));
+        world.roll_back(primary, snapshot);
+        (0..3).for_each(|machine| world.repair(machine));
+        world.run_for(60);
+        assert_eq!(world.resumptions, 0);
+    });
+}
+
+#[test]
+fn a_restart_of_the_group_leaves_a_machine_that_was_away_nothing_to_rescue() {
+    histories(|world| {
+        world.run_for(1);
+        let [second, away] = world.standbys();
+        world.inject(away, Fault::Killed);
+        world.expect("it to be dropped", 10, |world| world.record.in_sync.len() == 2);
+
+        let running = [world.primary(), second];
+        for _ in 0..2 {
+            running.into_iter().for_each(|machine| world.inject(machine, Fault::Killed));
+            running.into_iter().for_each(|machine| world.repair(machine));
+            world.expect_answer(30);
+        }
+
+        world.repair(away);
+        world.expect("three copies again", 60, World::is_whole);
+        world.require(world.hosts[away].disk.rescued.is_empty(), "nothing to be rescued");
     });
 }
 
@@ -146,6 +256,7 @@ fn the_floor_is_what_clients_saw_and_raising_it_leaves_the_counter() {
     let machine = &mut primary(&[0, 1]);
     let link = attach(machine, 1, Some(0));
     step(machine, 0);
+    machine.heartbeat(Duration::ZERO, link, Some(0));
     let with_address = machine.propose().unwrap();
     machine.written(with_address.clone());
 

@@ -27,6 +27,8 @@ pub(crate) struct Host {
     pub(crate) synced: usize,
     /// The last position that it has noted beside its files.
     pub(crate) reached: Option<Position>,
+    /// What a power cut would leave of that.
+    pub(crate) reached_on_disk: Option<Position>,
     pub(crate) runner: Option<Runner>,
     pub(crate) orphan: Option<Orphan>,
     pub(crate) faults: BTreeSet<Fault>,
@@ -54,6 +56,13 @@ pub(crate) struct World {
     /// A broken rule: that release does not wait for the service's end.
     pub(crate) releases_without_proof: bool,
     pub(crate) keeps: Keeps,
+    /// As with the default of `standbys-sync`: a standby has synced a write before it acknowledges that.
+    pub(crate) standbys_sync_first: bool,
+    /// A machine is rolled back to a moment that the floor may not have passed, so the group can go on without some
+    /// writes. No disk may lose them, though.
+    pub(crate) may_go_back: bool,
+    /// The synced writes that clients were told of.
+    pub(crate) promised: BTreeSet<u64>,
     pub(crate) store_is_up: bool,
     /// The highest epoch in which a service has started, and how many have started.
     pub(crate) latest_service: u64,
@@ -76,6 +85,7 @@ impl World {
             files: vec![],
             synced: 0,
             reached: None,
+            reached_on_disk: None,
             runner: None,
             orphan: None,
             faults: [].into(),
@@ -96,6 +106,9 @@ impl World {
             has_slow_guards: true,
             releases_without_proof: false,
             keeps: Keeps::All,
+            standbys_sync_first: false,
+            may_go_back: false,
+            promised: BTreeSet::new(),
             store_is_up: true,
             latest_service: 0,
             starts: 0,
@@ -123,7 +136,10 @@ impl World {
         for host in self.hosts.iter().filter(|host| self.record.in_sync.contains(&host.marks.copy)) {
             let mut marks = host.marks.clone();
             marks.start(&host.boot.to_string());
-            if marks.integrity != Integrity::Intact || self.rolled_back.contains(&marks.copy) {
+            if marks.integrity != Integrity::Intact
+                || self.rolled_back.contains(&marks.copy)
+                || self.may_go_back
+            {
                 continue;
             }
 
