@@ -22,6 +22,7 @@ LAYERS = {
     "firewall": 0,
     "http1": 0,
     "http-fetch": 0,
+    "mmap-watch": 0,
     "safe-path": 0,
     "text-file": 0,
     "threads": 0,
