@@ -151,6 +151,8 @@ mod tests {
     /// Each row has the name, the device, the directory of the file system and the path.
     fn mounts(rows: &[[&str; 4]]) -> Vec<MountInfo> {
         let mount = |[name, device, root, path]: &[&str; 4]| MountInfo {
+            id: 0,
+            parent: 0,
             name: name.into(),
             kind: String::new(),
             device: (*device).to_owned(),

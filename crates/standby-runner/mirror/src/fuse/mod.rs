@@ -3,6 +3,7 @@
 mod cache;
 mod caller;
 mod calls;
+mod foreign;
 mod listing;
 mod logs;
 mod nodes;

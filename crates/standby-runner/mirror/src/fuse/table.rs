@@ -8,6 +8,10 @@ use std::path::PathBuf;
 /// One mount, as a process sees it.
 #[derive(Debug)]
 pub struct MountInfo {
+    /// Tells it from the other mounts.
+    pub id: u32,
+    /// The mount on which it lies.
+    pub parent: u32,
     /// What `df` shows as the file system.
     pub name: OsString,
     /// The type of the file system, such as `ext4`.
@@ -36,12 +40,16 @@ pub fn mounts() -> io::Result<Vec<(OsString, PathBuf)>> {
 }
 
 /// See proc_pid_mountinfo(5).
-fn parse(row: &[u8]) -> Option<MountInfo> {
+pub(super) fn parse(row: &[u8]) -> Option<MountInfo> {
     let fields: Vec<&[u8]> = row.split(|byte| *byte == b' ').collect();
-    let [_, _, device, root, path, options, rest @ ..] = &fields[..] else { return None };
+    let [id, parent, device, root, path, options, rest @ ..] = &fields[..] else { return None };
     let (tags, after_tags) = rest.split_at(rest.iter().position(|field| *field == b"-")?);
 
+    let number = |field| str::from_utf8(field).ok()?.parse().ok();
+
     Some(MountInfo {
+        id: number(id)?,
+        parent: number(parent)?,
         name: unescape(after_tags.get(2)?),
         kind: String::from_utf8_lossy(after_tags.get(1)?).into_owned(),
         path: unescape(path).into(),

@@ -7,6 +7,7 @@ use std::io;
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::time::Instant;
 
 use parking_lot::Mutex;
@@ -14,14 +15,15 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 use rustix::io::Errno;
 
+use super::foreign::foreign_mount;
 use super::logs::Logs;
-use super::table::mounts;
+use super::table::{mounts, mounts_of};
 use crate::path::RelativePath;
 
 const MOST_WATCHED_DIRECTORIES: usize = 1000;
 
 /// Notices that a mount was removed or aborted, so that the service would write to the bare directory below it. It
-/// also notices a write to that directory, as from a process that had entered it before.
+/// also notices a write to that directory, as from a process that had entered it before, and another mount in or over it.
 #[derive(Debug)]
 pub struct MountWatch {
     name: OsString,
@@ -33,6 +35,7 @@ pub struct MountWatch {
     /// The watches of `bare` for each path at which a directory is shown.
     watches: Mutex<BTreeMap<PathBuf, Vec<i32>>>,
     alive: Mutex<bool>,
+    foreign: OnceLock<PathBuf>,
     pub(super) logs: Mutex<Logs>,
 }
 
@@ -46,6 +49,7 @@ impl MountWatch {
             bare: watch_new(path),
             watches: Mutex::default(),
             alive: Mutex::new(true),
+            foreign: OnceLock::new(),
             logs: Mutex::default(),
         })
     }
@@ -92,10 +96,30 @@ impl MountWatch {
         let _ = poll(&mut watched, Some(&Timespec::default()));
 
         if !watched[0].revents().is_empty() {
-            let expected = self.paths.lock().len();
-            *alive &= self.listed_paths().len() >= expected;
+            *alive &= self.gets_all_writes();
         }
         *alive && !watched[1].revents().intersects(PollFlags::IN)
+    }
+
+    fn gets_all_writes(&self) -> bool {
+        // The paths come first, so that one which is being added is in the table too.
+        let paths = self.paths.lock().clone();
+        let Ok(table) = mounts_of("self") else { return true };
+
+        paths.iter().all(|path| {
+            let ours: Vec<_> =
+                table.iter().filter(|mount| mount.name == self.name && mount.path == *path).collect();
+            let foreign = foreign_mount(&ours, &table);
+            if let Some(foreign) = foreign {
+                self.foreign.get_or_init(|| foreign.path.clone());
+            }
+            !ours.is_empty() && foreign.is_none()
+        })
+    }
+
+    /// Where another file system was mounted in or over it, if that is why it is no longer alive.
+    pub fn foreign_mount(&self) -> Option<&Path> {
+        self.foreign.get().map(PathBuf::as_path)
     }
 
     /// Whether something has written to the bare directory.
