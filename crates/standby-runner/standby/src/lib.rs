@@ -9,6 +9,7 @@
 mod amendments;
 mod copy;
 mod history;
+mod lag;
 mod machine;
 mod pace;
 mod record;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::copy::{Integrity, Local};
+use crate::lag::Lag;
 use crate::record::{Id, Record};
 use crate::repair::{Effort, Risk, risk_for_member};
 use crate::ring::Position;
@@ -84,6 +85,7 @@ pub(crate) struct Term {
     pub(crate) shown: Option<Position>,
     /// The members of every set that the store has, or may yet get from a write with an unknown result.
     pub(crate) recorded: BTreeSet<Id>,
+    lag: Lag,
     /// The standbys that were dropped as slow.
     exclusions: BTreeMap<Id, Exclusion>,
     /// The copies for which a refill was interrupted, and whose own has not succeeded since.
@@ -104,6 +106,7 @@ impl Term {
             start: None,
             shown: None,
             recorded: record.in_sync.clone(),
+            lag: Lag::default(),
             exclusions: BTreeMap::new(),
             interrupters: BTreeMap::new(),
             last_refill: None,
@@ -158,6 +161,18 @@ impl Term {
             self.shown = self.shown.max(self.position_of(number));
         }
         is_open
+    }
+
+    /// The service has made a change. Returns an earlier one that the members should have had long ago.
+    pub(crate) fn changed(&mut self, now: Duration, number: u64) -> Option<u64> {
+        self.observe_lag(now);
+        self.lag.changed(now, number)
+    }
+
+    pub(crate) fn observe_lag(&mut self, now: Duration) {
+        let standbys = self.recorded.iter().filter(|copy| **copy != self.me);
+        let slowest = standbys.map(|copy| self.confirmed.get(copy)).min();
+        self.lag.observe(now, |number| slowest.is_none_or(|confirmed| confirmed >= Some(&number)));
     }
 
     /// Unknown for changes before the start, whose epochs only the ring knows.

@@ -149,6 +149,18 @@ impl Machine {
         }
     }
 
+    /// The change that has to pass the [gate](Self::gate) before the call returns which has made this one, if any.
+    ///
+    /// A service without clients has no response that could wait in its place. Any other waits only when the standbys
+    /// have stopped getting its changes.
+    pub fn awaited_by_write(&mut self, now: Duration, has_clients: bool, number: u64) -> Option<u64> {
+        // No standby will come any more, and the service is to save what it can.
+        if self.is_leaving && !self.has_quorum() {
+            return None;
+        }
+        if has_clients { self.term_mut()?.changed(now, number) } else { Some(number) }
+    }
+
     /// A standby has connected.
     ///
     /// # Errors
@@ -179,6 +191,7 @@ impl Machine {
         term.links.entry(link).and_modify(|link| link.heard = now);
         if let Some(number) = applied {
             term.acknowledged(link, number);
+            term.observe_lag(now);
             term.compare_standbys(now, min_copies);
         }
     }
