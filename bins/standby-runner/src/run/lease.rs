@@ -187,6 +187,7 @@ async fn begin(
         verify,
         verified_bytes: Mutex::default(),
         mount: OnceLock::new(),
+        mapped: OnceLock::new(),
         mounted: OnceLock::new(),
         standbys: Mutex::default(),
         service: Mutex::default(),
@@ -194,7 +195,7 @@ async fn begin(
         turn: tokio::sync::Mutex::default(),
         is_turn_wanted: watch::Sender::new(false),
         adopting: tokio::sync::Mutex::default(),
-        syncs_released: Notify::new(),
+        calls_released: Notify::new(),
         jobs: Default::default(),
         will,
     })

@@ -51,7 +51,7 @@ fn with_gid<T>(gid: u32, call: impl FnOnce() -> T) -> T {
     result
 }
 
-fn with_uid<T>(uid: u32, call: impl FnOnce() -> T) -> T {
+pub(crate) fn with_uid<T>(uid: u32, call: impl FnOnce() -> T) -> T {
     let own = match capabilities(None) {
         Ok(own) if own.effective.contains(NEEDED) => own,
         _ => return call(),

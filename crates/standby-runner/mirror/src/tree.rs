@@ -223,6 +223,10 @@ pub(crate) struct InodeId {
 }
 
 impl InodeId {
+    pub(crate) fn is(self, device: u64, number: u64) -> bool {
+        (self.device, self.number) == (device, number)
+    }
+
     pub(crate) fn is_directory(self) -> bool {
         FileType::from_raw_mode(self.kind).is_dir()
     }

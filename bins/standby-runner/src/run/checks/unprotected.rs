@@ -10,13 +10,12 @@ use std::time::Duration;
 use managed_service::sockets::{self, Endpoint, Socket};
 use managed_service::{OpenFiles, places};
 use standby_setup::{AccountKind, ContainerFiles, ids_of_process};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::usage::tell;
 use super::used_files::note_written;
 use crate::copy::DATA;
 use crate::coverage::without_dots;
-use crate::mount_name::is_ours;
 use crate::run::host::gaps::Gap;
 use crate::run::host::processes::{Location, MOST_DESCRIPTORS, Processes, View};
 use crate::run::host::processor_time;
@@ -29,15 +28,11 @@ use crate::run::state::term::Service;
 const FIRST_LOOK: Duration = Duration::from_secs(1);
 const SHORTEST_REST: Duration = Duration::from_secs(2);
 const LOOK_EVERY: Duration = Duration::from_secs(15);
-const LOOK_AT_MAPPINGS_EVERY: Duration = Duration::from_secs(60);
 /// The pause after a look, or a search of the containers, is this many times its processor time.
 const REST_FACTOR: u32 = 200;
 const LONGEST_REST: Duration = Duration::from_secs(10 * 60);
 const MOST_LINKS: usize = 10_000;
-const MOST_MAPPINGS: usize = 20;
 const LONGEST_SEARCH_FOR_LINKS: Duration = Duration::from_secs(10);
-/// SQLite, LMDB and Prometheus rebuild these at each start.
-const REBUILT_ENDINGS: [&str; 4] = ["-shm", "lock.mdb", "-lock", "queries.active"];
 
 /// For one run of the service.
 pub(crate) async fn watch(node: &Arc<Node>, service: &Service) -> Infallible {
@@ -45,7 +40,6 @@ pub(crate) async fn watch(node: &Arc<Node>, service: &Service) -> Infallible {
         never = keep_looking(node, service) => never,
         never = search_links(node, service) => never,
         never = keep_searching_containers(node, service) => never,
-        never = log_mappings(node) => never,
     }
 }
 
@@ -230,49 +224,4 @@ fn of_links(node: &Node) -> Vec<Gap> {
         }
     }
     gaps
-}
-
-/// Most databases map some file, and sync it when that matters. So this is a line in the log, and no finding.
-async fn log_mappings(node: &Arc<Node>) -> Infallible {
-    let began = Instant::now();
-    let mut logged = BTreeSet::new();
-    while logged.len() < MOST_MAPPINGS {
-        sleep(began.elapsed().clamp(FIRST_LOOK, LOOK_AT_MAPPINGS_EVERY)).await;
-
-        let mount = node.layout().mount.clone();
-        for file in threads::blocking(move || mapped_files(&mount)).await.into_iter().take(MOST_MAPPINGS) {
-            if !node.coverage().ignores_path(Path::new(&file)) && logged.insert(file.clone()) {
-                tracing::info!(
-                    "{file} is written through mmap: standbys get such changes only when the service syncs them"
-                );
-            }
-        }
-    }
-    std::future::pending().await
-}
-
-/// The files that any process has mapped, since a command of `exec` can map a file too. They are known by their device,
-/// which is the same in a container.
-fn mapped_files(mount: &Path) -> BTreeSet<String> {
-    let Some(device) = device_in_maps(mount) else { return BTreeSet::new() };
-    let is_written_here = |row: &&str| row.contains(" rw-s ") && row.contains(&device);
-    let is_kept = |row: &&str| {
-        !row.ends_with(" (deleted)") && !REBUILT_ENDINGS.iter().any(|ending| row.ends_with(ending))
-    };
-
-    let mut files = BTreeSet::new();
-    for process in fs::read_dir("/proc").into_iter().flatten().flatten() {
-        let maps = fs::read_to_string(process.path().join("maps")).unwrap_or_default();
-        let rows = maps.lines().filter(is_written_here).filter(is_kept);
-        files.extend(rows.filter_map(|row| row.get(row.find('/')?..)).map(str::to_owned));
-    }
-    files
-}
-
-/// The device of a mount as `/proc/PID/maps` writes it, with the spaces around it.
-fn device_in_maps(path: &Path) -> Option<String> {
-    let mount =
-        mirror::mounts_of("self").ok()?.into_iter().rfind(|mount| mount.path == path && is_ours(mount))?;
-    let (major, minor) = mount.device.split_once(':')?;
-    Some(format!(" {:02x}:{:02x} ", major.parse::<u32>().ok()?, minor.parse::<u32>().ok()?))
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use daemon::Failure;
 use daemon::state_dir::{StateDir, StateDirError};
-use mirror::{Journal, Mount, PendingSync, Source, Tree};
+use mirror::{Journal, Mount, PendingCall, Source, Tree};
 use safe_path::{Handle, real_path};
 use standby::Position;
 use supervise::User;
@@ -61,7 +61,8 @@ fn are_apart(one: &Path, other: &Path) -> bool {
 }
 
 fn is_taken(path: &Path) -> anyhow::Result<bool> {
-    Ok(mirror::mounts_of("self")?.iter().any(|mount| mount.path == path && is_ours(mount)))
+    let table = mirror::mounts_of("self")?;
+    Ok(table.iter().any(|mount| mount.path == path && is_ours(mount) && !mirror::is_covered(mount, &table)))
 }
 
 /// Returns the real path. Every machine tries a mount at its start, so that none finds out in a failover that it
@@ -86,7 +87,7 @@ fn prepare_mount(path: &Path, state_dir: &Path) -> anyhow::Result<PathBuf> {
         drop,
     );
     nothing.close();
-    mount(nothing, &path, PREFIX, None, PendingSync::fail)?;
+    mount(nothing, &path, PREFIX, None, drop)?;
     Ok(path)
 }
 
@@ -125,7 +126,7 @@ pub(crate) fn mount(
     path: &Path,
     name: &str,
     user: Option<&User>,
-    on_sync: impl Fn(PendingSync) + Send + Sync + 'static,
+    on_call: impl Fn(PendingCall) + Send + Sync + 'static,
 ) -> anyhow::Result<Mount> {
     if bare::has_files(path).unwrap_or(false) {
         tracing::warn!(
@@ -136,7 +137,7 @@ pub(crate) fn mount(
     if let Some(user) = user {
         source.give_if_empty(user.uid, user.gid).context("cannot give the empty data directory to --user")?;
     }
-    Mount::new(source, path, name, on_sync).map_err(|error| {
+    Mount::new(source, path, name, on_call).map_err(|error| {
         let advice = match std::fs::File::options().read(true).write(true).open("/dev/fuse") {
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 "there is no /dev/fuse: run `modprobe fuse`, or give the container `--device /dev/fuse`"

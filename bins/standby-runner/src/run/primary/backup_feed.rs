@@ -122,6 +122,7 @@ pub(crate) async fn serve(node: &Node, term: &Arc<Term>, feed: Feed, mut stream:
 }
 
 async fn send_one_copy(term: &Term, link: &Arc<Link>, backup: Backup) -> io::Result<()> {
+    term.write_back().await?;
     let position = refill::refill(link, term.source.clone(), backup).await?.reader.position();
     link.order(&Order::Follow(position)).await
 }
@@ -247,6 +248,7 @@ async fn read_journal(term: &Term, reader: &Reader, mut packer: Packer) -> io::R
 
 /// A new position is noted in the trail, so that the backup can catch up from there even after this runner is killed.
 async fn take_mark(term: &Term, last: Option<Position>) -> io::Result<Mark> {
+    term.write_back().await?;
     let head = term.journal.head();
     if last == Some(head) {
         return Ok(Mark::new(head, SystemTime::now()));

@@ -14,7 +14,7 @@ use supervise::{Boottime, Status, Why};
 use tokio::net::unix::pipe;
 use tokio::time::{sleep, timeout};
 
-use super::{floating, listening, start, syncs};
+use super::{floating, held_calls, listening, start};
 use crate::copy::DATA;
 use crate::mount_name::mount_name;
 use crate::mount_watchdog::MountWatchdog;
@@ -28,6 +28,7 @@ use crate::run::timers;
 /// Units and containers get at least this long to start, and more if `--check-start` is longer.
 const START_TIMEOUT: Duration = Duration::from_secs(600);
 const LOOK_AT_UPGRADE_EVERY: Duration = Duration::from_secs(1);
+const LOOK_AT_MOUNT_EVERY: Duration = Duration::from_millis(100);
 /// A shell or a driver exits with one of these when its program was killed.
 const CODES_OF_SIGNALS: std::ops::RangeInclusive<i32> = 129..=192;
 
@@ -125,7 +126,7 @@ fn report(node: &Node, failure: &Failure) {
 
 async fn mount(node: &Arc<Node>, term: &Arc<Term>) -> anyhow::Result<(Option<MountWatchdog>, Mount)> {
     let name = mount_name(&node.record().context("the record is unknown")?);
-    let on_sync = syncs::holder(node.clone(), term.clone());
+    let on_call = held_calls::holder(node.clone(), term.clone());
     let node = node.clone();
     let term = term.clone();
 
@@ -137,9 +138,12 @@ async fn mount(node: &Arc<Node>, term: &Arc<Term>) -> anyhow::Result<(Option<Mou
         }
 
         let user = node.config.user.as_ref().filter(|_| !layout.has_directories());
-        let mount = mount_point::mount(term.source.clone(), &layout.mount, &name, user, on_sync)?;
+        let mount = mount_point::mount(term.source.clone(), &layout.mount, &name, user, on_call)?;
         mount_point::show_directories(&mount, layout, &node.copy.path().join(DATA))?;
         term.mount.get_or_init(|| mount.watch());
+        if let Some(error) = term.mapped.get_or_init(|| mount.mapped_files()).unannounced_because() {
+            tracing::info!(%error, "perf_event_open is not allowed, so the service's files are slower to open");
+        }
         if let Some(error) = mount.watch().blind_because() {
             tracing::warn!(%error, "cannot watch for writes below the mount: raise the limits in fs.inotify");
         }
@@ -174,6 +178,10 @@ async fn run_once(node: &Arc<Node>, term: &Term, mount: &Arc<Mount>, fence: &Fen
         return Ok(());
     };
     free.map_err(Failure::Other)?;
+
+    // A page that the last run has lost is no reason to end this one.
+    let _ = node.unless(stops_service, term.write_back()).await;
+    mount.mapped_files().set_lost_pages(false);
 
     let inspector = node.clone();
     let mount = mount.clone();
@@ -218,6 +226,7 @@ async fn until_failure(
         ended = until_exit(node, service, reports) => ended,
         error = until_unhealthy(node, term, service) => Err(Failure::Other(error)),
         error = until_unmounted(node, term) => Err(Failure::Unmounted(error)),
+        error = until_pages_are_lost(term, service) => Err(Failure::Killed(error)),
         never = watch_start(node, term, service) => match never {},
         never = listening::watch(node, service) => match never {},
         never = hang::watch(service, node.board.section()) => match never {},
@@ -302,17 +311,34 @@ async fn watch_start(node: &Node, term: &Term, service: &Service) -> Infallible 
     std::future::pending().await
 }
 
+/// On a plain disk, the kernel would have killed the service with SIGBUS as it wrote.
+async fn until_pages_are_lost(term: &Term, service: &Service) -> anyhow::Error {
+    while !term.has_lost_pages() {
+        sleep(LOOK_AT_MOUNT_EVERY).await;
+    }
+    let _ = service.child.kill();
+    anyhow!(
+        "the service was killed, because a write through a mapping could not be stored: check that the disks have room"
+    )
+}
+
 /// Resigns when the mount is gone or bypassed, and says so.
 async fn until_unmounted(node: &Node, term: &Term) -> anyhow::Error {
     while term.is_mounted() {
-        sleep(Duration::from_millis(100)).await;
+        sleep(LOOK_AT_MOUNT_EVERY).await;
     }
     node.update(|machine| machine.resign(Resignation::DiskFailed));
 
     let places: Vec<String> =
         node.layout().places().iter().map(|place| place.display().to_string()).collect();
     let mount = places.join(" or ");
-    if term.mount.get().is_some_and(|watch| watch.is_bypassed()) {
+    if let Some(foreign) = term.mount.get().and_then(|watch| watch.foreign_mount()) {
+        anyhow!(
+            "another file system was mounted at {}, where the service's writes would be in no copy: keep it unmounted, \
+             and move the state directory if you need a larger disk",
+            foreign.display()
+        )
+    } else if term.mount.get().is_some_and(|watch| watch.is_bypassed()) {
         anyhow!(
             "a process has written to the bare directory below {mount}, which is in no copy: stop that process"
         )
@@ -358,7 +384,7 @@ async fn stop(node: &Node, term: &Term, Service { child, traffic, over, .. }: &S
     };
     tokio::select! {
         () = ended => {}
-        never = syncs::release_after_kill(node, term, grace) => match never {},
+        never = held_calls::release_after_kill(node, term, grace) => match never {},
     }
     let _ = timeout(SILENCE, traffic.ended()).await;
 }

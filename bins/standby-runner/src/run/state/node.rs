@@ -9,7 +9,7 @@ use gone::clock;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use runner::health::HealthConfig;
-use standby::{Accepted, Amendments, Gate, Id, LinkId, Machine, Plan, Record};
+use standby::{Accepted, Amendments, Gate, Id, Keeps, LinkId, Machine, Plan, Record};
 use tokio::sync::{Notify, mpsc, watch};
 
 use super::backups::BackupReports;
@@ -225,6 +225,13 @@ impl Node {
 
     /// The gate: waits until a response of the service may leave.
     pub(crate) async fn until_response_may_leave(&self, term: &Term) -> io::Result<()> {
+        if self.run.failover_keeps == Keeps::All {
+            within(self.tuning().client_wait, term.write_back()).await?;
+            if term.has_lost_pages() {
+                return Err(io::Error::other("a write through a mapping has failed"));
+            }
+        }
+
         let head = term.journal.head().number;
         let awaited = self.ask(|machine| machine.awaited_by_response(self.run.failover_keeps, head));
 
@@ -237,6 +244,7 @@ impl Node {
 
     /// Waits until the standbys have every change that was made so far.
     pub(crate) async fn replicated(&self, term: &Term) -> io::Result<()> {
+        within(self.tuning().client_wait, term.write_back()).await?;
         self.wait_as_client(term, term.journal.hurry()).await
     }
 
@@ -263,6 +271,10 @@ impl Node {
 
     pub(crate) fn gate(&self, term: &Term, number: u64) -> Gate {
         self.machine.lock().gate(clock::now(), term.epoch, number)
+    }
+
+    pub(crate) fn awaited_by_write(&self, number: u64) -> Option<u64> {
+        self.machine.lock().awaited_by_write(clock::now(), !self.run.ports.is_empty(), number)
     }
 
     pub(crate) fn term(&self) -> Option<Arc<Term>> {

@@ -1,11 +1,12 @@
 //! What exists only while this machine is the primary.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use mirror::{Journal, Mount, MountWatch, Source};
+use mirror::{Journal, MappedFiles, Mount, MountWatch, Source};
 use parking_lot::Mutex;
 use runner::will::Will;
 use standby::{Hello, Id, LinkId};
@@ -29,6 +30,7 @@ pub(crate) struct Term {
     pub(crate) source: Arc<Source>,
     pub(crate) journal: Arc<Journal>,
     pub(crate) mount: OnceLock<Arc<MountWatch>>,
+    pub(crate) mapped: OnceLock<Arc<MappedFiles>>,
     /// The mount itself, which must end with the term.
     pub(crate) mounted: OnceLock<Weak<Mount>>,
     pub(crate) standbys: Mutex<BTreeMap<LinkId, (Hello, Arc<Link>)>>,
@@ -42,8 +44,8 @@ pub(crate) struct Term {
     pub(crate) is_turn_wanted: watch::Sender<bool>,
     /// Locked while a directory is being added.
     pub(crate) adopting: tokio::sync::Mutex<()>,
-    /// Fails the syncs that wait for the standbys.
-    pub(crate) syncs_released: Notify,
+    /// Ends the calls that wait for the standbys.
+    pub(crate) calls_released: Notify,
     pub(crate) jobs: Jobs,
     /// Has the lease released if this runner is killed.
     pub(crate) will: Option<Arc<Will>>,
@@ -101,6 +103,16 @@ impl Service {
 impl Term {
     pub(crate) fn is_mounted(&self) -> bool {
         self.mount.get().is_some_and(|mount| mount.is_alive())
+    }
+
+    /// Returns when the journal has all that was written through mappings so far.
+    pub(crate) async fn write_back(&self) -> io::Result<()> {
+        let Some(mapped) = self.mapped.get() else { return Ok(()) };
+        mapped.write_back().await
+    }
+
+    pub(crate) fn has_lost_pages(&self) -> bool {
+        self.mapped.get().is_some_and(|mapped| mapped.has_lost_pages())
     }
 
     pub(crate) fn service_state(&self) -> ServiceState {

@@ -101,7 +101,7 @@ RestrictNamespaces=net mnt
 RestrictRealtime=yes
 LockPersonality=yes
 SystemCallArchitectures=native
-SystemCallFilter=@system-service mount umount2 open_tree move_mount chroot bpf fanotify_init fanotify_mark
+SystemCallFilter=@system-service mount umount2 open_tree move_mount chroot bpf fanotify_init fanotify_mark perf_event_open
 SystemCallErrorNumber=EPERM
 ";
 

@@ -54,7 +54,7 @@ impl Cache {
         }
     }
 
-    fn evict(&self, node: INodeNo, range: Range<u64>) {
+    pub(super) fn evict(&self, node: INodeNo, range: Range<u64>) {
         let Some(kernel) = self.0.get().filter(|_| !range.is_empty()).cloned() else { return };
         let (offset, length) = (range.start.cast_signed(), (range.end - range.start).cast_signed());
         // On another thread, because it waits for calls on these pages, which this one may have to answer.

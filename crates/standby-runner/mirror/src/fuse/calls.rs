@@ -16,51 +16,89 @@ use std::time::{Duration, SystemTime};
 
 use fuser::{
     BsdFileFlags, Errno, FileAttr, FileHandle, Filesystem, FopenFlags, Generation, INodeNo, InitFlags,
-    KernelConfig, LockOwner, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyData, ReplyDirectory, ReplyEmpty,
-    ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request, TimeOrNow, WriteFlags,
+    KernelConfig, LockOwner, OpenAccMode, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyData,
+    ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request,
+    TimeOrNow, WriteFlags,
 };
 use rustix::fs::{self, FallocateFlags, FileType};
 
 use super::caller::Caller;
 use super::listing::Entry;
-use super::nodes::number;
+use super::mapped::Files;
+use super::nodes::{Name, number};
 use super::passthrough::{ABSENT, AttributeChange, Passthrough, kind};
-use super::pending::{OnSync, PendingSync};
+use super::pending::{CallKind, OnCall, PendingCall};
+use super::replies::{CACHED, Reply, xattr};
 use crate::apply::Failure;
 use crate::change::{Attributes, Edit, Operation, Time};
 
-/// Nothing else writes to the directory, so what the kernel has cached stays right.
-const CACHED: Duration = Duration::from_secs(24 * 3600);
 const LARGEST_WRITE: u32 = 512 << 10;
 
+#[derive(Clone)]
 pub(super) struct Calls {
     pub(super) passthrough: Arc<Passthrough>,
-    pub(super) on_sync: OnSync,
+    pub(super) on_call: OnCall,
 }
 
 impl Calls {
     fn sync(&self, request: &Request, node: INodeNo, data_only: bool, reply: ReplyEmpty) {
         match self.passthrough.sync(node, data_only) {
-            Ok(last_change) => {
-                (self.on_sync)(PendingSync { last_change, caller: Caller::of(request), reply })
-            }
+            Ok(last_change) => (self.on_call)(PendingCall {
+                kind: CallKind::Sync,
+                last_change,
+                caller: Caller::of(request),
+                succeed: Box::new(|| reply.ok()),
+            }),
             Err(error) => reply.error(error.into()),
         }
+    }
+
+    /// Answers a call that changes something. If it has succeeded, the answer may have to wait.
+    fn changed<T: Send + Sync + 'static>(&self, caller: Caller, result: io::Result<T>, reply: impl Reply<T>) {
+        if result.is_err() {
+            return reply.send(result);
+        }
+        (self.on_call)(PendingCall {
+            kind: CallKind::Change,
+            last_change: self.passthrough.source.journal.head().number,
+            caller,
+            succeed: Box::new(|| reply.send(result)),
+        });
+    }
+
+    fn add(&self, request: &Request, name: Name<'_>, create: Operation<'_>, reply: ReplyEntry) {
+        self.changed(Caller::of(request), self.passthrough.add(name, create), reply);
     }
 
     /// Pages that were changed through a mapping arrive late, and would overwrite the mtime. So they are fetched first.
     fn set_mtime(&self, node: INodeNo, change: AttributeChange, caller: Caller, reply: ReplyAttr) {
         let size = match self.passthrough.attributes(node) {
             Ok(FileAttr { kind: fuser::FileType::RegularFile, size: size @ 1.., .. }) => size,
-            _ => return attributes(reply, self.passthrough.set_attributes(node, change)),
+            _ => return self.changed(caller, self.passthrough.set_attributes(node, change), reply),
         };
 
         // There is one such thread for each waiting caller. If none can be started, the dropped reply says EIO.
-        let passthrough = self.passthrough.clone();
+        let calls = self.clone();
         let _ = std::thread::Builder::new().spawn(move || {
-            passthrough.cache.write_back(node, size, caller);
-            attributes(reply, passthrough.set_attributes(node, change));
+            calls.passthrough.cache.write_back(node, size, caller);
+            calls.changed(caller, calls.passthrough.set_attributes(node, change), reply);
         });
+    }
+
+    /// No caller waits for pages of a mapping, and so none learns of a failure. The kernel takes any count for success.
+    fn write_pages(&self, node: INodeNo, offset: u64, data: &[u8], reply: ReplyWrite) {
+        let Err(failure) = self.passthrough.try_edit(node, Edit::Write { offset, data }) else {
+            return reply.send(Ok(data.len()));
+        };
+
+        let is_needed = !matches!(self.passthrough.path_of_needed(node), Ok(None));
+        if is_needed {
+            self.passthrough.mapped.set_lost_pages(true);
+        }
+        reply.send(Err(failure.cause()));
+        if is_needed {
+            self.passthrough.cache.evict(node, offset..offset + data.len() as u64);
+        }
     }
 }
 
@@ -82,6 +120,7 @@ impl Filesystem for Calls {
 
     fn destroy(&self) {
         self.passthrough.watch.ended();
+        self.passthrough.mapped.end();
     }
 
     fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
@@ -94,8 +133,8 @@ impl Filesystem for Calls {
 
         let found = self.passthrough.find(&mut self.passthrough.nodes.lock(), (parent, name));
         match found {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => entry(reply, Ok(ABSENT)),
-            found => entry(reply, found),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => reply.send(Ok(ABSENT)),
+            found => reply.send(found),
         }
     }
 
@@ -104,7 +143,7 @@ impl Filesystem for Calls {
     }
 
     fn getattr(&self, _: &Request, node: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
-        attributes(reply, self.passthrough.attributes(node));
+        reply.send(self.passthrough.attributes(node));
     }
 
     fn setattr(
@@ -138,17 +177,17 @@ impl Filesystem for Calls {
         if size.is_none() && mtime.is_some_and(|time| time != Time::NOW) {
             self.set_mtime(node, change, Caller::of(request), reply);
         } else {
-            attributes(reply, self.passthrough.set_attributes(node, change));
+            self.changed(Caller::of(request), self.passthrough.set_attributes(node, change), reply);
         }
     }
 
     fn readlink(&self, _: &Request, node: INodeNo, reply: ReplyData) {
-        data(reply, self.passthrough.inode(node).and_then(|inode| inode.target()));
+        reply.send(self.passthrough.inode(node).and_then(|inode| inode.target()));
     }
 
     fn mknod(
         &self,
-        _: &Request,
+        request: &Request,
         parent: INodeNo,
         name: &OsStr,
         mode: u32,
@@ -157,12 +196,12 @@ impl Filesystem for Calls {
         owner: Owner,
         reply: ReplyEntry,
     ) {
-        entry(reply, self.passthrough.add((parent, name), creation(mode, umask, owner, device, b"")));
+        self.add(request, (parent, name), creation(mode, umask, owner, device, b""), reply);
     }
 
     fn mkdir(
         &self,
-        _: &Request,
+        request: &Request,
         parent: INodeNo,
         name: &OsStr,
         mode: u32,
@@ -171,12 +210,12 @@ impl Filesystem for Calls {
         reply: ReplyEntry,
     ) {
         let mode = FileType::Directory.as_raw_mode() | mode;
-        entry(reply, self.passthrough.add((parent, name), creation(mode, umask, owner, 0, b"")));
+        self.add(request, (parent, name), creation(mode, umask, owner, 0, b""), reply);
     }
 
     fn symlink(
         &self,
-        _: &Request,
+        request: &Request,
         parent: INodeNo,
         name: &OsStr,
         target: &Path,
@@ -184,27 +223,24 @@ impl Filesystem for Calls {
         reply: ReplyEntry,
     ) {
         let mode = FileType::Symlink.as_raw_mode() | 0o777;
-        entry(
-            reply,
-            self.passthrough.add((parent, name), creation(mode, 0, owner, 0, target.as_os_str().as_bytes())),
-        );
+        self.add(request, (parent, name), creation(mode, 0, owner, 0, target.as_os_str().as_bytes()), reply);
     }
 
-    fn link(&self, _: &Request, node: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        entry(reply, self.passthrough.add_link(node, (parent, name)));
+    fn link(&self, request: &Request, node: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        self.changed(Caller::of(request), self.passthrough.add_link(node, (parent, name)), reply);
     }
 
-    fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        done(reply, self.passthrough.remove((parent, name)));
+    fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        self.changed(Caller::of(request), self.passthrough.remove((parent, name)), reply);
     }
 
-    fn rmdir(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        done(reply, self.passthrough.remove((parent, name)));
+    fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        self.changed(Caller::of(request), self.passthrough.remove((parent, name)), reply);
     }
 
     fn rename(
         &self,
-        _: &Request,
+        request: &Request,
         from: INodeNo,
         old: &OsStr,
         to: INodeNo,
@@ -213,18 +249,20 @@ impl Filesystem for Calls {
         _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
-        done(
-            reply,
-            self.passthrough.relocate(
-                (from, old),
-                (to, new),
-                fs::RenameFlags::from_bits_retain(flags.bits()),
-            ),
-        );
+        let flags = fs::RenameFlags::from_bits_retain(flags.bits());
+        self.changed(Caller::of(request), self.passthrough.relocate((from, old), (to, new), flags), reply);
     }
 
-    fn open(&self, _: &Request, _: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
-        reply.error(Errno::ENOSYS);
+    fn open(&self, _: &Request, node: INodeNo, flags: OpenFlags, _: bool, reply: ReplyOpen) {
+        let mapped = &self.passthrough.mapped;
+        if mapped.unannounced_because().is_none() {
+            return reply.error(Errno::ENOSYS);
+        }
+
+        if flags.acc_mode() == OpenAccMode::O_RDWR {
+            mapped.may_get_mapped(node);
+        }
+        reply.opened(FileHandle(0), FopenFlags::FOPEN_KEEP_CACHE);
     }
 
     fn opendir(&self, _: &Request, _: INodeNo, _: OpenFlags, reply: ReplyOpen) {
@@ -247,12 +285,12 @@ impl Filesystem for Calls {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        data(reply, self.passthrough.content(node, offset, size as usize));
+        reply.send(self.passthrough.content(node, offset, size as usize));
     }
 
     fn write(
         &self,
-        _: &Request,
+        request: &Request,
         node: INodeNo,
         _: FileHandle,
         offset: u64,
@@ -262,17 +300,16 @@ impl Filesystem for Calls {
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
+        if flags.contains(WriteFlags::FUSE_WRITE_CACHE) {
+            return self.write_pages(node, offset, data, reply);
+        }
         if flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID)
             && let Err(error) = self.passthrough.clear_set_id(node)
         {
             return reply.error(error.into());
         }
         match self.passthrough.try_edit(node, Edit::Write { offset, data }) {
-            Ok(()) => reply.written(data.len() as u32),
-            // When the kernel writes back a mapping, it takes any count for success.
-            Err(failure) if flags.contains(WriteFlags::FUSE_WRITE_CACHE) => {
-                reply.error(failure.cause().into())
-            }
+            Ok(()) => self.changed(Caller::of(request), Ok(data.len()), reply),
             Err(failure) => {
                 let size = self.passthrough.attributes(node).map_or(0, |found| found.size);
                 self.passthrough.cache.retract(node, offset..offset + data.len() as u64, size, || {
@@ -287,7 +324,7 @@ impl Filesystem for Calls {
 
     fn fallocate(
         &self,
-        _: &Request,
+        request: &Request,
         node: INodeNo,
         _: FileHandle,
         offset: u64,
@@ -300,7 +337,11 @@ impl Filesystem for Calls {
         if mode & !(FallocateFlags::KEEP_SIZE | FallocateFlags::PUNCH_HOLE).bits() != 0 {
             return reply.error(Errno::EOPNOTSUPP);
         }
-        done(reply, self.passthrough.edit(node, Edit::Allocate { offset, length, mode }));
+        self.changed(
+            Caller::of(request),
+            self.passthrough.edit(node, Edit::Allocate { offset, length, mode }),
+            reply,
+        );
     }
 
     fn fsync(&self, request: &Request, node: INodeNo, _: FileHandle, data_only: bool, reply: ReplyEmpty) {
@@ -363,11 +404,16 @@ impl Filesystem for Calls {
         reply: ReplyEmpty,
     ) {
         let caller = Caller::of(request);
-        done(reply, self.passthrough.set_xattr(node, name.as_bytes(), value, flags.cast_unsigned(), caller));
+        let result = self.passthrough.set_xattr(node, name.as_bytes(), value, flags.cast_unsigned(), caller);
+        self.changed(caller, result, reply);
     }
 
-    fn removexattr(&self, _: &Request, node: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        done(reply, self.passthrough.edit(node, Edit::RemoveXattr { name: name.as_bytes() }));
+    fn removexattr(&self, request: &Request, node: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        self.changed(
+            Caller::of(request),
+            self.passthrough.edit(node, Edit::RemoveXattr { name: name.as_bytes() }),
+            reply,
+        );
     }
 
     fn getxattr(&self, _: &Request, node: INodeNo, name: &OsStr, room: u32, reply: ReplyXattr) {
@@ -388,41 +434,4 @@ impl Filesystem for Calls {
 
 fn creation(mode: u32, umask: u32, owner: Owner, device: u32, target: &[u8]) -> Operation<'_> {
     Operation::Create { mode, umask, uid: owner.uid, gid: owner.gid, device: device.into(), target }
-}
-
-fn done(reply: ReplyEmpty, result: io::Result<()>) {
-    match result {
-        Ok(()) => reply.ok(),
-        Err(error) => reply.error(error.into()),
-    }
-}
-
-fn entry(reply: ReplyEntry, result: io::Result<FileAttr>) {
-    match result {
-        Ok(found) => reply.entry(&CACHED, &found, Generation(0)),
-        Err(error) => reply.error(error.into()),
-    }
-}
-
-fn attributes(reply: ReplyAttr, result: io::Result<FileAttr>) {
-    match result {
-        Ok(found) => reply.attr(&CACHED, &found),
-        Err(error) => reply.error(error.into()),
-    }
-}
-
-fn data(reply: ReplyData, result: io::Result<Vec<u8>>) {
-    match result {
-        Ok(bytes) => reply.data(&bytes),
-        Err(error) => reply.error(error.into()),
-    }
-}
-
-fn xattr(reply: ReplyXattr, room: u32, result: io::Result<Vec<u8>>) {
-    match result {
-        Ok(bytes) if room == 0 => reply.size(bytes.len() as u32),
-        Ok(bytes) if bytes.len() > room as usize => reply.error(Errno::ERANGE),
-        Ok(bytes) => reply.data(&bytes),
-        Err(error) => reply.error(error.into()),
-    }
 }

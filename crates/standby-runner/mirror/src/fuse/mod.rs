@@ -6,9 +6,12 @@ mod calls;
 mod foreign;
 mod listing;
 mod logs;
+mod mapped;
 mod nodes;
 mod passthrough;
 mod pending;
+mod rebuilt;
+mod replies;
 mod stale;
 mod table;
 mod top;
@@ -21,14 +24,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use fuser::{BackgroundSession, Config, MountOption, SessionACL};
+use mmap_watch::Announcements;
 use rustix::mount::UnmountFlags;
 use safe_path::{Entry, Handle};
 
 use crate::source::Source;
 use calls::Calls;
+pub use foreign::is_covered;
+pub use mapped::MappedFiles;
 use passthrough::Passthrough;
-use pending::OnSync;
-pub use pending::PendingSync;
+use pending::OnCall;
+pub use pending::{CallKind, PendingCall};
 pub use stale::{abort_mount, abort_mount_at, remove_stale_mount};
 pub use table::{MountInfo, mounts, mounts_of};
 pub use watch::MountWatch;
@@ -50,18 +56,18 @@ struct Session {
 
 impl Mount {
     /// Mounts at `path`, which is absolute and has no symbolic links. `name` is what [`mounts`] and `df` show.
-    /// `on_sync` decides when each sync returns, and must not block.
+    /// `on_call` decides when each change and each sync returns, and must not block.
     pub fn new(
         source: Arc<Source>,
         path: &Path,
         name: &str,
-        on_sync: impl Fn(PendingSync) + Send + Sync + 'static,
+        on_call: impl Fn(PendingCall) + Send + Sync + 'static,
     ) -> io::Result<Self> {
         // A link may have taken the place of a directory since the path was resolved.
         Handle::directory(path)?;
 
-        let on_sync: OnSync = Arc::new(on_sync);
-        let start = |users| Session::start(&source, path, name, users, on_sync.clone());
+        let on_call: OnCall = Arc::new(on_call);
+        let start = |users| Session::start(&source, path, name, users, on_call.clone());
         // Without privileges, only the own user may be let in.
         let start = || start(SessionACL::All).or_else(|_| start(SessionACL::Owner));
 
@@ -71,7 +77,10 @@ impl Mount {
             drop(session);
             session = start()?;
         }
-        Ok(Self { source, path: path.to_owned(), session })
+
+        let mount = Self { source, path: path.to_owned(), session };
+        mount.mapped_files().start(path, mount.session.passthrough.clone())?;
+        Ok(mount)
     }
 
     /// Shows one of its directories at another path too, unless it does so already. `at` is absolute, and has no
@@ -101,6 +110,11 @@ impl Mount {
         self.session.passthrough.watch.clone()
     }
 
+    /// Fetches what was written through mappings.
+    pub fn mapped_files(&self) -> Arc<MappedFiles> {
+        self.session.passthrough.mapped.clone()
+    }
+
     /// A descriptor for [`abort_mount`].
     ///
     /// Another process must make that call if this one is killed. A thread that corrects the kernel's cache may be
@@ -116,7 +130,7 @@ impl Session {
         path: &Path,
         name: &str,
         users: SessionACL,
-        on_sync: OnSync,
+        on_call: OnCall,
     ) -> io::Result<Self> {
         let mut config = Config::default();
         config.mount_options =
@@ -124,8 +138,9 @@ impl Session {
         config.acl = users;
         config.n_threads = Some(THREADS);
 
-        let passthrough = Arc::new(Passthrough::new(source.clone(), MountWatch::new(name, path)?)?);
-        let threads = fuser::spawn_mount(Calls { passthrough: passthrough.clone(), on_sync }, path, &config)?;
+        let mapped = MappedFiles::new(Announcements::start());
+        let passthrough = Arc::new(Passthrough::new(source.clone(), MountWatch::new(name, path)?, mapped)?);
+        let threads = fuser::spawn_mount(Calls { passthrough: passthrough.clone(), on_call }, path, &config)?;
         passthrough.cache.0.get_or_init(|| threads.notifier());
         Ok(Self { passthrough, _threads: threads })
     }
@@ -134,10 +149,15 @@ impl Session {
 impl Drop for Mount {
     fn drop(&mut self) {
         self.source.close();
-        // By force, or a shell that stands in the directory would delay the failover. Without privileges this
-        // fails, and the session unmounts.
-        for path in self.session.passthrough.watch.listed_paths().iter().rev() {
-            let _ = unmount(path, UnmountFlags::FORCE | UnmountFlags::DETACH);
+        self.mapped_files().end();
+
+        let watch = self.watch();
+        for path in watch.listed_paths().iter().rev() {
+            // By force, or a shell that stands in the directory would delay the failover. Without privileges this
+            // fails, and the session unmounts. Whatever was mounted over it goes first.
+            while unmount(path, UnmountFlags::FORCE | UnmountFlags::DETACH).is_ok()
+                && watch.listed_paths().contains(path)
+            {}
         }
     }
 }

@@ -68,6 +68,14 @@ impl Nodes {
         Ok(is_still_there.then(|| Place::Path(path.clone())))
     }
 
+    pub(super) fn is_known(&self, node: INodeNo) -> bool {
+        self.known.contains_key(&node)
+    }
+
+    pub(super) fn all(&self) -> Vec<INodeNo> {
+        self.known.keys().copied().collect()
+    }
+
     /// A file that has lost its known names. It can be read without one.
     pub(super) fn nameless(&self, node: INodeNo) -> Option<Arc<Inode>> {
         self.nameless.get(&node).cloned()

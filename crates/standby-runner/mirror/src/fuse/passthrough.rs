@@ -1,7 +1,10 @@
 //! Carries out the service's calls on the source. The kernel has checked permissions, and keeps the locks.
 
+use std::borrow::Borrow;
+use std::ffi::OsStr;
 use std::io;
 use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Instant, UNIX_EPOCH};
 
@@ -14,13 +17,16 @@ use super::cache::Cache;
 use super::caller::Caller;
 use super::listing::Listings;
 use super::logs;
+use super::mapped::{Files, MappedFiles};
 use super::nodes::{Name, Nodes, Place, number};
+use super::rebuilt::is_rebuilt;
 use super::top::TopName;
 use super::unsynced::Unsynced;
 use super::watch::MountWatch;
 use crate::apply::{self, Failure, SET_GID};
 use crate::change::{Attributes, Edit, Operation};
 use crate::identity::as_user;
+use crate::path::RelativePath;
 use crate::source::{Damage, Source};
 use crate::stamp::Stamp;
 use crate::tree::{Inode, ctime, is_unreadable, read_at};
@@ -32,6 +38,7 @@ const ACCESS_ACL: &[u8] = b"system.posix_acl_access";
 pub(super) struct Passthrough {
     pub(super) source: Arc<Source>,
     pub(super) watch: Arc<MountWatch>,
+    pub(super) mapped: Arc<MappedFiles>,
     pub(super) cache: Cache,
     pub(super) listings: Listings,
     pub(super) top_name: TopName,
@@ -49,11 +56,12 @@ pub(super) struct AttributeChange {
 }
 
 impl Passthrough {
-    pub(super) fn new(source: Arc<Source>, watch: MountWatch) -> io::Result<Self> {
+    pub(super) fn new(source: Arc<Source>, watch: MountWatch, mapped: MappedFiles) -> io::Result<Self> {
         Ok(Self {
             nodes: Mutex::new(Nodes::new(source.tree.clone())?),
             source,
             watch: Arc::new(watch),
+            mapped: Arc::new(mapped),
             cache: Cache::default(),
             listings: Listings::default(),
             top_name: TopName::default(),
@@ -270,6 +278,27 @@ impl Passthrough {
             self.unsynced.lock().disk_synced(began);
         }
         Ok(sync.last_change)
+    }
+}
+
+impl Files for Passthrough {
+    fn path_of_needed(&self, node: INodeNo) -> io::Result<Option<RelativePath>> {
+        let mut nodes = self.nodes.lock();
+        // The kernel has written back a file before it forgets it.
+        if !nodes.is_known(node) {
+            return Ok(None);
+        }
+        let Place::Path(path) = self.locate(&mut nodes, node)? else { return Ok(None) };
+        drop(nodes);
+
+        let directory = path.parent().unwrap_or_else(RelativePath::root);
+        let name = Borrow::<Path>::borrow(&path).file_name().unwrap_or_default();
+        let is_beside = |other: &OsStr| matches!(self.source.tree.find(&directory.join(other)), Ok(Some(_)));
+        Ok((!is_rebuilt(name, is_beside)).then_some(path))
+    }
+
+    fn all(&self) -> Vec<INodeNo> {
+        self.nodes.lock().all()
     }
 }
 

@@ -10,7 +10,7 @@ use std::{fs, io, thread};
 
 use bytes::Bytes;
 use mirror::{
-    Applier, Change, Checksums, Journal, Mismatch, Mount, PendingSync, Reader, RelativePath, Scan, Scope,
+    Applier, Change, Checksums, Journal, Mismatch, Mount, PendingCall, Reader, RelativePath, Scan, Scope,
     Source, Target, Trail, Tree,
 };
 use parking_lot::Mutex;
@@ -62,7 +62,7 @@ impl Primary {
 
         // A fault closes the source, which `assert_mirrors` notices.
         let source = Source::new(Tree::open(&data).unwrap(), journal.clone(), trail, epoch, drop);
-        let mount = Some(Mount::new(source.clone(), &at, "mirror-test", PendingSync::confirm).unwrap());
+        let mount = Some(Mount::new(source.clone(), &at, "mirror-test", PendingCall::confirm).unwrap());
         Self { mount, _watchdog, source, journal, at, data, _dir: dir }
     }
 
