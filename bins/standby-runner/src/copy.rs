@@ -6,18 +6,20 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use anyhow::{Context, bail, ensure};
 use daemon::Failure;
 use daemon::state_dir::StateDir;
-use mirror::{Change, Journal, Operation, OwnChanges, Time, Trail, Tree};
+use mirror::{Change, Journal, Operation, OtherChange, OwnChanges, Trail, Tree};
 use parking_lot::Mutex;
 use standby::{CopyMarks, Halt, Id, Integrity, Local, Position, Record};
 
+use crate::lookout::{LONGEST_SEARCH, Lookout, file_time_now};
 use crate::marks_file::{MARKS, Stored};
 use crate::reached::{self, Reached};
 use crate::reserve::{self, Reserve};
+use crate::seal::{self, Seal};
 use crate::{last_record, privacy};
 
 const FORMAT: u32 = 1;
@@ -34,8 +36,6 @@ pub(crate) const STARTS: &str = "starts.json";
 /// The runner's own entries in the state directory. Any other may have data of the service.
 pub(crate) const BOOKKEEPING: [&str; 7] =
     [MARKS, TRAIL, TOUCHED, STARTS, last_record::FILE_NAME, reached::FILE_NAME, reserve::FILE_NAME];
-/// How long a start looks for files that were changed after the last stop.
-const LONGEST_CHECK: Duration = Duration::from_secs(10);
 
 /// What a start has to look for: files that were changed while no runner ran.
 struct Vetting {
@@ -47,7 +47,7 @@ struct Vetting {
 /// A file that another program has changed, or why the search for one has failed.
 pub(crate) struct ForeignChange {
     description: String,
-    had_position: bool,
+    is_certain: bool,
 }
 
 pub(crate) struct LocalCopy {
@@ -66,6 +66,8 @@ pub(crate) struct LocalCopy {
     journal: Mutex<Option<Arc<Journal>>>,
     reached: Reached,
     vetting: Option<Vetting>,
+    /// Present if nothing keeps other programs out of the copy.
+    lookout: Option<Lookout>,
     /// The last epoch that the runner before this one has seen.
     earlier_epoch: u64,
     /// `None` if the disk had no room even for an empty file.
@@ -95,6 +97,8 @@ impl LocalCopy {
             ensure!(is_in_use, Failure::configuration(exposure));
         }
         fs::create_dir_all(&data).with_context(|| format!("cannot create {}", data.display()))?;
+        seal::lift(&data)
+            .with_context(|| format!("{0} is still read-only: run `umount {0}`", data.display()))?;
 
         let cannot_write = || format!("cannot write to {}", path.display());
         let boot = present_boot()?;
@@ -136,6 +140,7 @@ impl LocalCopy {
             journal: Mutex::new(position.map(Journal::new)),
             reached,
             vetting,
+            lookout: None,
             earlier_epoch,
             reserve: Reserve::open(&dir.file(reserve::FILE_NAME)).ok(),
             has_room: AtomicBool::new(true),
@@ -153,17 +158,34 @@ impl LocalCopy {
         let Vetting { own_changes, started, had_position } = self.vetting.as_ref()?;
         let data = self.dir.file(DATA);
 
-        let description = match own_changes.find_other(&self.tree, *started, LONGEST_CHECK) {
-            Ok(path) => format!("{} in {} was changed while no runner ran", path?, data.display()),
-            Err(error) => format!("cannot read {error} in {}", data.display()),
+        let (description, is_certain) = match own_changes.find_other(&self.tree, *started, LONGEST_SEARCH) {
+            Ok(other) => {
+                let OtherChange { path, is_certain } = other?;
+                (format!("{path} in {} was changed while no runner ran", data.display()), is_certain)
+            }
+            Err(error) => (format!("cannot read {error} in {}", data.display()), false),
         };
-        Some(ForeignChange { description, had_position: *had_position })
+        // After a clean stop, no change is the runner's own.
+        Some(ForeignChange { description, is_certain: is_certain || *had_position })
     }
 
-    /// After a crash the finding may be wrong, so the copy is only compared, and may still lead.
+    /// Keeps other programs from changing the copy. If that fails, [`Self::find_recent_change`] notices them.
+    pub(crate) fn seal(&mut self) -> io::Result<Seal> {
+        Seal::apply(&self.dir.file(DATA)).inspect_err(|_| self.lookout = Some(Lookout::default()))
+    }
+
+    /// A change that another program has made since the last call.
+    pub(crate) fn find_recent_change(&self) -> Option<ForeignChange> {
+        // The probes report a disk that fails.
+        let path = self.lookout.as_ref()?.look(&self.tree, &self.trail).ok()??;
+        let description = format!("another program has changed {path} in {}", self.dir.file(DATA).display());
+        Some(ForeignChange { description, is_certain: true })
+    }
+
+    /// If the finding may be wrong, the copy is only compared, and may still lead.
     pub(crate) fn distrust(&self, finding: &ForeignChange) {
         self.stored.lock().suspect_after = Some(self.earlier_epoch);
-        if finding.had_position {
+        if finding.is_certain {
             tracing::warn!("{}: this copy is no longer intact", finding.description);
             self.doubt();
         } else {
@@ -368,12 +390,6 @@ impl LocalCopy {
 
 pub(crate) fn present_boot() -> io::Result<String> {
     Ok(fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim().to_owned())
-}
-
-/// The clock from which files get their times. It lags behind the usual one by up to a tick.
-fn file_time_now() -> SystemTime {
-    let now = rustix::time::clock_gettime(rustix::time::ClockId::RealtimeCoarse);
-    Time(now.tv_sec, now.tv_nsec).into()
 }
 
 pub(crate) fn is_empty(directory: &Path) -> anyhow::Result<bool> {

@@ -8,11 +8,16 @@ use standby_runner::{backup, installer};
 fn main() -> ExitCode {
     standby_runner::join_token::hide();
 
+    if std::env::args_os().nth(1).is_some_and(|word| word == managed_service::CLOSE_FENCES) {
+        standby_runner::seal::lift_abandoned();
+    }
+
     // The guard, the driver and the other helpers are this program, started again. In their processes, these calls never return.
     supervise::enter();
     runner::will::enter();
     managed_service::enter();
     standby_runner::mount_watchdog::enter();
+    standby_runner::seal::enter();
     standby_runner::stage::enter();
 
     // The commands of the installer and of a backup machine do not need the settings that all others do.

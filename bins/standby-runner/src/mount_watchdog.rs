@@ -6,21 +6,19 @@
 use std::ffi::CStr;
 use std::io;
 use std::os::fd::AsFd;
-use std::os::unix::process::{CommandExt, parent_id};
-use std::process::{Child, Command, Stdio};
+use std::os::unix::process::parent_id;
 use std::time::Duration;
 
 use mirror::Mount;
 
+use crate::helper::Helper;
+
 const NAME: &CStr = c"mount-watchdog";
-/// Has the process id of the runner.
-const VARIABLE: &str = "MUSTER_MOUNT_WATCHDOG";
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 /// The watchdog is this program, started again. In its process, this call never returns.
 pub fn enter() {
-    let Some(runner) = std::env::var(VARIABLE).ok().and_then(|pid| pid.parse().ok()) else { return };
-    let _ = rustix::thread::set_name(NAME);
+    let Some(runner) = Helper::runner_of(NAME) else { return };
 
     while parent_id() == runner && !has_main_thread_ended(runner) {
         std::thread::sleep(LOOK_EVERY);
@@ -35,25 +33,7 @@ pub(crate) fn has_main_thread_ended(pid: u32) -> bool {
     String::from_utf8_lossy(&status).lines().any(|line| line.starts_with("State:\tZ"))
 }
 
-/// Dropping it ends the process, and leaves the mount alone.
-pub(crate) struct MountWatchdog(Child);
-
-impl MountWatchdog {
-    pub(crate) fn start(mount: &Mount) -> io::Result<Self> {
-        let mut command = Command::new("/proc/self/exe");
-        command.arg0(&*NAME.to_string_lossy()).current_dir("/");
-        command.env_clear().env(VARIABLE, std::process::id().to_string());
-        command.stdin(mount.open_top()?).stdout(Stdio::null()).stderr(Stdio::null());
-        // A signal to the runner's group must not reach it.
-        command.process_group(0).spawn().map(Self)
-    }
-}
-
-impl Drop for MountWatchdog {
-    fn drop(&mut self) {
-        // If it has ended and the runner is PID 1, it was reaped as an orphan, and its id may be another's.
-        if matches!(self.0.try_wait(), Ok(None)) {
-            let _ = self.0.kill().and_then(|()| self.0.wait());
-        }
-    }
+/// Dropping the helper leaves the mount alone.
+pub(crate) fn start(mount: &Mount) -> io::Result<Helper> {
+    Helper::start(NAME, mount.open_top()?)
 }

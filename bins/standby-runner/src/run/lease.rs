@@ -97,7 +97,7 @@ async fn hold(node: &Arc<Node>, Won { keeper, epoch, deadline }: Won) {
 }
 
 async fn lead(node: &Arc<Node>, fence: &Fence, will: Option<Arc<Will>>) {
-    match node.unless(|plan| plan.resign.is_some(), node.on_disk(LocalCopy::sync)).await {
+    match node.unless(|plan| plan.resign.is_some(), node.on_disk(prepare_copy)).await {
         Some(Ok(())) => node.update(Machine::copy_synced),
         Some(Err(error)) => return cannot_lead(node, &error),
         None => return,
@@ -134,6 +134,14 @@ async fn lead(node: &Arc<Node>, fence: &Fence, will: Option<Arc<Will>>) {
         node.on_disk(LocalCopy::forget_history).await;
     }
     tracing::info!(epoch, "this machine is no longer the primary: {}", node.plan().resign.map_or("", reason));
+}
+
+/// A copy that another program has changed is no longer intact, and the state machine then declines the lease.
+fn prepare_copy(copy: &LocalCopy) -> io::Result<()> {
+    if let Some(finding) = copy.find_recent_change() {
+        copy.distrust(&finding);
+    }
+    copy.sync()
 }
 
 fn cannot_lead(node: &Node, error: &io::Error) {

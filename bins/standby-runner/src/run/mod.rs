@@ -62,7 +62,10 @@ pub(crate) async fn run(start: &Start<Config>) -> anyhow::Result<()> {
     lifecycle.own_end = run.stop_grace + run.tuning.drain_timeout + run.timing.expiry + LAST_SYNC;
 
     // Last of all that can fail, because only a clean stop gives the copy its position back.
-    let copy = LocalCopy::open(config.state_dir()?)?;
+    let mut copy = LocalCopy::open(config.state_dir()?)?;
+    let _seal = copy.seal().inspect_err(|error| {
+        tracing::info!(%error, "cannot make the copy read-only for other programs, so it is searched for their changes");
+    });
     let (node, uses) =
         Node::new(config.clone(), run, startup, installation, keys, copy, lifecycle.drain.clone());
     if let Some(warning) = node.warning_about_clients() {

@@ -3,10 +3,13 @@
 use std::fs::Permissions;
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use rustix::fs::CWD;
+use rustix::mount::{OpenTreeFlags, open_tree};
 use serde_json::Value;
 use testkit::{FaultLink, Process, Program, TempDir, eventually, free_port, scaled};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -47,6 +50,8 @@ pub(crate) struct Group {
     /// A library for `LD_PRELOAD`.
     pub(crate) preload: Option<PathBuf>,
     pub(crate) dir: TempDir,
+    /// The same directory without what gets mounted in it. That takes root.
+    unsealed: Option<OwnedFd>,
 }
 
 impl Group {
@@ -76,6 +81,12 @@ impl Group {
             prelude: None,
             program: RUNNER.into(),
             preload: None,
+            unsealed: open_tree(
+                CWD,
+                &*dir,
+                OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC,
+            )
+            .ok(),
             dir,
         }
     }
@@ -176,7 +187,13 @@ impl Group {
     /// Kills a machine, and deletes its disk.
     pub(crate) fn lose(&mut self, machine: usize) {
         self.runner(machine).kill9();
-        std::fs::remove_dir_all(self.dir.join(format!("state{machine}"))).unwrap();
+
+        // A busy machine may take a moment to lift the seal.
+        let deadline = Instant::now() + SOON;
+        while let Err(error) = std::fs::remove_dir_all(self.dir.join(format!("state{machine}"))) {
+            assert!(Instant::now() < deadline, "{error}");
+            std::thread::sleep(Duration::from_millis(10));
+        }
     }
 
     /// Kills these machines at one moment. Their runners will find that they have been rebooted.
@@ -198,8 +215,11 @@ impl Group {
         if self.has_own_files { "/srv/notes".into() } else { self.dir.join(format!("mount{machine}")) }
     }
 
+    /// A machine's copy as its disk has it, where a test can damage it.
     pub(crate) fn data(&self, machine: usize) -> PathBuf {
-        self.dir.join(format!("state{machine}/data"))
+        let alias = |top: &OwnedFd| format!("/proc/{}/fd/{}", std::process::id(), top.as_raw_fd()).into();
+        let top: PathBuf = self.unsealed.as_ref().map_or(self.dir.to_path_buf(), alias);
+        top.join(format!("state{machine}/data"))
     }
 
     pub(crate) fn edit_marks(&self, machine: usize, edit: impl FnOnce(&mut Value)) {

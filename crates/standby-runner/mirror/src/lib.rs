@@ -68,6 +68,8 @@ pub use sharing::SharedCopy;
 pub use source::{Damage, Fault, Source};
 pub use syncs::Syncs;
 pub use target::Target;
-pub use trail::{Doubt, Doubts, Ending, History, Milestone, OwnChanges, Point, Step, Trail, regions_of};
+pub use trail::{
+    Doubt, Doubts, Ending, History, Milestone, OtherChange, OwnChanges, Point, Step, Trail, regions_of,
+};
 pub use tree::{Tree, is_full};
 pub use verdict::{Verdict, judge};

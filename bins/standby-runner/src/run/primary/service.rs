@@ -16,8 +16,9 @@ use tokio::time::{sleep, timeout};
 
 use super::{floating, held_calls, listening, start};
 use crate::copy::DATA;
+use crate::helper::Helper;
 use crate::mount_name::mount_name;
-use crate::mount_watchdog::MountWatchdog;
+use crate::mount_watchdog;
 use crate::run::checks::{daemons, hang, old_programs, unprotected};
 use crate::run::host::{bare, mount_point};
 use crate::run::state::node::{Node, Topic};
@@ -124,7 +125,7 @@ fn report(node: &Node, failure: &Failure) {
     }
 }
 
-async fn mount(node: &Arc<Node>, term: &Arc<Term>) -> anyhow::Result<(Option<MountWatchdog>, Mount)> {
+async fn mount(node: &Arc<Node>, term: &Arc<Term>) -> anyhow::Result<(Option<Helper>, Mount)> {
     let name = mount_name(&node.record().context("the record is unknown")?);
     let on_call = held_calls::holder(node.clone(), term.clone());
     let node = node.clone();
@@ -148,7 +149,7 @@ async fn mount(node: &Arc<Node>, term: &Arc<Term>) -> anyhow::Result<(Option<Mou
             tracing::warn!(%error, "cannot watch for writes below the mount: raise the limits in fs.inotify");
         }
 
-        let watchdog = MountWatchdog::start(&mount).inspect_err(|error| {
+        let watchdog = mount_watchdog::start(&mount).inspect_err(|error| {
             tracing::warn!(%error, "cannot start the mount's watchdog: if this runner is killed and does not end, run `umount -f`");
         });
         Ok((watchdog.ok(), mount))

@@ -8,12 +8,12 @@ mod doubt;
 mod files;
 mod footprint;
 mod log;
+mod own_changes;
 
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -21,13 +21,13 @@ use standby::{Position, Span};
 
 use crate::apply::Applier;
 use crate::change::Change;
-use crate::path::RelativePath;
 use crate::scope::{Region, Scope};
-use crate::tree::{Tree, ctime};
+use crate::tree::Tree;
 use activity::{Activity, Blank};
 pub use doubt::{Doubt, Doubts};
 use footprint::footprints;
 use log::{Log, Record};
+pub use own_changes::{OtherChange, OwnChanges};
 
 /// The log takes no more than this, and no more than 1 % of the disk.
 const MOST_BYTES: u64 = 128 << 20;
@@ -88,39 +88,6 @@ pub enum Ending {
     PowerCut,
     /// It kept no trail, or the files are not those that it left.
     Untraced,
-}
-
-/// Tells the changes that a runner has made from those of other programs.
-#[derive(Debug)]
-pub struct OwnChanges {
-    until: SystemTime,
-    /// Where the runner may have changed files later than that.
-    later: Scope,
-}
-
-impl OwnChanges {
-    /// The runner has changed nothing after this moment.
-    pub fn until(moment: SystemTime) -> Self {
-        Self { until: moment, later: Scope::default() }
-    }
-
-    /// A path that another program has changed before `now`, if one is found within the time limit.
-    pub fn find_other(
-        &self,
-        tree: &Tree,
-        now: SystemTime,
-        limit: Duration,
-    ) -> io::Result<Option<RelativePath>> {
-        let began = Instant::now();
-        let mut walk = tree.walk(RelativePath::root());
-        while let Some((path, inode)) = walk.next()?.filter(|_| began.elapsed() < limit) {
-            let changed = ctime(&inode.metadata()?);
-            if self.until < changed && changed < now && !self.later.has_path(&path) {
-                return Ok(Some(path));
-            }
-        }
-        Ok(None)
-    }
 }
 
 /// The trail of one copy. The default one keeps nothing.

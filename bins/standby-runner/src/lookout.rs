@@ -1,0 +1,44 @@
+//! Notices the changes of other programs in a copy that has no [seal](crate::seal).
+
+use std::io;
+use std::time::{Duration, SystemTime};
+
+use mirror::{OwnChanges, RelativePath, Time, Trail, Tree};
+use parking_lot::Mutex;
+use standby::Position;
+
+/// How long one search takes at most.
+pub(crate) const LONGEST_SEARCH: Duration = Duration::from_secs(10);
+
+/// When the last look began, and a position that the copy had passed by then.
+#[derive(Clone, Copy)]
+struct Baseline {
+    time: SystemTime,
+    passed: Position,
+}
+
+#[derive(Default)]
+pub(crate) struct Lookout(Mutex<Option<Baseline>>);
+
+impl Lookout {
+    /// A path that another program has certainly changed since the last call. It blocks.
+    pub(crate) fn look(&self, tree: &Tree, trail: &Trail) -> io::Result<Option<RelativePath>> {
+        let mut baseline = self.0.lock();
+        let last_span = trail.history().spans.pop();
+        let passed = last_span.map(|span| Position { epoch: span.epoch, number: span.last });
+        let began = file_time_now();
+
+        let next = passed.map(|passed| Baseline { time: began, passed });
+        let Some(last) = std::mem::replace(&mut *baseline, next) else { return Ok(None) };
+
+        let found =
+            OwnChanges::noted(trail, last.passed, last.time).find_other(tree, began, LONGEST_SEARCH)?;
+        Ok(found.filter(|other| other.is_certain).map(|other| other.path))
+    }
+}
+
+/// The clock from which files get their times. It lags behind the usual one by up to a tick.
+pub(crate) fn file_time_now() -> SystemTime {
+    let now = rustix::time::clock_gettime(rustix::time::ClockId::RealtimeCoarse);
+    Time(now.tv_sec, now.tv_nsec).into()
+}
