@@ -17,6 +17,8 @@ use crate::systemd::Notifier;
 
 /// A reload that takes longer counts as stuck: the watchdog of the service manager is no longer fed.
 const LONGEST_RELOAD: Duration = Duration::from_secs(300);
+/// From the end of the drain until the process has ended.
+const LAST_STEPS: Duration = Duration::from_secs(5);
 /// The pause before a reload that has failed for the time being is repeated.
 const RELOAD_RETRY_DELAY: Duration = Duration::from_secs(1);
 
@@ -273,7 +275,7 @@ impl Lifecycle {
         let (delay, timeout) = (values.duration(key!("drain-delay")), values.duration(key!("drain-timeout")));
         let timeout = timeout.saturating_add(self.own_end);
         self.readiness.draining();
-        self.notifier.stopping();
+        self.notifier.stopping(delay.saturating_add(timeout).saturating_add(LAST_STEPS));
         tracing::info!(timeout_ms = timeout.as_millis() as u64, "draining");
         if !self.drain.is_draining() {
             pause_for(delay).await;

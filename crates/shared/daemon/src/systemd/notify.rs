@@ -50,9 +50,9 @@ impl Notifier {
         self.send(&format!("RELOADING=1\nMONOTONIC_USEC={micros}"));
     }
 
-    /// Reports that the shutdown has begun.
-    pub fn stopping(&self) {
-        self.send("STOPPING=1");
+    /// Reports that the shutdown has begun, and may take this long, whatever the unit's `TimeoutStopSec` says.
+    pub fn stopping(&self, longest: Duration) {
+        self.send(&format!("STOPPING=1\nEXTEND_TIMEOUT_USEC={}", longest.as_micros()));
     }
 
     /// Pings the watchdog.
@@ -127,14 +127,14 @@ mod tests {
         let notifier = Notifier::connect(path.as_os_str(), Some("3000000"));
         notifier.ready();
         notifier.reloading();
-        notifier.stopping();
+        notifier.stopping(Duration::from_secs(2));
         notifier.watchdog();
         assert_eq!(received(&socket), "READY=1");
         let reloading = received(&socket);
         let (state, time) = reloading.split_once('\n').unwrap();
         assert_eq!(state, "RELOADING=1");
         assert!(time.strip_prefix("MONOTONIC_USEC=").unwrap().parse::<u64>().unwrap() > 0);
-        assert_eq!(received(&socket), "STOPPING=1");
+        assert_eq!(received(&socket), "STOPPING=1\nEXTEND_TIMEOUT_USEC=2000000");
         assert_eq!(received(&socket), "WATCHDOG=1");
         assert_eq!(notifier.watchdog_interval(), Some(Duration::from_micros(1_500_000)));
     }
@@ -157,8 +157,8 @@ mod tests {
         notifier.alive_during(Duration::from_secs(60), || {
             assert_eq!((received(&socket), received(&socket)), ("WATCHDOG=1".into(), "WATCHDOG=1".into()));
         });
-        notifier.stopping();
-        while received(&socket) != "STOPPING=1" {}
+        notifier.stopping(Duration::from_secs(2));
+        while !received(&socket).starts_with("STOPPING=1") {}
         notifier.alive_during(Duration::ZERO, || std::thread::sleep(Duration::from_millis(50)));
         notifier.ready();
         assert_eq!((received(&socket), received(&socket)), ("WATCHDOG=1".into(), "READY=1".into()));

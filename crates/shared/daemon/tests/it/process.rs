@@ -409,7 +409,7 @@ fn systemd_is_notified_of_start_reload_and_end() {
     assert!(reloading.starts_with("RELOADING=1\nMONOTONIC_USEC="), "{reloading}");
     assert_eq!(other(), "READY=1");
     daemon.signal(Signal::TERM);
-    assert_eq!(other(), "STOPPING=1");
+    assert!(other().starts_with("STOPPING=1\nEXTEND_TIMEOUT_USEC="));
     assert_eq!(daemon.ended(), 0);
 }
 
