@@ -59,7 +59,7 @@ impl Machine {
         // Others go first if this copy would have to refill them all, or could not write for long.
         let must_refill = self.local.integrity == Integrity::Intact && self.local.position.is_none();
         let delay = self.expiry * (u32::from(must_refill) + u32::from(!self.local.has_room));
-        !self.is_leaving
+        !self.is_leaving()
             && !self.is_bound()
             && !self.disk_hangs()
             && !self.uplink.gives_way

@@ -155,7 +155,7 @@ impl Machine {
     /// have stopped getting its changes.
     pub fn awaited_by_write(&mut self, now: Duration, has_clients: bool, number: u64) -> Option<u64> {
         // No standby will come any more, and the service is to save what it can.
-        if self.is_leaving && !self.has_quorum() {
+        if self.is_leaving() && !self.has_quorum() {
             return None;
         }
         if has_clients { self.term_mut()?.changed(now, number) } else { Some(number) }
@@ -253,7 +253,7 @@ impl Machine {
 
     pub(super) fn reason_to_resign(&self) -> Option<Resignation> {
         let (lease, record) = (self.lease.as_ref()?, self.record.as_ref()?);
-        if self.is_leaving {
+        if self.is_leaving() {
             Some(Resignation::Leaving)
         } else if self.now >= lease.deadline() {
             Some(Resignation::LeaseLost)

@@ -4,6 +4,7 @@
 //! the [`Plan`] that comes back.
 
 mod contend;
+mod departure;
 mod disk;
 mod eligibility;
 mod lead;
@@ -74,6 +75,9 @@ pub struct Report {
     pub counter: u64,
     /// It is the primary.
     pub leads: bool,
+    /// It is the primary, and is about to give that up. Version 0.6 does not say.
+    #[serde(default)]
+    pub hands_over: bool,
     /// It contends for the lease, and reaches the store.
     pub contends: bool,
     /// It could follow a primary, and has reached none for a while.
@@ -122,7 +126,8 @@ pub struct Machine {
     peers: BTreeMap<Id, (Report, Duration)>,
     lease: Option<Lease>,
     last_link: LinkId,
-    is_leaving: bool,
+    /// Since when the runner has been shutting down.
+    leaving_since: Option<Duration>,
     /// The last use of the store has succeeded.
     reaches_store: bool,
     /// Since when it has been without a primary.
@@ -175,7 +180,7 @@ impl Machine {
             peers: BTreeMap::new(),
             lease: None,
             last_link: 0,
-            is_leaving: false,
+            leaving_since: None,
             reaches_store: true,
             alone_since: Some(now),
             yields_until: None,
@@ -290,6 +295,7 @@ impl Machine {
             epoch: self.record.as_ref().map_or(0, |record| record.epoch),
             counter: self.record.as_ref().map_or(0, |record| record.counter),
             leads: self.term().is_some(),
+            hands_over: self.lease.as_ref().is_some_and(|lease| lease.resigned.is_some()),
             contends: self.contends() && self.reaches_store,
             stranded: self.is_stranded(),
             is_rolled_back: self.is_rolled_back(),
@@ -310,11 +316,6 @@ impl Machine {
     /// Another machine could not be asked.
     pub fn unreachable(&mut self, copy: Id) {
         self.peers.remove(&copy);
-    }
-
-    /// The runner is shutting down: it hands over, and contends no more.
-    pub fn leave(&mut self) {
-        self.is_leaving = true;
     }
 
     fn peer(&self, copy: Id) -> Option<&Report> {

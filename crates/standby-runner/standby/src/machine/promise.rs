@@ -27,7 +27,7 @@ impl Machine {
         // A promise to a former primary would keep it running beside its successor. A machine that has won the
         // lease may be that successor already, and one that is leaving would forget its promise.
         let is_primary = self.record.as_ref().is_some_and(|record| record.epoch == epoch);
-        if !is_primary || self.lease.is_some() || self.is_leaving {
+        if !is_primary || self.lease.is_some() || self.is_leaving() {
             return None;
         }
 

@@ -3,6 +3,7 @@
 //! `MUSTER_HISTORIES` sets the number of histories of each test. `SEED=N MUSTER_HISTORIES=1` runs one and prints it.
 
 mod damage;
+mod departures;
 mod disks;
 mod faults;
 mod links;
