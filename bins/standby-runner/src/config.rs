@@ -21,6 +21,7 @@ use crate::coverage::{Declared, Subject};
 use crate::layout::{Directory, Layout};
 use crate::peer::Keys;
 use crate::port::{Port, is_wildcard, loopback_addresses};
+use crate::stop_grace::StopGrace;
 
 const COMMAND_VARIABLE: &str = "STANDBY_RUNNER_COMMAND";
 pub(crate) const LOCK_VARIABLE: &str = "STANDBY_RUNNER_LOCK";
@@ -60,7 +61,7 @@ pub(crate) struct RunConfig {
     pub(crate) lock_url: LockUrl,
     pub(crate) timing: Timing,
     pub(crate) failover_keeps: Keeps,
-    pub(crate) stop_grace: Duration,
+    pub(crate) stop_grace: StopGrace,
     pub(crate) service: Service,
     pub(crate) api: Option<ApiConfig>,
     pub(crate) health: HealthConfig,
@@ -331,7 +332,7 @@ impl Reader<'_> {
             lock_url: runner::lease::lock_url(values),
             timing,
             failover_keeps: failover_keeps?,
-            stop_grace: values.opt_duration(key!("stop-grace"))?,
+            stop_grace: StopGrace::new(values.opt_duration(key!("stop-grace")), service.as_ref()?),
             service: service?,
             api: api?,
             health: health?,

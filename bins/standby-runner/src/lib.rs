@@ -52,4 +52,5 @@ mod service_details;
 pub mod settings;
 mod setup;
 pub mod stage;
+mod stop_grace;
 mod store;

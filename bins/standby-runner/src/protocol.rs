@@ -20,7 +20,7 @@ use standby_backup::{Content, Mark};
 pub use standby_setup::{Examination, FileCopy, Remedy};
 
 pub use crate::needs::{Daemon, FileState, Fingerprint, Inventory, Needs, Question};
-pub use crate::service_details::{Concern, FailedStart, Finding, ServiceDetails, ServiceState, Starts};
+pub use crate::service_details::{Concern, FailedStart, Finding, ServiceDetails, ServiceState, Starts, Stop};
 pub use crate::setup::Setup;
 
 /// The path of every call, with the version of this protocol.
@@ -313,6 +313,10 @@ impl Details {
 
     pub(crate) fn failed_start(&self) -> Option<&FailedStart> {
         self.starts()?.failed.as_ref()
+    }
+
+    pub(crate) fn stop(&self) -> Option<Stop> {
+        self.service.as_ref()?.stop
     }
 
     pub(crate) fn awaits_restart(&self) -> bool {

@@ -21,6 +21,8 @@ pub struct ServiceDetails {
     pub starts: Option<Starts>,
     /// It has worked for a few seconds since its last start.
     pub is_steady: bool,
+    /// Present while it stops, and after a planned stop that has failed. Version 0.6 does not send it.
+    pub stop: Option<Stop>,
     /// On a standby: what would keep it from starting here, and what to do about that.
     pub obstacle: Option<String>,
     /// Its addresses, from `--port`.
@@ -67,6 +69,21 @@ pub struct Starts {
     pub last_ran: Option<u64>,
     /// Present if the last start has failed.
     pub failed: Option<FailedStart>,
+}
+
+/// A stop of the service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Stop {
+    /// It is under way.
+    Running,
+    /// The runner has killed the service in a planned stop.
+    Killed,
+}
+
+impl Stop {
+    pub(crate) const ADVICE: &str =
+        "what it had not saved is lost; if it needs more time, raise `stop-grace`";
 }
 
 /// A start after which the service did not work.

@@ -83,7 +83,7 @@ pub static PROGRAM: Program = Program {
             "KillMode=mixed",
         ],
         // A primary drains twice: its service's clients, then those that it passes to its successor.
-        stop_after: &["stop-grace", "drain-timeout"],
+        stop_after: &["drain-timeout"],
         job: Some("id"),
         ..Unit::DEFAULT
     },
@@ -296,7 +296,7 @@ const RUN: Subcommand = Subcommand {
             LEASE,
             "Time between SIGTERM and SIGKILL when the service is stopped for a switchover or a pause",
         )
-        .default("10s")
+        .default_note("what its units or containers allow, or 90s for a command")
         .at_start(),
         command::COMMAND.group(SERVICE),
         UNIT,

@@ -93,6 +93,8 @@ impl Drill {
                 "the service has not started within {limit} s: read the log there, or raise --start-timeout"
             );
         };
+        handover.check_stop(&self.group).await?;
+
         let waited = format!("clients waited {:.1} s", pause.as_secs_f64());
         if primary == machine {
             return Ok(format!("started the service; {waited}"));

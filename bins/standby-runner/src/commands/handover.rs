@@ -2,12 +2,14 @@
 
 use std::time::{Duration, Instant};
 
+use anyhow::ensure;
 use terminal_text::printable;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::group::{Group, SHORT_INSPECTION, ask_machine};
 use super::takeover;
-use crate::protocol::{Call, Details, READY_TO_TAKE_OVER, ServiceState};
+use crate::peer::Keys;
+use crate::protocol::{Call, Details, READY_TO_TAKE_OVER, ServiceState, Stop};
 
 const ASK_AGAIN: Duration = Duration::from_millis(250);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
@@ -24,6 +26,7 @@ pub(super) enum Proof {
 pub(super) struct Handover {
     /// The address of the standby that the primary has chosen.
     pub(super) successor: String,
+    former: String,
     /// The epoch of the former primary.
     epoch: u64,
     began: Instant,
@@ -49,7 +52,8 @@ impl Handover {
             let preferred = takeover::successor(&survey, to).map_err(anyhow::Error::msg)?;
             let refusal = match group.call_primary::<String>(&Call::Switchover { to: preferred }).await {
                 Ok((successor, _)) => {
-                    return Ok(Self { successor, epoch: group.record.epoch, began: Instant::now() });
+                    let former = group.primary()?.to_owned();
+                    return Ok(Self { successor, former, epoch: group.record.epoch, began: Instant::now() });
                 }
                 Err(refusal) => refusal,
             };
@@ -69,7 +73,11 @@ impl Handover {
         proof: Proof,
         limit: Duration,
     ) -> anyhow::Result<Option<Arrival>> {
-        timeout(limit, self.follow(group, proof)).await.ok().transpose()
+        let late = self.until_late(group.keys.clone(), limit);
+        tokio::select! {
+            arrival = self.follow(group, proof) => arrival.map(Some),
+            () = late => Ok(None),
+        }
     }
 
     async fn follow(&self, group: &mut Group, proof: Proof) -> anyhow::Result<Arrival> {
@@ -92,6 +100,32 @@ impl Handover {
             let pause = *pause.get_or_insert(self.began.elapsed());
             if has_started(&primary, proof) {
                 return Ok(Arrival { primary: primary.address, pause });
+            }
+        }
+    }
+
+    /// Fails if the former primary had to kill the service.
+    pub(super) async fn check_stop(&self, group: &Group) -> anyhow::Result<()> {
+        let former = ask_machine(&group.keys, &self.former).await;
+        let was_killed = former.is_ok_and(|former| former.stop() == Some(Stop::Killed));
+        ensure!(
+            !was_killed,
+            "on {} the service was killed before it had stopped: {}",
+            self.former,
+            Stop::ADVICE
+        );
+        Ok(())
+    }
+
+    /// Returns once the service has had `limit` to start. The time for its stop does not count, since the former
+    /// primary limits that.
+    async fn until_late(&self, keys: Keys, limit: Duration) {
+        let mut deadline = Instant::now() + limit;
+        while let Some(left) = deadline.checked_duration_since(Instant::now()) {
+            sleep(left.min(ASK_AGAIN)).await;
+            if ask_machine(&keys, &self.former).await.is_ok_and(|former| former.stop() == Some(Stop::Running))
+            {
+                deadline = Instant::now() + limit;
             }
         }
     }

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use standby::Record;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::group::{Group, Survey, say};
 use crate::config::Config;
-use crate::protocol::{Call, Details, ServiceState};
+use crate::protocol::{Call, Details, ServiceState, Stop};
 
 /// The primary writes the record too, so a write may have to be repeated.
 const WRITE_ATTEMPTS: usize = 5;
@@ -20,7 +20,13 @@ pub(crate) async fn pause(config: &Config) -> anyhow::Result<()> {
     set_paused(&mut group, true).await?;
 
     let stopped = until_primary(&mut group, |primary| primary.service_state() == ServiceState::Paused);
-    stopped.await.context("the pause is recorded, but no primary has confirmed it")?;
+    let primary = stopped.await.context("the pause is recorded, but no primary has confirmed it")?;
+    ensure!(
+        primary.stop() != Some(Stop::Killed),
+        "the service is paused, but was killed before it had stopped: {}",
+        Stop::ADVICE
+    );
+
     say(format!(
         "The service is paused, and its files are mounted on {}. Use `standby-runner exec` there, and then \
          `standby-runner resume`.",
@@ -98,23 +104,26 @@ fn reason_to_refuse(survey: &Survey) -> Option<String> {
 /// Waits until the primary, whichever machine that is by then, has read the record and meets the condition.
 async fn until_primary(group: &mut Group, is_done: impl Fn(&Details) -> bool) -> anyhow::Result<Details> {
     let Record { counter, paused, .. } = group.record;
-    let wait = async {
-        loop {
-            if let Ok((primary, _)) = group.call_primary::<Details>(&Call::Status).await
-                && primary.report.counter >= counter
-                && is_done(&primary)
-            {
+    let mut deadline = Instant::now() + LONGEST_WAIT;
+
+    while Instant::now() < deadline {
+        if let Ok((primary, _)) = group.call_primary::<Details>(&Call::Status).await {
+            if primary.report.counter >= counter && is_done(&primary) {
                 return Ok(primary);
             }
-
-            sleep(LOOK_EVERY).await;
-            group.record = group.store.existing().await?;
-            if group.record.paused != paused {
-                bail!("another command has undone it: see `standby-runner status`");
+            // The runner limits that time.
+            if primary.stop() == Some(Stop::Running) {
+                deadline = Instant::now() + LONGEST_WAIT;
             }
         }
-    };
-    timeout(LONGEST_WAIT, wait).await.ok().context("see `standby-runner status`")?
+
+        sleep(LOOK_EVERY).await;
+        group.record = group.store.existing().await?;
+        if group.record.paused != paused {
+            bail!("another command has undone it: see `standby-runner status`");
+        }
+    }
+    bail!("see `standby-runner status`")
 }
 
 #[cfg(test)]

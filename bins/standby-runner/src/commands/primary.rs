@@ -29,6 +29,7 @@ pub(crate) async fn switchover(config: &Config, values: &Values) -> anyhow::Resu
     let handover = Handover::begin(&group, to.as_deref(), WAIT_FOR_SUCCESSOR).await?;
     let arrival = handover.until_started(&mut group, Proof::Listens, LONGEST_SWITCHOVER).await?;
     let primary = arrival.context("the service has not started again: see `standby-runner status`")?.primary;
+    handover.check_stop(&group).await.with_context(|| format!("{primary} is the primary now"))?;
     if primary == handover.successor {
         return say(format!("{primary} is the primary now."));
     }

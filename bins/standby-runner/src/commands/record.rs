@@ -160,8 +160,8 @@ pub(crate) async fn promote(config: &Config, values: &Values) -> anyhow::Result<
                    that their runners are stopped, save their `data` directories if you can, and add --accept-loss";
     ensure!(values.switch(key!("accept-loss")), Failure::usage(warning));
     let old = match stored {
-        Some(record) => record,
-        None => remembered_record(config, Record::new(group, marks.copy, 2))?,
+        Some(record) if objection.is_none() => record,
+        lost => remembered_record(config, lost.unwrap_or(Record::new(group, marks.copy, 2)))?,
     };
     // Other copies may have seen later records than this one has. The clock is ahead of them all.
     let now = (unix_time() + 1) * 1000;
@@ -177,7 +177,7 @@ pub(crate) async fn promote(config: &Config, values: &Values) -> anyhow::Result<
     ))
 }
 
-/// A new record, with what the operator had set in the one that the store has lost.
+/// A new or outdated record, with what the operator had set in the one that the store has lost.
 fn remembered_record(config: &Config, new: Record) -> anyhow::Result<Record> {
     let Some(Record { min_copies, paused, amendments, backups, .. }) =
         last_record::read(config.state_dir()?)?

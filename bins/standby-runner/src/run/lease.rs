@@ -113,6 +113,7 @@ async fn lead(node: &Arc<Node>, fence: &Fence, will: Option<Arc<Will>>) {
     };
     tracing::info!(epoch, "this machine is the primary");
     node.counters.terms.inc();
+    *node.stop.lock() = None;
     node.solved(Topic::Primary);
     node.solved(Topic::Disk);
     node.update(Machine::begin_term);
@@ -203,6 +204,7 @@ async fn begin(
         turn: tokio::sync::Mutex::default(),
         is_turn_wanted: watch::Sender::new(false),
         adopting: tokio::sync::Mutex::default(),
+        held_calls: Default::default(),
         calls_released: Notify::new(),
         jobs: Default::default(),
         will,

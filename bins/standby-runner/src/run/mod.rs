@@ -59,7 +59,7 @@ pub(crate) async fn run(start: &Start<Config>) -> anyhow::Result<()> {
     let api = run.api.as_ref().map(BoundApi::new).transpose()?;
     let forwarded = Forwarded::install()?;
     supervise::reap_orphans()?;
-    lifecycle.own_end = run.stop_grace + run.tuning.drain_timeout + run.timing.expiry + LAST_SYNC;
+    lifecycle.own_end = run.stop_grace.planned + run.tuning.drain_timeout + run.timing.expiry + LAST_SYNC;
 
     // Last of all that can fail, because only a clean stop gives the copy its position back.
     let mut copy = LocalCopy::open(config.state_dir()?)?;
@@ -124,6 +124,14 @@ async fn outlast_promise(node: &Node) {
     }
 }
 
+/// When all machines shut down at once, the primary's service can save its data only while it has standbys and a
+/// store. This machine's member of the store stops after its runner.
+async fn stay_for_primary(node: &Node) {
+    while node.ask(Machine::stays_for_primary) {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
 /// A primary hands over first, and then passes the clients that waited meanwhile to its successor.
 async fn shut_down(
     node: Arc<Node>,
@@ -134,6 +142,9 @@ async fn shut_down(
     node.drain.draining().await;
     node.update(Machine::leave);
     let _no_lease = node.holding.lock().await;
+    let longest_stop = node.run.stop_grace.planned + node.tuning().drain_timeout;
+    let _ = tokio::time::timeout(longest_stop, stay_for_primary(&node)).await;
+
     clients.begin();
     let answered = async {
         clients.wait_idle(node.tuning().drain_timeout).await;

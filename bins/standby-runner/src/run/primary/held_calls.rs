@@ -69,6 +69,7 @@ fn last_awaited_change(node: &Node, term: &Term, sync: &PendingCall) -> io::Resu
 /// A sync fails only when the service cannot see that any more, because many services go on after a failed one. A
 /// change has been made, so it never fails.
 async fn hold(node: Arc<Node>, term: Arc<Term>, call: PendingCall, awaited: u64) {
+    let _held = term.held_calls.open();
     let is_change = call.kind() == CallKind::Change;
     if is_change {
         term.journal.hurry();
@@ -98,13 +99,24 @@ async fn until_killed(call: &PendingCall) {
 
 /// Ends all waiting calls, again and again, once the service has got SIGKILL. Another caller, such as an operator's
 /// shell, may hold the lock of a file for which the service waits.
-pub(super) async fn release_after_kill(node: &Node, term: &Term, grace: Duration) -> Infallible {
-    let graceful_until = clock::now() + grace;
-    loop {
-        let kill_time = graceful_until.min(node.plan().deadline);
-        if clock::now() >= kill_time + KILL_TIME {
-            term.calls_released.notify_waiters();
+pub(super) async fn release_after_kill(
+    node: &Node,
+    term: &Term,
+    killed: impl Future<Output = ()>,
+) -> Infallible {
+    let deadline_passed = async {
+        while clock::now() < node.plan().deadline {
+            sleep(LOOK_FOR_KILL_EVERY).await;
         }
+    };
+    tokio::select! {
+        () = killed => {}
+        () = deadline_passed => {}
+    }
+
+    sleep(KILL_TIME).await;
+    loop {
+        term.calls_released.notify_waiters();
         sleep(LOOK_FOR_KILL_EVERY).await;
     }
 }

@@ -13,5 +13,6 @@ mod listening;
 mod refill;
 pub(super) mod service;
 mod start;
+mod stop;
 mod store_leader;
 pub(super) mod takeover_command;

@@ -8,13 +8,12 @@ use anyhow::{Context, anyhow};
 use daemon::forward::Forwarded;
 use managed_service::dpkg::Dpkg;
 use mirror::Mount;
-use rustix::process::Signal;
-use standby::{Machine, Plan, Resignation, SILENCE};
+use standby::{Machine, Plan, Resignation};
 use supervise::{Boottime, Status, Why};
 use tokio::net::unix::pipe;
 use tokio::time::{sleep, timeout};
 
-use super::{floating, held_calls, listening, start};
+use super::{floating, held_calls, listening, start, stop};
 use crate::copy::DATA;
 use crate::helper::Helper;
 use crate::mount_name::mount_name;
@@ -191,6 +190,7 @@ async fn run_once(node: &Arc<Node>, term: &Term, mount: &Arc<Mount>, fence: &Fen
     }
 
     node.update(Machine::service_starts);
+    *node.stop.lock() = None;
     let mut deadlines = fence.deadline.subscribe();
     let (service, reports) = start::start(node, term, fence).await.map_err(Failure::Other)?;
     let service = Arc::new(service);
@@ -206,7 +206,7 @@ async fn run_once(node: &Arc<Node>, term: &Term, mount: &Arc<Mount>, fence: &Fen
         *term.service.lock() = Some(service.clone());
         let ended = node.unless(stops_service, until_failure(node, term, &service, reports)).await;
         *term.service.lock() = None;
-        stop(node, term, &service).await;
+        stop::stop(node, term, &service).await;
         ended.unwrap_or(Ok(()))
     };
     tokio::select! {
@@ -346,48 +346,6 @@ async fn until_unmounted(node: &Node, term: &Term) -> anyhow::Error {
     } else {
         anyhow!("{mount} was unmounted under the service: stop the runner instead")
     }
-}
-
-fn is_planned_stop(plan: &Plan, term: &Term) -> bool {
-    match plan.resign {
-        Some(why) => matches!(why, Resignation::Leaving | Resignation::Switchover),
-        None => plan.pause || *term.is_turn_wanted.borrow(),
-    }
-}
-
-async fn stop(node: &Node, term: &Term, Service { child, traffic, over, .. }: &Service) {
-    let plan = node.plan();
-    let is_planned = is_planned_stop(&plan, term);
-    if plan.mount && is_planned {
-        tokio::join!(traffic.settle_within(node.tuning().request_wait), term.jobs.drain(node));
-    }
-
-    // Nothing that it writes from now on would reach a standby.
-    let is_cut_off = matches!(
-        plan.resign,
-        Some(Resignation::DiskFailed | Resignation::NotEligible | Resignation::Isolated)
-    );
-    let _ = if is_cut_off { child.kill() } else { child.stop() };
-    let grace = if is_cut_off { Duration::ZERO } else { node.run.stop_grace };
-
-    let ended = async {
-        // Its last answers may be at the gate. But some services do not exit until their clients have gone.
-        let _ = timeout(node.run.timing.grace, async {
-            child.wait().await;
-            traffic.settle().await;
-        })
-        .await;
-        over.cancel();
-        let exit = child.wait().await;
-        if is_planned && exit.why == Why::Stopped && exit.status == Status::Signal(Signal::KILL.as_raw()) {
-            tracing::warn!("the service was killed, because it had not stopped in time: raise --stop-grace");
-        }
-    };
-    tokio::select! {
-        () = ended => {}
-        never = held_calls::release_after_kill(node, term, grace) => match never {},
-    }
-    let _ = timeout(SILENCE, traffic.ended()).await;
 }
 
 pub(crate) async fn forward_signals(node: Arc<Node>, mut signals: Forwarded) {

@@ -25,6 +25,8 @@ use crate::run::state::term::{Fence, Service, Term};
 use crate::run::state::traffic::Traffic;
 
 const LONGEST_REPORT: u64 = 1 << 20;
+/// The runner kills a service that is too slow to stop, so that it knows. The guard does it this much later.
+const GUARDS_DELAY: Duration = Duration::from_secs(1);
 
 pub(super) fn environment(node: &Node, term: &Term) -> Vec<(String, String)> {
     vec![("STANDBY_ID".into(), node.config.id.to_string()), ("STANDBY_EPOCH".into(), term.epoch.to_string())]
@@ -65,7 +67,7 @@ fn spec(node: &Node, term: &Term, fence: &Fence) -> anyhow::Result<Spec> {
     let launch = &node.installation.managed.launch;
     let mut spec = runner::service::spec(launch, LOCK_VARIABLE)
         .grace(node.run.timing.grace)
-        .stop_grace(node.run.stop_grace)
+        .stop_grace(node.run.stop_grace.planned + GUARDS_DELAY)
         .without_ambient_capabilities()
         .kill_runner_if_stuck();
     for (key, value) in environment(node, term) {

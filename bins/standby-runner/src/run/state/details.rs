@@ -157,6 +157,7 @@ impl Node {
             failure,
             starts: Some(self.starts.summary(&self.amendments())),
             is_steady: self.starts.is_steady(),
+            stop: *self.stop.lock(),
             obstacle: seen.obstacles.first().cloned().or(installed.obstacle),
             addresses: self.run.ports.iter().map(Port::service_name).collect(),
             taken_addresses: seen.taken_addresses.clone(),

@@ -22,7 +22,7 @@ use crate::copy::LocalCopy;
 use crate::coverage::{Coverage, Declared};
 use crate::layout::Layout;
 use crate::peer::{Keys, within};
-use crate::protocol::Setup;
+use crate::protocol::{Setup, Stop};
 use crate::run::host::installation::Installation;
 use crate::run::host::touched::Use;
 
@@ -99,6 +99,8 @@ pub(crate) struct Node {
     pub(super) problems: Mutex<BTreeMap<Topic, String>>,
     pub(crate) board: Board,
     pub(crate) starts: StartLog,
+    /// What there is to say about the end of the service's last run here.
+    pub(crate) stop: Mutex<Option<Stop>>,
     /// Leads to the task that records what the service uses.
     pub(crate) uses: mpsc::Sender<Use>,
     /// The address of the last other machine that this one has seen as the primary.
@@ -134,6 +136,7 @@ impl Node {
         let node = Self {
             machine: Mutex::new(machine),
             starts: StartLog::load(copy.path()),
+            stop: Mutex::default(),
             accepted: Mutex::new(startup.accepted.clone()),
             health: watch::Sender::new(run.health.clone()),
             tuning: watch::Sender::new(run.tuning),

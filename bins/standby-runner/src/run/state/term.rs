@@ -44,7 +44,9 @@ pub(crate) struct Term {
     pub(crate) is_turn_wanted: watch::Sender<bool>,
     /// Locked while a directory is being added.
     pub(crate) adopting: tokio::sync::Mutex<()>,
-    /// Ends the calls that wait for the standbys.
+    /// The calls that wait for the standbys.
+    pub(crate) held_calls: Traffic,
+    /// Ends them.
     pub(crate) calls_released: Notify,
     pub(crate) jobs: Jobs,
     /// Has the lease released if this runner is killed.

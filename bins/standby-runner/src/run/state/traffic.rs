@@ -88,9 +88,13 @@ impl Traffic {
 
     /// Waits until no connection is left.
     pub(crate) async fn ended(&self) {
-        while !self.0.open.lock().is_empty() {
+        while !self.is_empty() {
             sleep(LOOK_EVERY).await;
         }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.open.lock().is_empty()
     }
 }
 
