@@ -61,6 +61,7 @@ impl Machine {
         let delay = self.expiry * (u32::from(must_refill) + u32::from(!self.local.has_room));
         !self.is_leaving()
             && !self.is_bound()
+            && !self.may_be_outrun()
             && !self.disk_hangs()
             && !self.uplink.gives_way
             && self.now >= self.service.at.max(self.disk.at).max(self.yields_until.unwrap_or_default())

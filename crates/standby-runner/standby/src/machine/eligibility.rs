@@ -48,6 +48,13 @@ impl Machine {
         };
     }
 
+    /// Whether this copy could be a snapshot, and one that has come further is ready to lead in its place. If this one
+    /// led, the other's last writes would only be rescued.
+    pub(super) fn may_be_outrun(&self) -> bool {
+        let is_ahead = |peer: &Report| peer.contends && peer.reached > self.local.reached;
+        self.freshness != Freshness::Proven && self.peers.values().any(|(peer, _)| is_ahead(peer))
+    }
+
     fn head_of_primary(&self) -> Option<Position> {
         let record = self.record.as_ref()?;
         let primary = self.peer(record.primary).filter(|peer| peer.leads && peer.epoch == record.epoch)?;

@@ -69,6 +69,9 @@ pub struct Report {
     pub address: Option<String>,
     /// The state of that copy.
     pub local: Local,
+    /// As in [`Local::reached`]. Version 0.6 does not say.
+    #[serde(default)]
+    pub reached: Option<Position>,
     /// The epoch of the last record that it read.
     pub epoch: u64,
     /// The counter of that record.
@@ -292,6 +295,7 @@ impl Machine {
             copy: self.me,
             address: Some(self.address.clone()),
             local: Local { integrity: self.reported_integrity(), ..self.local },
+            reached: self.local.reached,
             epoch: self.record.as_ref().map_or(0, |record| record.epoch),
             counter: self.record.as_ref().map_or(0, |record| record.counter),
             leads: self.term().is_some(),

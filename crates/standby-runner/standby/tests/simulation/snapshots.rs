@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use standby::{CopyMarks, Duty, Id, Integrity, Machine, Position, Record, Report, Resignation, Setback};
+use standby::{
+    CopyMarks, Duty, Id, Integrity, Local, Machine, Position, Record, Report, Resignation, Setback,
+};
 
 use crate::faults::Fault;
 use crate::rules::{attach, local, machine, primary, step};
@@ -267,4 +269,20 @@ fn the_floor_is_what_clients_saw_and_raising_it_leaves_the_counter() {
     machine.hurry_floor();
     let floor = Some(Position { epoch: with_address.epoch, number: 4 });
     assert_eq!(machine.propose(), Some(Record { floor, ..with_address }));
+}
+
+#[test]
+fn a_copy_that_has_just_started_leaves_the_lead_to_one_that_has_come_further() {
+    let contends_beside = |number, contends| {
+        let mut machine = machine(0, &[0, 1]);
+        let at = |number| Some(Position { epoch: 1, number });
+        machine.heard(Report { copy: Id(1), reached: at(number), contends, ..machine.report() });
+        machine
+            .step(Duration::ZERO, Local { reached: at(5), ..local(Integrity::Intact, 5) }, &|_| false)
+            .contend
+    };
+
+    assert!(!contends_beside(6, true));
+    assert!(contends_beside(5, true));
+    assert!(contends_beside(6, false));
 }
