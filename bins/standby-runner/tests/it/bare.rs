@@ -1,8 +1,9 @@
-//! The bare directory below the mount.
+//! Writes that miss the mount: to the bare directory below it, or to another mount.
 
 use std::fs::{self, File};
 
 use rustix::fs::{Mode, OFlags, openat};
+use rustix::mount::{MountFlags, mount};
 use testkit::{Process, Program};
 use tokio::io::AsyncWriteExt;
 
@@ -71,4 +72,25 @@ async fn the_service_does_not_start_beside_a_container_that_has_the_bare_directo
 
     container.kill9();
     assert_eq!(group.ask(1, "put a 1").await, "ok");
+}
+
+#[tokio::test]
+async fn no_response_follows_a_foreign_mount_in_or_over_the_mirrored_directory() {
+    testkit::needs::root();
+    let group = Group::new();
+    fs::create_dir(group.dir.join("seed/uploads")).unwrap();
+    let mut group = group.up().await;
+
+    for place in ["uploads", ""] {
+        let primary = group.whole().await;
+        let mut client = group.connect(primary).await;
+        client.write_all(format!("slow begun-{place}\n").as_bytes()).await.unwrap();
+        while group.ask(primary, &format!("get begun-{place}")).await == "none" {}
+        mount("larger", group.mount(primary).join(place), "tmpfs", MountFlags::empty(), None).unwrap();
+
+        assert_eq!(rest(&mut client).await.unwrap_or_default(), "");
+        group.runner(primary).logs("another file system was mounted at").await;
+        assert_eq!(group.ask(primary, "put uploads/a 1").await, "ok");
+        assert!(group.mount(primary).read_dir().unwrap().next().is_none(), "nothing is left mounted");
+    }
 }

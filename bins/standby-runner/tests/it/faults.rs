@@ -91,6 +91,7 @@ async fn a_store_that_forgets_stops_all_until_a_promotion() {
         Command::new("cp").args(["-a", "lock", "old"]).current_dir(&*group.dir).status().unwrap().success()
     );
     group.done("switchover").await;
+    group.done("min-copies 1").await;
     for (store, complaint) in [("old", "has an older record"), ("empty", "has no record")] {
         let primary = group.whole().await;
         group.ask(0, &format!("put a {store}")).await;
@@ -99,7 +100,9 @@ async fn a_store_that_forgets_stops_all_until_a_promotion() {
             group.runner(machine).stop().await;
             refuses(group.start(machine), complaint).await;
         }
-        group.done(&format!("promote --state-dir state{primary} --accept-loss")).await;
+        group
+            .says(&format!("promote --state-dir state{primary} --accept-loss"), 0, "with min-copies 1")
+            .await;
         (0..3).for_each(|machine| _ = group.start(machine));
         assert_eq!((group.whole().await, group.ask(0, "get a").await), (primary, store.to_owned()));
     }

@@ -1,5 +1,6 @@
 """notes.py DIRECTORY PORT: keeps notes in files that it never syncs. One line in, one line out."""
 
+import ctypes
 import mmap
 import os
 import signal
@@ -8,7 +9,18 @@ import sys
 import time
 from pathlib import Path
 
-MAPPED = []
+MAPPED = {}
+LIBC = ctypes.CDLL(None)
+LIBC.mmap.restype = ctypes.c_void_p
+
+
+def mapping(name, size):
+    """As a C program does it. Python's own mappings keep a descriptor, whose closing would write them back."""
+    file = os.open(name, os.O_RDWR | os.O_CREAT)
+    os.ftruncate(file, size)
+    address = LIBC.mmap(None, size, mmap.PROT_READ | mmap.PROT_WRITE, mmap.MAP_SHARED, file, ctypes.c_long(0))
+    os.close(file)
+    return address
 
 
 class Notes(socketserver.StreamRequestHandler):
@@ -40,8 +52,15 @@ class Notes(socketserver.StreamRequestHandler):
                         file.write("attempt\n")
                     time.sleep(600)
                     answer = "done"
-                case ["map", name]:
-                    MAPPED.append(mmap.mmap(os.open(name, os.O_RDWR), 0))
+                case ["map", name, text]:
+                    if name not in MAPPED:
+                        MAPPED[name] = mapping(name, len(text))
+                    ctypes.memmove(MAPPED[name], text.encode(), len(text))
+                    answer = "ok"
+                case ["map-once", name, text]:
+                    address = mapping(name, len(text))
+                    ctypes.memmove(address, text.encode(), len(text))
+                    LIBC.munmap(ctypes.c_void_p(address), len(text))
                     answer = "ok"
                 case ["echo"]:
                     self.wfile.write(self.rfile.read())

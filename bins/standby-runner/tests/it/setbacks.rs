@@ -3,7 +3,7 @@
 use std::fs;
 
 use crate::commands::damage_file;
-use crate::harness::Group;
+use crate::harness::{Group, SOON};
 
 /// More than `outvoted` takes.
 const MANY: usize = 1100;
@@ -62,18 +62,38 @@ async fn a_copy_without_room_for_a_rescue_is_not_overwritten() {
 #[tokio::test]
 async fn an_ordinary_failover_rescues_nothing() {
     testkit::needs::root();
-    let mut group = Group::new().up().await;
-    (1..3).for_each(|standby| group.runner(standby).sigstop());
-    (1..3).for_each(|standby| _ = group.runner(standby).kill9());
-    fs::write(group.mount(0).join("unacknowledged"), "").unwrap();
+    let mut group = Group::with_links().up().await;
+    group.machines[0].link().blackhole();
+    fs::File::create(group.mount(0).join("unacknowledged")).unwrap();
     group.runner(0).kill9();
+    group.machines[0].link().heal();
 
-    (1..3).for_each(|standby| _ = group.start(standby));
     group.status("The service runs").await;
     group.start(0);
     group.whole().await;
     assert!(!group.data(0).join("unacknowledged").exists());
     assert!(!group.dir.join("state0/rescued").exists());
+}
+
+#[tokio::test]
+async fn a_restart_of_the_whole_group_rescues_nothing() {
+    testkit::needs::root();
+    let mut group = Group::new().up().await;
+    assert_eq!(group.ask(0, "put a 1").await, "ok");
+    group.runner(2).kill9();
+    assert_eq!(group.ask(0, "put a 2").await, "ok");
+
+    (0..2).for_each(|machine| group.runner(machine).signal(rustix::process::Signal::TERM));
+    for machine in 0..2 {
+        group.runner(machine).ended(SOON).await;
+    }
+    (0..2).for_each(|machine| _ = group.start(machine));
+    group.status("The service runs").await;
+    assert_eq!(group.ask(0, "put a 3").await, "ok");
+
+    group.start(2);
+    group.whole().await;
+    assert!((0..3).all(|machine| !group.dir.join(format!("state{machine}/rescued")).exists()));
 }
 
 #[tokio::test]
@@ -90,6 +110,5 @@ async fn old_bytes_that_a_power_cut_leaves_under_a_new_mtime_are_not_damage() {
     for machine in 0..3 {
         assert_eq!(fs::read(group.data(machine).join("a")).unwrap(), b"good");
         assert!(!group.dir.join(format!("state{machine}/outvoted")).exists());
-        assert!(!group.dir.join(format!("state{machine}/rescued")).exists());
     }
 }

@@ -15,7 +15,9 @@ fn shell(group: &Group, line: &str) {
 /// directory, and no file is newer than the marks.
 fn roll_back(group: &Group, machine: usize) {
     let state = format!("state{machine}");
-    shell(group, &format!("rm {state}/data/*; cp -a snapshot/. {state}"));
+    let data = group.data(machine);
+    shell(group, &format!("rm {0}/*; cp -a snapshot/data/. {0}; rm -r snapshot/data", data.display()));
+    shell(group, &format!("cp -a snapshot/. {state}"));
 
     let marks = File::options().write(true).open(group.dir.join(state).join("copy.json")).unwrap();
     marks.set_modified(SystemTime::now() + Duration::from_secs(1)).unwrap();
@@ -60,20 +62,51 @@ async fn a_snapshot_of_a_running_machine_does_not_lead() {
     rolled_back_copy_waits_for_a_newer_one(true).await;
 }
 
+/// Waits until the store has the last response.
+async fn until_floor_is_raised() {
+    tokio::time::sleep(testkit::scaled(Duration::from_secs(4))).await;
+}
+
 #[tokio::test]
-async fn a_promotion_saves_the_data_from_a_last_primary_that_was_rolled_back_after_a_power_cut() {
+async fn a_snapshot_that_the_floor_has_not_passed_makes_the_others_rescue_their_files() {
+    testkit::needs::root();
+    let mut group = Group::new().up().await;
+    assert_eq!(group.ask(0, "put a old").await, "ok");
+    until_floor_is_raised().await;
+    shell(&group, "cp -a state1 snapshot; cp -a lock old-lock");
+
+    assert_eq!(group.ask(0, "put a new").await, "ok");
+    (0..3).for_each(|machine| group.runner(machine).sigstop());
+    (0..3).for_each(|machine| _ = group.runner(machine).kill9());
+    // The files are as old as the trail again, and the floor has not moved.
+    shell(&group, "cp -a old-lock/. lock");
+    shell(&group, &format!("cp -a snapshot/data/. {}", group.data(1).display()));
+    shell(&group, "rm -r snapshot/data state1/trail; cp -R snapshot/. state1");
+
+    group.start(1).logs("this machine is the primary").await;
+    [0, 2].into_iter().for_each(|machine| _ = group.start(machine));
+    group.whole().await;
+    for machine in [0, 2] {
+        let rescued = group.dir.join(format!("state{machine}/rescued/1/files/a"));
+        assert_eq!(std::fs::read_to_string(rescued).unwrap(), "new");
+    }
+}
+
+#[tokio::test]
+async fn a_last_primary_that_was_rolled_back_after_a_power_cut_leaves_the_lead_to_a_promoted_copy() {
     testkit::needs::root();
     let mut group = Group::new().up().await;
     assert_eq!(group.ask(0, "put a old").await, "ok");
     shell(&group, "cp -a state0 snapshot");
     assert_eq!(group.ask(0, "put a new").await, "ok");
+    until_floor_is_raised().await;
 
     group.cut_power(&[0, 1, 2]);
     roll_back(&group, 0);
     group.mark_as_rebooted(0);
-
-    group.done("promote --state-dir state1 --accept-loss").await;
     (0..3).for_each(|machine| _ = group.start(machine));
+    group.status("on another machine that was in sync").await;
+    group.done("promote --state-dir state1 --accept-loss").await;
 
     group.whole().await;
     for machine in 0..3 {

@@ -1,10 +1,12 @@
 //! Disks that fill up.
 
 use std::fs;
+use std::process::Command;
 
 use rustix::mount::{MountFlags, UnmountFlags};
+use tokio::io::AsyncWriteExt;
 
-use crate::harness::Group;
+use crate::harness::{Group, rest};
 
 /// A group whose primary has the largest disk.
 struct SmallDisks(Group);
@@ -92,4 +94,60 @@ async fn when_the_data_outgrows_the_disks_reads_go_on_and_deleting_heals_the_gro
     (0..count).for_each(|n| fs::remove_file(file(n)).unwrap());
     fs::write(file(0), [1; 200_000]).unwrap();
     assert_eq!(group.whole().await, 0);
+}
+
+#[tokio::test]
+async fn a_mapped_write_that_does_not_fit_gets_no_response_and_ends_the_service() {
+    testkit::needs::root();
+    let mut disks = SmallDisks::up().await;
+    let group = &mut disks.0;
+    group.ask(0, "put a 1").await;
+
+    let mut client = group.connect(0).await;
+    client.write_all(format!("map large {}\n", "x".repeat(12 << 20)).as_bytes()).await.unwrap();
+    assert_eq!(rest(&mut client).await.unwrap_or_default(), "");
+
+    group.runner(0).logs("a write through a mapping could not be stored").await;
+    assert_eq!(group.ask(0, "get a").await, "1");
+}
+
+/// As the operations page describes it.
+#[tokio::test]
+async fn the_machines_move_to_larger_disks_one_at_a_time() {
+    testkit::needs::root();
+    let mut disks = SmallDisks::up().await;
+    let group = &mut disks.0;
+    group.ask(0, "put a 1").await;
+
+    for machine in 0..3 {
+        assert!(group.runner(machine).stop().await.success());
+        let state = group.dir.join(format!("state{machine}"));
+        rustix::mount::unmount(&state, UnmountFlags::empty()).unwrap();
+        rustix::mount::mount("large", &state, "tmpfs", MountFlags::empty(), c"size=64m").unwrap();
+        group.start(machine);
+        group.whole().await;
+    }
+
+    let primary = group.whole().await;
+    fs::write(group.mount(primary).join("large"), vec![1; 20 << 20]).unwrap();
+    assert_eq!(group.ask(0, "get a").await, "1");
+}
+
+#[tokio::test]
+async fn a_single_server_takes_its_copy_along_to_a_larger_disk() {
+    testkit::needs::root();
+    let mut group = Group::new();
+    group.done("init --state-dir state0 --from seed").await;
+    group.done("min-copies 1").await;
+    group.start(0).logs("the service has started").await;
+    assert_eq!(group.ask(0, "put a 1").await, "ok");
+
+    assert!(group.runner(0).stop().await.success());
+    fs::rename(group.dir.join("state0"), group.dir.join("old")).unwrap();
+    let copied = Command::new("cp").args(["-a", "old", "state0"]).current_dir(&*group.dir).status();
+    assert!(copied.unwrap().success());
+    group.done("promote --state-dir state0 --accept-loss").await;
+
+    group.start(0).logs("the service has started").await;
+    assert_eq!(group.ask(0, "get a").await, "1");
 }
