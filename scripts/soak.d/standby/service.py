@@ -1,4 +1,4 @@
-"""The service under the runners: four lists of numbers, called ledgers, each stored in another way.
+"""The service under the runners: five lists of numbers, called ledgers, each stored in another way.
 
     service.py FOLDER ADDRESS PORT
 
@@ -11,6 +11,7 @@ ledger's length and last number, for the third all its numbers, and for an error
 
 import functools
 import json
+import mmap
 import os
 import random
 import shutil
@@ -22,7 +23,7 @@ import threading
 from array import array
 from pathlib import Path
 
-SYNCED, UNSYNCED = ("wal", "journal"), ("appended", "renamed")
+SYNCED, UNSYNCED = ("wal", "journal"), ("appended", "renamed", "mapped")
 LEDGERS = SYNCED + UNSYNCED
 # More files than the runner keeps in `outvoted`.
 GAUGES = 1100
@@ -68,7 +69,7 @@ class Files:
 
     def _newest(self) -> int:
         numbers = sorted(map(int, filter(str.isdigit, os.listdir(self.folder))), reverse=True)
-        return next((number for number in numbers if (self.folder / str(number)).stat().st_size), 0)
+        return next((number for number in numbers if self._read(number)), 0)
 
     def add(self, value: int) -> None:
         number, entry = self.last()[0] // self.PER_FILE, array("q", [value]).tobytes()
@@ -92,6 +93,31 @@ class Files:
         return array("q", b"".join(part.ljust(self.PER_FILE * WIDTH, b"\0") for part in full) + newest).tolist()
 
 
+class MappedFiles(Files):
+    """Like `Files`, but each has its full size from the start, and is written through a mapping that is kept."""
+
+    def __init__(self, folder: Path) -> None:
+        super().__init__(folder, in_place=True)
+        self.mappings: dict[int, mmap.mmap] = {}
+
+    def _read(self, number: int) -> bytes:
+        content = super()._read(number)
+        entries = -(-len(content.rstrip(b"\0")) // WIDTH)
+        return content[: entries * WIDTH]
+
+    def _map(self, number: int) -> mmap.mmap:
+        # Zeros that are written out, so that a full disk fails this call and not a later page.
+        with (self.folder / str(number)).open("a+b", buffering=0) as file:
+            file.write(bytes(self.PER_FILE * WIDTH - file.tell()))
+            return mmap.mmap(file.fileno(), self.PER_FILE * WIDTH)
+
+    def add(self, value: int) -> None:
+        number, place = divmod(self.last()[0], self.PER_FILE)
+        if number not in self.mappings:
+            self.mappings = {number: self._map(number)}
+        self.mappings[number][place * WIDTH : (place + 1) * WIDTH] = array("q", [value]).tobytes()
+
+
 LOCKS = {name: threading.Lock() for name in LEDGERS}
 
 
@@ -100,6 +126,8 @@ def ledger(name: str) -> Database | Files:
     """Opens it at its first use, so that a full disk fails a request and not the start."""
     if name in SYNCED:
         return Database(Path(sys.argv[1], f"{name}.db"), "WAL" if name == "wal" else "DELETE")
+    if name == "mapped":
+        return MappedFiles(Path(sys.argv[1], name))
     return Files(Path(sys.argv[1], name), in_place=name == "appended")
 
 
