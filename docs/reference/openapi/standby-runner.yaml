@@ -212,6 +212,23 @@ components:
           type: boolean
         advertises:
           type: string
+        reached:
+          type: object
+          nullable: true
+          description: A position that the copy has come to, even if `position` is unknown.
+          properties:
+            epoch:
+              type: integer
+              format: int64
+            number:
+              type: integer
+              format: int64
+        hands_over:
+          type: boolean
+          description: It is the primary, and is about to give that up.
+        is_rolled_back:
+          type: boolean
+          description: The copy lacks changes that it once had.
         disk_stalls:
           type: boolean
           description: The disk has completed no write for 5 s.
@@ -249,6 +266,10 @@ components:
             is_steady:
               type: boolean
               description: The service has worked for 3 s since its last start.
+            stop:
+              type: string
+              nullable: true
+              description: '`running` while the service stops, and `killed` if the runner had to end its last planned stop.'
             obstacle:
               type: string
               nullable: true
