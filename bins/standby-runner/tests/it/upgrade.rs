@@ -31,10 +31,7 @@ async fn the_state_directories_and_the_record_of_0_6_0_open() {
 /// The sample has three copies, and its follower was killed once. The note has another text at each of these times.
 #[tokio::test]
 async fn a_backup_of_0_6_0_is_sound_and_each_of_its_seconds_is_restored() {
-    testkit::needs::root();
-    let group = Group::new();
-    let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/backup-0.6.0.tar.gz");
-    assert!(Command::new("tar").arg("-xf").arg(sample).current_dir(&*group.dir).status().unwrap().success());
+    let group = group_with_backup_of_0_6_0();
 
     for is_adopted in [false, true] {
         if is_adopted {
@@ -52,6 +49,28 @@ async fn a_backup_of_0_6_0_is_sound_and_each_of_its_seconds_is_restored() {
             assert_eq!(files.join("same").metadata().unwrap().nlink(), 2);
         }
     }
+}
+
+#[tokio::test]
+async fn a_copy_to_which_0_6_0_has_not_given_checksums_yet_is_no_damage() {
+    let group = group_with_backup_of_0_6_0();
+    std::fs::remove_file(group.dir.join("backup/latest/checksums")).unwrap();
+
+    group.says("restore --from backup --verify", 1, "before it has got its checksums").await;
+    group.done("restore --from backup --list").await;
+    group.says("restore --from backup --into before", 0, "has no checksums").await;
+
+    Follower::open(&group.dir.join("backup"), "notes").unwrap();
+    group.done("restore --from backup --list").await;
+    group.says("restore --from backup --into after", 0, "has no checksums").await;
+}
+
+fn group_with_backup_of_0_6_0() -> Group {
+    testkit::needs::root();
+    let group = Group::new();
+    let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/backup-0.6.0.tar.gz");
+    assert!(Command::new("tar").arg("-xf").arg(sample).current_dir(&*group.dir).status().unwrap().success());
+    group
 }
 
 async fn open_samples(directory: &str) {

@@ -215,9 +215,7 @@ impl Restoring<'_> {
             (None, None) => Ok(Vec::new()),
         });
 
-        // A copy of an earlier version may never have had any. Only its follower can tell.
-        let should_have_checksums = copy.point.promises_checksums || self.archive.is_damaged(copy);
-        let has_lost_checksums = should_have_checksums && copy.has_lost_checksums();
+        let has_lost_checksums = self.archive.are_checksums_missing(copy);
         match flaws {
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Err(cannot_write(error)),
             flaws => Ok(Begun { copy, needed, writer, flaws, has_lost_checksums }),

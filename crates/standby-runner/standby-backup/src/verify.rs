@@ -62,7 +62,7 @@ impl Archive {
         let present = log::numbers(&self.changes())?;
 
         for (index, copy) in copies.iter().enumerate() {
-            if copy.has_lost_checksums() && !self.is_damaged(copy) {
+            if self.are_checksums_missing(copy) && !self.is_damaged(copy) {
                 self.note(Part::Copy(copy.label()), Some(LOST_CHECKSUMS.to_owned()));
             }
 
@@ -77,6 +77,11 @@ impl Archive {
             }
         }
         Ok(())
+    }
+
+    /// A copy of an earlier version may just not have got them yet, until a follower of this one has opened the backup.
+    pub(crate) fn are_checksums_missing(&self, copy: &Copy) -> bool {
+        copy.has_lost_checksums() && (copy.point.promises_checksums || self.recorded_changes().is_some())
     }
 
     fn verify_contents(&self, reader: &mut ContentReader<'_>) -> anyhow::Result<()> {
@@ -106,6 +111,7 @@ impl Archive {
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return Err(error),
             // What was found while it still had them says more.
             Err(_) if copy.has_lost_checksums() && self.is_damaged(copy) => {}
+            Err(_) if copy.has_lost_checksums() && !self.are_checksums_missing(copy) => {}
             Err(error) => self.note(part, Some(error.to_string())),
             Ok(flaws) if !flaws.is_empty() => {
                 self.note(part, Some(flaws_in_words(&flaws)));
