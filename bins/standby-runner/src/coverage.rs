@@ -31,6 +31,27 @@ pub(crate) enum Subject {
     Unit(String),
     Package(String),
     Account(AccountKind, String),
+    Unknown(BlindSpot),
+}
+
+/// A kind of thing of which a machine cannot find out which ones the service uses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum BlindSpot {
+    Files,
+    Packages,
+    Daemons,
+}
+
+impl BlindSpot {
+    const ALL: [Self; 3] = [Self::Files, Self::Packages, Self::Daemons];
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Files => "files",
+            Self::Packages => "packages",
+            Self::Daemons => "daemons",
+        }
+    }
 }
 
 impl Subject {
@@ -75,6 +96,12 @@ impl FromStr for Subject {
             Some(("package", name)) => return Ok(Self::Package(name.to_owned())),
             Some(("user", name)) => return Ok(Self::Account(AccountKind::User, name.to_owned())),
             Some(("group", name)) => return Ok(Self::Account(AccountKind::Group, name.to_owned())),
+            Some(("unknown", name)) => {
+                let spot = BlindSpot::ALL.into_iter().find(|spot| spot.name() == name);
+                let mistake =
+                    || format!("'{text}' is none of unknown:files, unknown:packages and unknown:daemons");
+                return spot.map(Self::Unknown).ok_or_else(mistake);
+            }
             _ => {}
         }
         if pattern::has_wildcard(text) {
@@ -104,6 +131,7 @@ impl fmt::Display for Subject {
             Self::Unit(name) => f.write_str(name),
             Self::Package(name) => write!(f, "package:{name}"),
             Self::Account(kind, name) => write!(f, "{kind}:{name}"),
+            Self::Unknown(spot) => write!(f, "unknown:{}", spot.name()),
         }
     }
 }
@@ -162,7 +190,7 @@ impl Coverage<'_> {
         let is_protected = |subject: &Subject| match subject {
             Subject::Path(path) => self.settles_path(path),
             Subject::Port(number) => self.ports.iter().any(|port| port.public.port() == *number),
-            Subject::UdpPort(_) | Subject::Package(_) | Subject::Account(..) => false,
+            Subject::UdpPort(_) | Subject::Package(_) | Subject::Account(..) | Subject::Unknown(_) => false,
             Subject::Unit(name) => matches!(self.service, Service::Units(units) if units.contains(name)),
         };
         self.declared.undecided.iter().filter(move |subject| !is_protected(subject) && !self.ignores(subject))

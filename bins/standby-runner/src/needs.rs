@@ -23,6 +23,8 @@ pub struct Needs {
     pub listed_directories: BTreeSet<PathBuf>,
     /// The packages from which it has loaded something.
     pub packages: BTreeSet<String>,
+    /// Those of the packages that are the service itself, and not a library. Versions up to 0.6 do not send them.
+    pub own_packages: BTreeSet<String>,
     /// Those that it runs as, and those that own its files.
     pub accounts: Vec<Account>,
     /// The directories that it needs without their files, such as those for its logs.
@@ -35,8 +37,6 @@ pub struct Needs {
     pub single_files: BTreeSet<PathBuf>,
     /// The paths around which no further directory can be mirrored. `None` in a group with `mount`, which takes none.
     pub reserved: Option<Vec<PathBuf>>,
-    /// What this machine cannot find out, each as the end of a sentence.
-    pub blind_spots: Vec<String>,
 }
 
 /// Another program of the same machine, of which the service is a client.
@@ -108,6 +108,9 @@ pub struct HostNames {
 pub struct FileState {
     /// What it has.
     pub content: Fingerprint,
+    /// A checksum of what `content` leaves out of a large file. Versions up to 0.6 do not send it.
+    #[serde(default)]
+    pub remainder: Option<u64>,
     /// The mode and the owners of a regular file.
     pub access: Option<String>,
     /// When its content was written, which a copy or a package may have kept from elsewhere.
@@ -116,9 +119,17 @@ pub struct FileState {
     pub changed: Option<i64>,
 }
 
+impl FileState {
+    /// As far as both machines tell.
+    pub(crate) fn has_content_of(&self, other: &Self) -> bool {
+        let remainders = self.remainder.zip(other.remainder);
+        self.content == other.content && remainders.is_none_or(|(own, others)| own == others)
+    }
+}
+
 impl From<Fingerprint> for FileState {
     fn from(content: Fingerprint) -> Self {
-        Self { content, access: None, written: None, changed: None }
+        Self { content, remainder: None, access: None, written: None, changed: None }
     }
 }
 

@@ -295,6 +295,12 @@ impl Details {
         }
     }
 
+    /// Whether the service works, but has not done so for long enough to be judged. Versions up to 0.5 do not say.
+    pub(crate) fn is_settling(&self) -> bool {
+        let service = self.service.as_ref().filter(|service| service.starts.is_some());
+        service.is_some_and(|service| service.state == ServiceState::Working && !service.is_steady)
+    }
+
     pub(crate) fn warnings(&self) -> &[String] {
         self.service.as_ref().map_or(&[], |service| &service.warnings)
     }

@@ -19,7 +19,7 @@ pub struct ServiceDetails {
     pub failure: Option<String>,
     /// What its starts here have shown. Versions up to 0.5 do not send it.
     pub starts: Option<Starts>,
-    /// It has worked for a few seconds since its last start.
+    /// It has worked for a few seconds since its last start, and the runner has looked at what it uses.
     pub is_steady: bool,
     /// Present while it stops, and after a planned stop that has failed. Version 0.6 does not send it.
     pub stop: Option<Stop>,
@@ -135,6 +135,8 @@ pub enum Concern {
     Amendment,
     /// Other users can get at this machine's copy.
     Privacy,
+    /// The runner cannot see all that the service uses.
+    BlindSpot,
     /// Data can be left behind. A concern of a later version counts as this one.
     #[serde(other)]
     Write,

@@ -9,7 +9,7 @@ use daemon::settings::{Values, key};
 use tokio::time::{sleep, timeout};
 
 use super::group::{Group, Survey, say};
-use super::handover::{Arrival, Handover, Proof};
+use super::handover::{Arrival, Handover};
 use crate::config::Config;
 use crate::protocol::ServiceState;
 
@@ -85,7 +85,7 @@ impl Drill {
 
         let handover = Handover::begin(&self.group, Some(machine), WAIT_FOR_MACHINE).await;
         let handover = handover.context("it was not tried")?;
-        let arrival = handover.until_started(&mut self.group, Proof::IsSteady, self.start_timeout).await?;
+        let arrival = handover.until_started(&mut self.group, self.start_timeout).await?;
 
         let Some(Arrival { primary, pause }) = arrival else {
             let limit = self.start_timeout.as_secs();

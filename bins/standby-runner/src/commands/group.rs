@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use standby::Record;
 use terminal_text::printable;
@@ -20,6 +21,8 @@ use crate::store::{COMMAND_TIMEOUT, Store};
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// A Docker or a disk that hangs must not hold up the commands that are needed most at that time.
 pub(super) const SHORT_INSPECTION: Duration = Duration::from_secs(3);
+/// A later one makes `status` fail, which a machine that is merely busy must not do.
+pub(super) const USUAL_INSPECTION: Duration = Duration::from_secs(8);
 /// With an earlier inspection, `protect` could send an edited compose file without the image that it names.
 pub(super) const LONG_INSPECTION: Duration = Duration::from_secs(20);
 
@@ -89,14 +92,20 @@ impl Group {
     /// A survey for judging whether the service could move, which has to know of an image that was pulled just now.
     /// By itself, a runner looks at its units or its project only every few seconds.
     pub(super) async fn survey_after_inspection(&self, patience: Duration) -> Survey {
+        let late = &Mutex::new(BTreeSet::new());
         let ask = |address: String| async move {
             ask_machine(&self.keys, &address).await?;
 
-            // If a machine is slow or too old for this call, its last inspection is the best that is known of it.
-            let _ = within(patience, call_machine::<()>(&self.keys, &address, &Call::Inspect)).await;
+            // A machine that is too old for this call fails in another way.
+            let inspected = within(patience, call_machine::<()>(&self.keys, &address, &Call::Inspect)).await;
+            if inspected.is_err_and(|error| error.kind() == io::ErrorKind::TimedOut) {
+                late.lock().insert(address.clone());
+            }
             ask_machine(&self.keys, &address).await
         };
-        Survey::by_asking(self.record.clone(), ask).await
+
+        let survey = Survey::by_asking(self.record.clone(), ask).await;
+        Survey { late_inspections: late.lock().clone(), ..survey }
     }
 }
 
@@ -104,6 +113,8 @@ pub(crate) struct Survey {
     pub(crate) record: Record,
     /// By address.
     pub(crate) machines: Vec<(String, Answer<Details>)>,
+    /// The machines whose answers go by an earlier inspection than the one that was asked for.
+    pub(crate) late_inspections: BTreeSet<String>,
 }
 
 impl Survey {
@@ -117,7 +128,8 @@ impl Survey {
     ) -> Self {
         let addresses: BTreeSet<String> = record.copies.values().cloned().collect();
         let answers = join_all(addresses.iter().cloned().map(ask)).await;
-        Self { machines: addresses.into_iter().zip(answers).collect(), record }
+        let machines = addresses.into_iter().zip(answers).collect();
+        Self { record, machines, late_inspections: BTreeSet::new() }
     }
 
     pub(crate) fn answering(&self) -> impl Iterator<Item = &Details> + Clone {

@@ -14,15 +14,6 @@ use crate::protocol::{Call, Details, READY_TO_TAKE_OVER, ServiceState, Stop};
 const ASK_AGAIN: Duration = Duration::from_millis(250);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// What shows that the service has started.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Proof {
-    /// It listens, and has passed its check. One without a port has to be steady.
-    Listens,
-    /// It has done so for a few seconds.
-    IsSteady,
-}
-
 pub(super) struct Handover {
     /// The address of the standby that the primary has chosen.
     pub(super) successor: String,
@@ -66,21 +57,20 @@ impl Handover {
         }
     }
 
-    /// `None` if the service has started nowhere within `limit`.
+    /// `None` if the service is steady nowhere within `limit`. One may listen before it finds that it cannot work.
     pub(super) async fn until_started(
         &self,
         group: &mut Group,
-        proof: Proof,
         limit: Duration,
     ) -> anyhow::Result<Option<Arrival>> {
         let late = self.until_late(group.keys.clone(), limit);
         tokio::select! {
-            arrival = self.follow(group, proof) => arrival.map(Some),
+            arrival = self.follow(group) => arrival.map(Some),
             () = late => Ok(None),
         }
     }
 
-    async fn follow(&self, group: &mut Group, proof: Proof) -> anyhow::Result<Arrival> {
+    async fn follow(&self, group: &mut Group) -> anyhow::Result<Arrival> {
         let progress = standby_setup::spinner(&format!("stopping the service on {}", group.primary()?));
         let mut pause = None;
 
@@ -98,7 +88,7 @@ impl Handover {
                 continue;
             };
             let pause = *pause.get_or_insert(self.began.elapsed());
-            if has_started(&primary, proof) {
+            if !primary.is_settling() {
                 return Ok(Arrival { primary: primary.address, pause });
             }
         }
@@ -139,15 +129,4 @@ impl Handover {
 
 fn takes_clients(primary: &Details) -> bool {
     matches!(primary.service_state(), ServiceState::Working | ServiceState::Paused)
-}
-
-/// For a primary that takes clients.
-fn has_started(primary: &Details, proof: Proof) -> bool {
-    // Versions up to 0.5 say no more.
-    let Some(service) = primary.service.as_ref().filter(|service| service.starts.is_some()) else {
-        return true;
-    };
-
-    let has_listened = proof == Proof::Listens && !service.addresses.is_empty();
-    has_listened || service.is_steady || service.state == ServiceState::Paused
 }

@@ -151,7 +151,7 @@ mod tests {
         let mut record = Record::new(Id(9), Id(0), 1);
         record.copies = [(Id(0), "member".into()), (Id(1), "other".into())].into();
         let machines = vec![("member".into(), member), ("other".into(), other)];
-        reason_to_refuse(&Survey { record, machines })
+        reason_to_refuse(&Survey { record, machines, late_inspections: Default::default() })
     }
 
     #[test]

@@ -9,7 +9,7 @@ use rustix::process::Signal;
 
 use super::checks::copies::difference;
 use super::group::{Group, say};
-use super::handover::{Handover, Proof};
+use super::handover::Handover;
 use super::progress;
 use crate::config::Config;
 use crate::protocol::{Call, Details};
@@ -27,7 +27,7 @@ pub(crate) async fn switchover(config: &Config, values: &Values) -> anyhow::Resu
     }
 
     let handover = Handover::begin(&group, to.as_deref(), WAIT_FOR_SUCCESSOR).await?;
-    let arrival = handover.until_started(&mut group, Proof::Listens, LONGEST_SWITCHOVER).await?;
+    let arrival = handover.until_started(&mut group, LONGEST_SWITCHOVER).await?;
     let primary = arrival.context("the service has not started again: see `standby-runner status`")?.primary;
     handover.check_stop(&group).await.with_context(|| format!("{primary} is the primary now"))?;
     if primary == handover.successor {
@@ -49,10 +49,14 @@ pub(crate) async fn verify(config: &Config) -> anyhow::Result<()> {
     };
 
     let mut compared = 0;
+    let mut skipped = Vec::new();
     for (copy, address) in group.record.copies.iter().filter(|(copy, _)| **copy != primary.report.copy) {
         let standby =
             primary.standbys.iter().find(|standby| standby.copy == *copy && standby.comparison.is_some());
-        compared += usize::from(standby.is_some());
+        match standby {
+            Some(_) => compared += 1,
+            None => skipped.push(address.as_str()),
+        }
         say(match standby.map(|standby| standby.differs_at()) {
             Some(None) => format!("{address} equals the primary."),
             Some(Some(path)) => format!("{address} differs at {path}."),
@@ -60,7 +64,17 @@ pub(crate) async fn verify(config: &Config) -> anyhow::Result<()> {
         })?;
     }
     ensure!(compared > 0, "there is no standby to compare: see `standby-runner status`");
-    difference(&primary).map_or(Ok(()), |advice| say(advice).and(Err(Failure::silent(1).into())))
+
+    if let Some(advice) = difference(&primary) {
+        say(advice)?;
+        return Err(Failure::silent(1).into());
+    }
+    ensure!(
+        skipped.is_empty(),
+        "the copy of {} was not compared: see `standby-runner status`, and run this again when it is in sync",
+        skipped.join(" and of ")
+    );
+    Ok(())
 }
 
 pub(crate) async fn reload(config: &Config, values: &Values) -> anyhow::Result<()> {

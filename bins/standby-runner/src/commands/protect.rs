@@ -8,6 +8,7 @@ use anyhow::{Context, ensure};
 use daemon::Failure;
 use daemon::settings::{Key, Values, key};
 use standby::Amendments;
+use standby::status::Check;
 use standby_setup::{Host, RunningGroup, Wish, unprotect};
 use tokio::time::{Instant, sleep};
 
@@ -48,7 +49,7 @@ pub(crate) async fn protect(config: &Config, host: Host, values: &Values) -> any
         }
         None => standby_setup::protect(host, group, &wanted.into()),
     };
-    change_group(config, host, steps).await
+    change_group(config, host, steps).await.map(drop)
 }
 
 async fn settle_all(config: &Config, host: Host) -> anyhow::Result<()> {
@@ -56,7 +57,13 @@ async fn settle_all(config: &Config, host: Host) -> anyhow::Result<()> {
     let work = status::open_work(config, &group).await;
     let Work { remedies, manual } = work.context("the group has no primary: see `standby-runner status`")?;
 
-    change_group(config, host, move |host, group| standby_setup::settle(host, group, &remedies, manual)).await
+    let steps = move |host: &Host, group: &mut dyn RunningGroup| {
+        standby_setup::settle(host, group, &remedies, manual)
+    };
+    let checks = change_group(config, host, steps).await?;
+
+    ensure!(!checks::leave_work(&checks), Failure::silent(1));
+    Ok(())
 }
 
 pub(crate) async fn ignore(config: &Config, host: Host, values: &Values, name: &str) -> anyhow::Result<()> {
@@ -79,14 +86,15 @@ pub(crate) async fn ignore(config: &Config, host: Host, values: &Values, name: &
             say(format!("{subject} stays behind in a failover, and `status` now accepts that."))
         }
     };
-    change_group(config, host, steps).await
+    change_group(config, host, steps).await.map(drop)
 }
 
+/// Returns the checks of `status` as they are afterwards.
 async fn change_group(
     config: &Config,
     host: Host,
     steps: impl FnOnce(&Host, &mut dyn RunningGroup) -> anyhow::Result<()> + Send + 'static,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Vec<Check>> {
     let mut runners = Runners::of(Group::find(config).await?).await?;
     threads::blocking(move || steps(&host, &mut runners)).await?;
 
@@ -124,7 +132,7 @@ fn named(values: &Values) -> anyhow::Result<Amendments> {
 }
 
 /// Ends with the last line of `status`, which names the next finding if there is one.
-async fn say_what_is_left(config: &Config, group: &mut Group) -> anyhow::Result<()> {
+async fn say_what_is_left(config: &Config, group: &mut Group) -> anyhow::Result<Vec<Check>> {
     let end = Instant::now() + LONGEST_SETTLING;
     loop {
         group.record = group.store.existing().await?;
@@ -132,10 +140,10 @@ async fn say_what_is_left(config: &Config, group: &mut Group) -> anyhow::Result<
         let checks = status::run_checks(config, &group.keys, group.record.clone()).await;
 
         match checks::advice(&checks, is_alone) {
-            Ok(sentence) => return say(sentence),
+            Ok(sentence) => return say(sentence).map(|()| checks),
             Err(sentence) if Instant::now() >= end => {
                 say("Now `status` says:")?;
-                return say(sentence);
+                return say(sentence).map(|()| checks);
             }
             Err(_) => sleep(LOOK_EVERY).await,
         }

@@ -20,10 +20,11 @@ pub(crate) fn survey_after(change: impl FnOnce(&mut [Details; 3])) -> Survey {
     });
     change(&mut machines);
     let machines = machines.map(|machine| (machine.address.clone(), Ok(machine))).into();
-    Survey { record: Record { counter: 1, ..Record::new(Id(9), Id(0), 2) }, machines }
+    let record = Record { counter: 1, ..Record::new(Id(9), Id(0), 2) };
+    Survey { record, machines, late_inspections: Default::default() }
 }
 
 pub(crate) fn service(machine: &mut Details) -> &mut ServiceDetails {
     let state = machine.service_state();
-    machine.service.get_or_insert(ServiceDetails { state, ..ServiceDetails::default() })
+    machine.service.get_or_insert(ServiceDetails { state, is_steady: true, ..ServiceDetails::default() })
 }

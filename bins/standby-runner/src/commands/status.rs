@@ -11,7 +11,7 @@ use standby::{Integrity, Record};
 use standby_setup::InstalledGroup;
 
 use super::checks;
-use super::group::{Group, LONG_INSPECTION, SHORT_INSPECTION, Survey, say};
+use super::group::{Group, LONG_INSPECTION, Survey, USUAL_INSPECTION, say};
 use super::inventories::Inventories;
 use super::store_members::StoreMembers;
 use super::takeover;
@@ -61,7 +61,7 @@ pub(crate) async fn run(
         return watch(config, installed, as_json).await;
     }
 
-    let take_survey = async |group: &Group| group.survey_after_inspection(SHORT_INSPECTION).await;
+    let take_survey = async |group: &Group| group.survey_after_inspection(USUAL_INSPECTION).await;
     let (lines, verdict) = look(config, installed, as_json, take_survey).await;
     lines.iter().try_for_each(say)?;
     verdict
@@ -192,9 +192,9 @@ fn further_failures(status: &Status) -> Vec<String> {
     lines
 }
 
-/// What is not known, and what to upgrade. Other warnings refer to the tables.
+/// What to upgrade. Other warnings refer to the tables.
 fn notes(status: &Status) -> Vec<String> {
-    let is_note = |check: &&Check| check.result == Outcome::Unknown || check.code == checks::VERSIONS_EQUAL;
+    let is_note = |check: &&Check| check.code == checks::VERSIONS_EQUAL;
     let mut lines = Vec::new();
 
     for check in status.checks.iter().filter(is_note) {

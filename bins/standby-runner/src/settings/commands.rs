@@ -106,7 +106,7 @@ pub(super) const IGNORE: Subcommand = Subcommand {
     settings: &[UNDO],
     arguments: &[Argument::required(
         "name",
-        "A path (with everything below it), a pattern such as '*.log', a port such as 8080 or 53/udp, a unit, or package:NAME, user:NAME or group:NAME",
+        "A path (with everything below it), a pattern such as '*.log', a port such as 8080 or 53/udp, a unit, package:NAME, user:NAME, group:NAME or unknown:KIND",
     )],
     ..subcommand("ignore", "Tell `status` to accept that a path, port or unit is left behind in a failover")
 };

@@ -51,6 +51,12 @@ pub struct OtherService {
     pub description: Description,
 }
 
+/// The command line of a process, beginning with its program. Empty if it has ended.
+pub fn arguments_of(pid: i32) -> Vec<String> {
+    let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+    String::from_utf8_lossy(&line).split_terminator('\0').map(str::to_owned).collect()
+}
+
 /// The processes in and below a cgroup. It may block.
 pub fn pids_in_cgroup(top: &Path) -> Vec<i32> {
     let mut pids = Vec::new();

@@ -52,7 +52,7 @@ mod systemd;
 mod tool;
 
 pub use compose::{ComposeProject, EngineNeeds, ImagePlan};
-pub use description::{Description, OtherService, pids_in_cgroup};
+pub use description::{Description, OtherService, arguments_of, pids_in_cgroup};
 pub use findings::Findings;
 pub use image_file::{load_image, replace_image, save_image};
 pub use managed::{Inspector, Launch, Managed};

@@ -14,12 +14,21 @@ const OPTIONS: MatchOptions = MatchOptions {
 
 /// Whether `path` is `accepted`, or lies below it. A name with a wildcard in it also stands for itself.
 pub fn covers(accepted: &Path, path: &Path) -> bool {
-    let pattern = || Pattern::new(accepted.to_str().filter(|text| has_wildcard(text))?).ok();
     let matches = |pattern: Pattern| {
         path.ancestors().any(|above| pattern.matches_with(&above.to_string_lossy(), OPTIONS))
     };
 
-    path.starts_with(accepted) || pattern().is_some_and(matches)
+    path.starts_with(accepted) || pattern_in(accepted).is_some_and(matches)
+}
+
+/// Like [`covers`], without the paths below.
+pub fn matches(accepted: &Path, path: &Path) -> bool {
+    path == accepted
+        || pattern_in(accepted).is_some_and(|pattern| pattern.matches_with(&path.to_string_lossy(), OPTIONS))
+}
+
+fn pattern_in(accepted: &Path) -> Option<Pattern> {
+    Pattern::new(accepted.to_str().filter(|text| has_wildcard(text))?).ok()
 }
 
 /// Whether this text could be a pattern.

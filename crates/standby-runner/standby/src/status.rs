@@ -65,12 +65,12 @@ pub enum Outcome {
     Warning,
     /// The service does not work, or a failover would lose something.
     Failed,
-    /// It needs a primary and there is none, or a machine cannot tell.
+    /// It needs a primary, and there is none.
     Unknown,
 }
 
 /// The codes of the checks that fail until the owner has used `protect` or `ignore`, or has installed something.
-pub const CHECKS_OF_COVERAGE: [&str; 8] = [
+pub const CHECKS_OF_COVERAGE: [&str; 10] = [
     "packages_present",
     "accounts_equal",
     "writes_mirrored",
@@ -79,6 +79,8 @@ pub const CHECKS_OF_COVERAGE: [&str; 8] = [
     "ports_covered",
     "daemons_follow",
     "nothing_undecided",
+    "own_packages_current",
+    "needs_known",
 ];
 
 /// The codes of the checks that fail while a backup is too old, or has a fault.

@@ -229,7 +229,7 @@ impl<'a> Difference<'a> {
         match (&ours.access, &theirs.access) {
             _ if self.primary.is_absent() => format!("is on {standby}, but not on the primary"),
             _ if self.standby.is_absent() => format!("is missing on {standby}"),
-            (Some(own), Some(other)) if ours.content == theirs.content => {
+            (Some(own), Some(other)) if ours.has_content_of(theirs) => {
                 format!("has the owners and mode {other} on {standby}, and {own} on the primary")
             }
             _ => format!("differs on {standby}"),

@@ -30,6 +30,8 @@ use flaw::Flaw;
 
 /// The check that all others depend on.
 const HAS_PRIMARY: &str = "has_primary";
+const IMAGES_CURRENT: &str = "images_current";
+const STANDBYS_CAN_START: &str = "standbys_can_start";
 pub(super) const VERSIONS_EQUAL: &str = "versions_equal";
 const REDUNDANT: &str = "Any one machine can be lost now";
 const BACKED_UP: &str = "There is no automatic failover, but the service works, and its backup is current";
@@ -61,7 +63,7 @@ pub(super) struct Work {
 type Row = (&'static str, Outcome, fn(&Facts<'_>) -> Vec<Flaw>);
 
 /// The most urgent comes first, since its first sentence is the advice.
-const CHECKS: [Row; 35] = [
+const CHECKS: [Row; 37] = [
     ("copies_equal", Outcome::Failed, copies::are_equal),
     ("primary_disk_responds", Outcome::Failed, copies::primary_disk_responds),
     ("enough_copies", Outcome::Failed, copies::are_enough),
@@ -72,8 +74,8 @@ const CHECKS: [Row; 35] = [
     ("address_follows", Outcome::Failed, service::has_its_address),
     (CHECKS_OF_COVERAGE[0], Outcome::Failed, needs::packages_are_present),
     (CHECKS_OF_COVERAGE[1], Outcome::Failed, needs::accounts_are_equal),
-    ("images_current", Outcome::Failed, service::runs_its_newest_images),
-    ("standbys_can_start", Outcome::Failed, service::could_start_elsewhere),
+    (IMAGES_CURRENT, Outcome::Failed, service::runs_its_newest_images),
+    (STANDBYS_CAN_START, Outcome::Failed, service::could_start_elsewhere),
     ("spare_copy", Outcome::Failed, copies::have_a_spare),
     ("store_redundant", Outcome::Failed, store::is_redundant),
     ("store_reached", Outcome::Failed, store::is_reached),
@@ -85,18 +87,20 @@ const CHECKS: [Row; 35] = [
     (CHECKS_OF_COVERAGE[5], Outcome::Failed, service::ports_are_covered),
     (CHECKS_OF_COVERAGE[6], Outcome::Failed, needs::daemons_follow),
     (CHECKS_OF_COVERAGE[7], Outcome::Failed, service::nothing_is_undecided),
+    (CHECKS_OF_COVERAGE[8], Outcome::Failed, needs::own_packages_are_current),
+    (CHECKS_OF_COVERAGE[9], Outcome::Failed, needs::are_all_known),
     ("programs_current", Outcome::Failed, service::runs_its_installed_programs),
     ("starts_succeed", Outcome::Failed, service::has_started_everywhere),
     ("data_private", Outcome::Failed, service::data_is_private),
     (CHECKS_OF_BACKUPS[0], Outcome::Failed, backups::are_current),
     (CHECKS_OF_BACKUPS[1], Outcome::Failed, backups::are_sound),
+    ("service_inspected", Outcome::Failed, service::has_been_inspected),
     (VERSIONS_EQUAL, Outcome::Warning, needs::versions_are_equal),
     ("backups_well", Outcome::Warning, backups::are_well),
     ("store_healthy", Outcome::Warning, store::has_healthy_members),
     ("machines_ready", Outcome::Warning, copies::are_all_ready),
     ("no_problems", Outcome::Warning, no_problems),
     ("no_warnings", Outcome::Warning, no_warnings),
-    ("needs_known", Outcome::Unknown, needs::are_all_known),
 ];
 
 pub(super) fn run(survey: &Survey, store: &StoreMembers, inventories: &Inventories) -> Vec<Check> {
@@ -159,6 +163,16 @@ pub(super) fn advice(checks: &[Check], is_alone: bool) -> Result<String, String>
         (None, Some(step)) => Ok(format!("{state}; still, {step}.")),
         (None, None) => Ok(format!("{state}: there is nothing to do.")),
     }
+}
+
+/// Whether a check has failed that `protect` is meant to settle, or could not be made.
+pub(super) fn leave_work(checks: &[Check]) -> bool {
+    let is_for_protect = |code: &str| {
+        CHECKS_OF_COVERAGE.contains(&code) || [IMAGES_CURRENT, STANDBYS_CAN_START].contains(&code)
+    };
+    let is_open = |check: &Check| matches!(check.result, Outcome::Failed | Outcome::Unknown);
+
+    checks.iter().any(|check| is_for_protect(&check.code) && is_open(check))
 }
 
 fn no_problems(facts: &Facts<'_>) -> Vec<Flaw> {

@@ -31,6 +31,31 @@ pub(super) fn packages_are_present(facts: &Facts<'_>) -> Vec<Flaw> {
     flaws
 }
 
+/// A failover would run the old program on data that the new one has written. The other direction is an upgrade.
+pub(super) fn own_packages_are_current(facts: &Facts<'_>) -> Vec<Flaw> {
+    let own = facts.primary.needs().map(|needs| &needs.own_packages);
+    let of_primary = facts.inventories.of(facts.primary).and_then(|inventory| inventory.packages.as_ref());
+    let Some((own, of_primary)) = own.zip(of_primary) else { return Vec::new() };
+
+    let mut flaws = Vec::new();
+    for (machine, installed) in package_lists(facts) {
+        let with_versions =
+            own.iter().filter_map(|name| Some((name, installed.get(name)?, of_primary.get(name)?)));
+        let older: Vec<_> =
+            with_versions.filter(|(_, theirs, ours)| compare_versions(theirs, ours).is_lt()).collect();
+        let Some((name, theirs, ours)) = older.first() else { continue };
+
+        flaws.push(Flaw::not_protected(format!(
+            "{} would run version {theirs} of {name} on the data of version {ours}: run `apt-get install --only-upgrade {}` \
+             there, or {}.",
+            machine.address,
+            operands(older.iter().map(|(name, ..)| *name)),
+            Subject::Package((*name).clone()).way_to_accept()
+        )));
+    }
+    flaws
+}
+
 /// Names each machine that has an older version than another, since that is the one to upgrade.
 pub(super) fn versions_are_equal(facts: &Facts<'_>) -> Vec<Flaw> {
     let newest = |name: &String| {
@@ -137,19 +162,9 @@ pub(super) fn daemons_follow(facts: &Facts<'_>) -> Vec<Flaw> {
     flaws
 }
 
-/// What the machines cannot find out is no fault of theirs, but the owner should know that it is not vouched for.
+/// What a machine cannot find out, it cannot vouch for.
 pub(super) fn are_all_known(facts: &Facts<'_>) -> Vec<Flaw> {
-    let mut blind: BTreeMap<&String, Vec<&str>> = BTreeMap::new();
-    for machine in facts.survey.answering() {
-        for spot in machine.needs().iter().flat_map(|needs| &needs.blind_spots) {
-            blind.entry(spot).or_default().push(&machine.address);
-        }
-    }
-
-    let flaw = |(spot, machines): (&&String, &Vec<&str>)| {
-        Flaw::stated(format!("{} cannot tell {spot}.", machines.join(", ")))
-    };
-    blind.iter().map(flaw).collect()
+    service::reported(facts, Concern::BlindSpot)
 }
 
 /// The machine to take something from: the primary if the service has used it there, or else a standby.

@@ -25,6 +25,24 @@ pub(super) fn works(facts: &Facts<'_>) -> Vec<Flaw> {
         .collect()
 }
 
+/// A check that has found nothing says little while the machines have yet to look.
+pub(super) fn has_been_inspected(&Facts { survey, primary, .. }: &Facts<'_>) -> Vec<Flaw> {
+    let of_start = primary.is_settling().then(|| {
+        format!(
+            "The service has only just started on {}, and the runner is still looking at what it uses: ask again in a \
+             few seconds.",
+            primary.address
+        )
+    });
+    let of_late = survey.late_inspections.iter().map(|address| {
+        format!(
+            "It is not known whether the service could start on {address}, because systemd or Docker is slow to respond \
+             there: check it, and ask again."
+        )
+    });
+    of_start.into_iter().chain(of_late).map(Flaw::stated).collect()
+}
+
 pub(super) fn reads_its_clients(facts: &Facts<'_>) -> Vec<Flaw> {
     reported(facts, Concern::Hang)
 }

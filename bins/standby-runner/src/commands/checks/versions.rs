@@ -42,7 +42,7 @@ impl Version<'_> {
     /// A runner of version 0.5 does not say who may use a file.
     fn differs_from(self, other: Self) -> bool {
         let access = self.state.access.as_ref().zip(other.state.access.as_ref());
-        self.state.content != other.state.content || access.is_some_and(|(own, others)| own != others)
+        !self.state.has_content_of(other.state) || access.is_some_and(|(own, others)| own != others)
     }
 
     /// Nobody has changed what a machine had before it joined, and a file that it has lost as a standby is only missing.

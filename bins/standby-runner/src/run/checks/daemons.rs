@@ -14,8 +14,10 @@ use managed_service::sockets::{self, Endpoint};
 use tokio::time::{Instant, sleep};
 
 use super::usage::tell;
+use crate::coverage::BlindSpot;
 use crate::protocol::Daemon;
 use crate::run::examination::data_left_behind;
+use crate::run::host::gaps::Gap;
 use crate::run::host::processes::{MOST_DESCRIPTORS, Processes};
 use crate::run::host::processor_time;
 use crate::run::host::touched::Use;
@@ -37,15 +39,10 @@ const PID_OF_SYSTEMD: i32 = 1;
 pub(crate) async fn watch(node: &Arc<Node>, service: &Service) -> Infallible {
     let section = node.board.section();
 
-    let blind_spot = if matches!(node.run.service, managed_service::Service::Compose(_)) {
-        // A container's connections are in a network namespace of its own.
-        "whether the containers call a daemon outside the project, such as a database on the host".to_owned()
-    } else {
-        let error = keep_looking(node, service).await;
-        format!("which daemons the service calls, because the kernel does not list its sockets ({error})")
-    };
+    let error = keep_looking(node, service).await;
+    tracing::warn!(%error, "cannot list this machine's sockets");
 
-    section.publish(Observations::of_blind_spots([blind_spot]));
+    section.publish(Observations::of_gaps([Gap::Unknown(BlindSpot::Daemons)]));
     std::future::pending().await
 }
 
@@ -90,6 +87,22 @@ struct Looker {
 impl Looker {
     /// It blocks.
     fn look(&mut self) -> io::Result<()> {
+        if matches!(self.node.run.service, managed_service::Service::Compose(_)) {
+            self.look_from_containers();
+        }
+        self.look_on_host()
+    }
+
+    /// A container's connections are in a network namespace of its own.
+    fn look_from_containers(&mut self) {
+        for endpoint in sockets::called_from_other_networks(&self.processes.list()) {
+            if can_matter(&endpoint) && self.record(&endpoint) && self.settled.len() < MOST_ENDPOINTS {
+                self.settled.insert(endpoint);
+            }
+        }
+    }
+
+    fn look_on_host(&mut self) -> io::Result<()> {
         let mut connections = sockets::local_connections()?;
         connections.retain(|connection| {
             !self.settled.contains(&connection.endpoint) && can_matter(&connection.endpoint)

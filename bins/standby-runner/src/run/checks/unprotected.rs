@@ -12,8 +12,8 @@ use managed_service::{OpenFiles, places};
 use standby_setup::{AccountKind, ContainerFiles, ids_of_process};
 use tokio::time::sleep;
 
-use super::usage::tell;
-use super::used_files::note_written;
+use super::usage::{tell, until_recorded};
+use super::used_files::{note_log_if_written, note_written};
 use crate::copy::DATA;
 use crate::coverage::without_dots;
 use crate::run::host::gaps::Gap;
@@ -21,11 +21,14 @@ use crate::run::host::processes::{Location, MOST_DESCRIPTORS, Processes, View};
 use crate::run::host::processor_time;
 use crate::run::host::tmpfiles::BootDirectory;
 use crate::run::host::touched::Use;
-use crate::run::state::board::Observations;
+use crate::run::state::board::{Observations, Section};
 use crate::run::state::node::Node;
+use crate::run::state::starts::STEADY;
 use crate::run::state::term::Service;
 
 const FIRST_LOOK: Duration = Duration::from_secs(1);
+/// The look that `status` waits for begins this long before the service counts as steady.
+const TIME_FOR_A_LOOK: Duration = Duration::from_millis(700);
 const SHORTEST_REST: Duration = Duration::from_secs(2);
 const LOOK_EVERY: Duration = Duration::from_secs(15);
 /// The pause after a look, or a search of the containers, is this many times its processor time.
@@ -36,24 +39,49 @@ const LONGEST_SEARCH_FOR_LINKS: Duration = Duration::from_secs(10);
 
 /// For one run of the service.
 pub(crate) async fn watch(node: &Arc<Node>, service: &Service) -> Infallible {
+    let incomplete = node.board.section();
+    incomplete.publish(Observations::incomplete());
+
     tokio::select! {
-        never = keep_looking(node, service) => never,
-        never = search_links(node, service) => never,
+        never = keep_looking(node, service, incomplete) => never,
         never = keep_searching_containers(node, service) => never,
     }
 }
 
-async fn keep_looking(node: &Arc<Node>, service: &Service) -> Infallible {
+/// `incomplete` is dropped once `status` has all that a service shows which has worked for a moment.
+async fn keep_looking(node: &Arc<Node>, service: &Service, incomplete: Section) -> Infallible {
     let section = node.board.section();
-    let mut cost = Duration::ZERO;
-    loop {
-        sleep((cost * REST_FACTOR).clamp(SHORTEST_REST, LOOK_EVERY)).await;
-
+    let look_now = async || {
         let looker = node.clone();
         let processes = service.processes.clone();
-        let gaps;
-        (gaps, cost) = threads::blocking(move || processor_time(|| look(&looker, &processes))).await;
+        let (gaps, cost) = threads::blocking(move || processor_time(|| look(&looker, &processes))).await;
         section.publish(Observations::of_gaps(gaps));
+        cost
+    };
+    let look_repeatedly = async || -> Infallible {
+        let mut cost = Duration::ZERO;
+        loop {
+            sleep((cost * REST_FACTOR).clamp(SHORTEST_REST, LOOK_EVERY)).await;
+            cost = look_now().await;
+        }
+    };
+
+    // The search for links reads every directory, so it runs once, and does not compete with a recovery.
+    tokio::select! {
+        () = service.readiness.until_working() => {}
+        never = look_repeatedly() => match never {},
+    }
+    let (links, ()) = tokio::join!(search_links(node), sleep(STEADY - TIME_FOR_A_LOOK));
+    let of_links = node.board.section();
+    of_links.publish(Observations::of_gaps(links.clone()));
+
+    look_now().await;
+    until_recorded(node).await;
+    drop(incomplete);
+
+    tokio::select! {
+        never = look_repeatedly() => never,
+        never = watch_links(node, links, of_links) => never,
     }
 }
 
@@ -65,6 +93,7 @@ fn look(node: &Node, processes: &Processes) -> BTreeSet<Gap> {
     let accounts: BTreeSet<_> = pids.iter().flat_map(|pid| ids_of_process(*pid)).collect();
     if !matches!(node.run.service, managed_service::Service::Compose(_)) {
         note_boot_directories(node, &accounts, &open);
+        tell(node, Use::Run(programs_of(&pids)));
     }
     if matches!(node.run.service, managed_service::Service::Units(_)) {
         tell(node, Use::Ids(accounts));
@@ -73,14 +102,26 @@ fn look(node: &Node, processes: &Processes) -> BTreeSet<Gap> {
     for (pid, files) in &open.written {
         let Some(view) = View::of(*pid) else { continue };
         let mut on_host = Vec::new();
-        for file in files.iter().filter(|file| may_be_data(file)) {
-            if let Location::Host(file) = view.locate(file) {
-                on_host.push(file);
+        for file in files {
+            let Location::Host(for_runner) = view.locate(file) else { continue };
+            if !note_log_if_written(node, &for_runner) && may_be_data(file) {
+                on_host.push(for_runner);
             }
         }
         note_written(node, &on_host);
     }
     of_ports(node, &open)
+}
+
+/// With the script that an interpreter has as its first argument.
+fn programs_of(pids: &[i32]) -> BTreeSet<PathBuf> {
+    let mut programs = BTreeSet::new();
+    for pid in pids.iter().filter(|pid| View::of(**pid).is_some_and(|view| !view.is_container())) {
+        programs.extend(fs::read_link(format!("/proc/{pid}/exe")));
+        programs.extend(managed_service::arguments_of(*pid).get(1).map(PathBuf::from));
+    }
+    programs.retain(|program| places::is_installed(program) && program.is_file());
+    programs
 }
 
 /// Another machine needs such a directory now, and its rule for the next boot.
@@ -167,24 +208,25 @@ fn of_ports(node: &Node, open: &OpenFiles) -> BTreeSet<Gap> {
     tcp.chain(udp.map(|socket| Gap::Udp(socket.port))).collect()
 }
 
-/// The search reads every directory, so it runs once, and does not compete with a recovery.
-async fn search_links(node: &Arc<Node>, service: &Service) -> Infallible {
+async fn search_links(node: &Arc<Node>) -> Vec<Gap> {
     // In a container a link means something else than here. Its volumes are checked instead.
-    if !matches!(node.run.service, managed_service::Service::Compose(_)) {
-        service.readiness.until_working().await;
-        sleep(FIRST_LOOK).await;
+    if matches!(node.run.service, managed_service::Service::Compose(_)) {
+        return Vec::new();
+    }
+    sleep(FIRST_LOOK).await;
 
-        let section = node.board.section();
+    let searcher = node.clone();
+    threads::blocking(move || of_links(&searcher)).await
+}
+
+/// Each gap ends with its link.
+async fn watch_links(node: &Arc<Node>, mut gaps: Vec<Gap>, section: Section) -> Infallible {
+    while !gaps.is_empty() {
+        sleep(SHORTEST_REST).await;
+
         let searcher = node.clone();
-        let mut gaps = threads::blocking(move || of_links(&searcher)).await;
-
-        while !gaps.is_empty() {
-            section.publish(Observations::of_gaps(gaps.clone()));
-            sleep(SHORTEST_REST).await;
-
-            let searcher = node.clone();
-            gaps = threads::blocking(move || without_removed_links(&searcher, gaps)).await;
-        }
+        gaps = threads::blocking(move || without_removed_links(&searcher, gaps)).await;
+        section.publish(Observations::of_gaps(gaps.clone()));
     }
     std::future::pending().await
 }

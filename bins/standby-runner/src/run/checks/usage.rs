@@ -8,13 +8,16 @@ use managed_service::dpkg::Dpkg;
 use managed_service::{Service, places, sockets};
 use standby_setup::Account;
 use tokio::sync::mpsc::Receiver;
+use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-use crate::coverage::{Coverage, directory_to_share};
+use crate::copy::DATA;
+use crate::coverage::{BlindSpot, Coverage, directory_to_share};
 use crate::protocol::{Daemon, Finding};
-use crate::run::host::gaps;
+use crate::run::host::gaps::{self, Gap};
 use crate::run::host::links::LinkSearch;
-use crate::run::host::packages::{InstalledFiles, Versions};
+use crate::run::host::logs::{self, KnownLogs};
+use crate::run::host::packages::{InstalledFiles, OwnPackages, Versions};
 use crate::run::host::touched::{Touched, Use};
 use crate::run::state::board::{Observations, Section};
 use crate::run::state::node::Node;
@@ -36,6 +39,7 @@ pub(crate) struct Recorder {
     /// What is on disk.
     saved: Touched,
     installed: InstalledFiles,
+    own_packages: OwnPackages,
     versions: Versions,
     /// The accounts in `touched`, as they were at the last look.
     accounts: Vec<Account>,
@@ -51,6 +55,7 @@ struct Due {
     review: Instant,
     names: Instant,
     links: Instant,
+    logs: Instant,
     /// No search for links or packages comes before this.
     rested: Instant,
 }
@@ -69,11 +74,12 @@ impl Recorder {
             saved: touched.clone(),
             touched,
             installed: InstalledFiles::default(),
+            own_packages: OwnPackages::default(),
             versions: Versions::default(),
             accounts: Vec::new(),
             daemons: Vec::new(),
             has_new_targets: false,
-            due: Due { review: now, names: now, links: now, rested: now },
+            due: Due { review: now, names: now, links: now, logs: now, rested: now },
             logged: Vec::new(),
             node,
         };
@@ -97,29 +103,35 @@ impl Recorder {
     }
 
     fn record(&mut self, mut batch: Vec<Use>) {
+        let barriers: Vec<Use> = batch.extract_if(.., |used| matches!(used, Use::Barrier(_))).collect();
         let node = self.node.clone();
         let coverage = node.coverage();
         let now = Instant::now();
 
         if self.runs_here() {
-            batch.extend(node.installation.condition.borrow().findings.files.iter().cloned().map(Use::Read));
+            let definitions = node.installation.condition.borrow().findings.files.clone();
+            self.own_packages.note(definitions.iter().cloned().chain(coverage.layout.places()));
+            batch.extend(definitions.into_iter().map(Use::Read));
         }
+        let known_logs = self.touched.logs.len();
         let known_names = self.touched.accounts.len() + self.touched.daemons.len();
         batch.into_iter().for_each(|used| self.note(used, &coverage));
         let has_new_names = self.touched.accounts.len() + self.touched.daemons.len() > known_names;
 
-        if now >= self.due.rested {
+        if now >= self.due.rested || !barriers.is_empty() {
             self.search(&coverage);
         }
         if has_new_names || now >= self.due.names {
             self.look_up_names();
         }
+        self.sort_out_logs(self.touched.logs.len() > known_logs);
         if now >= self.due.review {
             self.review(&coverage);
         }
 
         self.publish();
         self.log_new_findings(&coverage);
+        drop(barriers);
     }
 
     fn runs_here(&self) -> bool {
@@ -133,6 +145,7 @@ impl Recorder {
         match used {
             Use::Read(path) | Use::List(path)
                 if places::belongs_to_machine(&path) || coverage.layout.contains(&path) => {}
+            Use::Run(programs) => self.own_packages.note(programs),
             Use::Read(file) if places::is_installed(&file) => self.installed.note(file),
             // Each machine has other names in a directory such as `/etc`.
             Use::List(directory) if !may_follow(&directory) => {}
@@ -154,6 +167,10 @@ impl Recorder {
             self.has_new_targets = true;
         }
 
+        if let Err(error) = self.own_packages.look_up() {
+            tracing::debug!(%error, "cannot read the lists of dpkg");
+        }
+
         // In a container, a link means something else than here.
         let may_have_links = self.runs_here() && !matches!(coverage.service, Service::Compose(_));
         if may_have_links && (self.has_new_targets || began >= self.due.links) {
@@ -165,6 +182,30 @@ impl Recorder {
             self.due.links = began + SEARCH_LINKS_EVERY;
         }
         self.due.rested = Instant::now() + began.elapsed() * REST_FACTOR;
+    }
+
+    /// Keeps those of the files in `/var/log` that may be the service's data.
+    fn sort_out_logs(&mut self, has_new_logs: bool) {
+        let began = Instant::now();
+        let is_due = began >= self.due.logs;
+        if self.touched.logs.is_empty() || !(is_due || has_new_logs) {
+            return;
+        }
+
+        let known = KnownLogs::of_this_machine();
+        self.touched.logs.retain(|file| !known.has(file));
+        if self.touched.logs.is_empty() || !is_due {
+            return;
+        }
+
+        // The copy also shows what the service has written while it ran on another machine.
+        let copy = &self.node.copy;
+        let joined = copy.created().map(|millis| UNIX_EPOCH + Duration::from_millis(millis.unsigned_abs()));
+        if joined.is_ok_and(|joined| logs::has_data_after(&copy.path().join(DATA), joined)) {
+            self.touched.writes_to_mirror = true;
+            self.touched.logs.clear();
+        }
+        self.due.logs = Instant::now() + (began.elapsed() * REST_FACTOR).max(REVIEW_EVERY);
     }
 
     /// What is gone from this machine is no longer needed, as far as this machine knows.
@@ -210,9 +251,8 @@ impl Recorder {
                 .undecided()
                 .map(|subject| gaps::of_undecided(subject, Path::is_file))
                 .collect(),
-            blind_spots: Vec::from_iter(
-                is_blind.then(|| "which packages the service needs, because dpkg is missing".to_owned()),
-            ),
+            gaps: Vec::from_iter(is_blind.then_some(Gap::Unknown(BlindSpot::Packages))),
+            own_packages: self.own_packages.names.iter().cloned().collect(),
             touched: Some(Arc::new(self.touched.clone())),
             accounts: self.accounts.clone(),
             daemons: self.daemons.clone(),
@@ -232,4 +272,12 @@ impl Recorder {
 /// Tells the [`Recorder`] of a use. It blocks while that is behind, and does nothing once the runner is ending.
 pub(crate) fn tell(node: &Node, used: Use) {
     let _ = node.uses.blocking_send(used);
+}
+
+/// Returns when `status` shows all that the [`Recorder`] has been told so far.
+pub(crate) async fn until_recorded(node: &Node) {
+    let (barrier, passed) = oneshot::channel();
+    if node.uses.send(Use::Barrier(barrier)).await.is_ok() {
+        let _ = passed.await;
+    }
 }

@@ -14,8 +14,10 @@ use standby_setup::{AccountKind, ids_of_process};
 use tokio_util::sync::CancellationToken;
 
 use super::usage::tell;
+use crate::coverage::BlindSpot;
 use crate::needs::HOSTS;
 use crate::run::host::file_events::{FileEvent, FileEvents};
+use crate::run::host::gaps::Gap;
 use crate::run::host::processes::{Location, Processes, View};
 use crate::run::host::touched::Use;
 use crate::run::state::board::Observations;
@@ -43,8 +45,7 @@ pub(crate) fn follow(
 ) {
     let Some(events) = events else {
         let section = node.board.section();
-        let blind_spot = "which files the service reads, because the runner lacks CAP_SYS_ADMIN or the kernel lacks fanotify";
-        section.publish(Observations::of_blind_spots([blind_spot.to_owned()]));
+        section.publish(Observations::of_gaps([Gap::Unknown(BlindSpot::Files)]));
         tokio::spawn(async move {
             over.cancelled().await;
             drop(section);
@@ -90,6 +91,7 @@ struct Follower {
 #[derive(Default)]
 struct Told {
     directories: BTreeSet<PathBuf>,
+    logs: BTreeSet<PathBuf>,
     ids: BTreeSet<(AccountKind, u32)>,
 }
 
@@ -166,6 +168,8 @@ impl Follower {
 
         if event.is_of_directory() {
             self.note_directory(&path, &view);
+        } else if event.is_write() && places::has_logs(&path) {
+            self.note_written_log(&path, &view);
         } else if places::belongs_to_machine(&path) {
             // A container has a file of its own.
             if path == Path::new(HOSTS) && !view.is_container() {
@@ -202,6 +206,21 @@ impl Follower {
         }
     }
 
+    /// Some services open a log for each line.
+    fn note_written_log(&mut self, path: &Path, view: &View) {
+        self.note_log(path, view);
+
+        if self.told.logs.len() >= MOST_REMEMBERED {
+            self.told.logs.clear();
+        }
+        if let Location::Host(file) = view.locate(path)
+            && !self.told.logs.contains(&file)
+            && note_log_if_written(&self.node, &file)
+        {
+            self.told.logs.insert(file);
+        }
+    }
+
     fn is_new_directory(&mut self, directory: &Path) -> bool {
         if self.told.directories.len() >= MOST_REMEMBERED {
             self.told.directories.clear();
@@ -232,6 +251,16 @@ fn file_on_host(event: &FileEvent, view: &View) -> Option<PathBuf> {
         Some(name) if was_replaced => Path::new(name).is_file().then(|| name.into()),
         _ => is_same_file(&path).then_some(path),
     }
+}
+
+/// Returns whether the file is among the logs, and has any content.
+pub(super) fn note_log_if_written(node: &Node, file: &Path) -> bool {
+    let is_written =
+        places::has_logs(file) && file.metadata().is_ok_and(|file| file.is_file() && file.len() > 0);
+    if is_written {
+        tell(node, Use::Log(file.to_owned()));
+    }
+    is_written
 }
 
 pub(super) fn note_written(node: &Node, files: &[PathBuf]) {

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use managed_service::{PublishedPort, Service, Started};
 use terminal_text::word;
 
-use crate::coverage::{Coverage, Subject};
+use crate::coverage::{BlindSpot, Coverage, Subject};
 use crate::protocol::{Concern, Daemon, Finding, Remedy};
 
 const MOST_NAMED_OF_A_KIND: usize = 5;
@@ -38,6 +38,13 @@ pub(crate) enum Gap {
     Udp(u16),
     /// The service calls this daemon, which keeps data.
     Daemon(Daemon),
+    /// The service writes to this file among the logs, and to no mirrored one. `place` is as in `Written`.
+    OnlyLogs {
+        place: PathBuf,
+        file: PathBuf,
+    },
+    /// There may be any gap of this kind.
+    Unknown(BlindSpot),
 }
 
 impl Gap {
@@ -53,12 +60,14 @@ impl Gap {
     fn subject(&self) -> Subject {
         match self {
             Self::Written { place: path, .. }
+            | Self::OnlyLogs { place: path, .. }
             | Self::Volume(path)
             | Self::InContainer { place: path, .. }
             | Self::Link { target: path, .. } => Subject::Path(path.clone()),
             Self::OpenPort(number) | Self::OtherPort(number) => Subject::Port(*number),
             Self::Udp(number) => Subject::UdpPort(*number),
             Self::Daemon(daemon) => Subject::of_daemon(daemon),
+            Self::Unknown(spot) => Subject::Unknown(*spot),
         }
     }
 
@@ -67,6 +76,7 @@ impl Gap {
             Self::Volume(path) => coverage.leaves_out(path),
             Self::Link { target, link } => coverage.leaves_out(target) && !coverage.ignores_path(link),
             Self::InContainer { file, .. } => !coverage.ignores_path(file),
+            Self::OnlyLogs { file, .. } => !coverage.settles_path(file),
             // `setup` has found it too, and it has a finding from there.
             Self::Daemon(_) if coverage.declared.undecided.contains(&self.subject()) => false,
             _ => !coverage.ignores(&self.subject()),
@@ -75,11 +85,14 @@ impl Gap {
 
     fn concern(&self) -> Concern {
         match self {
-            Self::Written { .. } | Self::Volume(_) | Self::InContainer { .. } | Self::Link { .. } => {
-                Concern::Write
-            }
+            Self::Written { .. }
+            | Self::OnlyLogs { .. }
+            | Self::Volume(_)
+            | Self::InContainer { .. }
+            | Self::Link { .. } => Concern::Write,
             Self::OpenPort(_) | Self::OtherPort(_) | Self::Udp(_) => Concern::Port,
             Self::Daemon(_) => Concern::Daemon,
+            Self::Unknown(_) => Concern::BlindSpot,
         }
     }
 
@@ -118,6 +131,21 @@ impl Gap {
                 ),
                 mirror(place),
             ),
+            Self::OnlyLogs { place, file } => (
+                format!(
+                    "the service writes to {} and to no mirrored file, so that may be its data, which no standby gets",
+                    word(file)
+                ),
+                if place == file {
+                    "move that file into a mirrored directory".to_owned()
+                } else {
+                    mirror(place)
+                },
+            ),
+            Self::Unknown(spot) => {
+                let (what, remedy) = cause_and_remedy(*spot);
+                (format!("the runner cannot tell {what}"), remedy.to_owned())
+            }
             Self::Volume(path) => (
                 format!("a container may write to the volume {}, which no standby gets", word(path)),
                 mirror(path),
@@ -172,6 +200,23 @@ impl Gap {
     }
 }
 
+fn cause_and_remedy(spot: BlindSpot) -> (&'static str, &'static str) {
+    match spot {
+        BlindSpot::Files => (
+            "which files the service uses, because it lacks CAP_SYS_ADMIN or the kernel lacks fanotify",
+            "run it as root",
+        ),
+        BlindSpot::Packages => (
+            "which packages the service needs, because dpkg is missing",
+            "install the service from Debian's packages",
+        ),
+        BlindSpot::Daemons => (
+            "which daemons the service calls, because the kernel does not list its sockets",
+            "run `modprobe -a tcp_diag unix_diag` and restart the service",
+        ),
+    }
+}
+
 /// A finding for each gap that is not settled. Many of one kind do not crowd out the others.
 pub(crate) fn findings(gaps: &BTreeSet<Gap>, coverage: &Coverage<'_>) -> Vec<Finding> {
     let is_in_volume = |gap: &Gap| {
@@ -203,7 +248,7 @@ pub(crate) fn of_undecided(subject: &Subject, is_file: impl Fn(&Path) -> bool) -
         Subject::Path(path) if is_file(path) => "--file",
         Subject::Path(_) => "--dir",
         Subject::Port(_) | Subject::UdpPort(_) => "--port",
-        Subject::Unit(_) | Subject::Package(_) | Subject::Account(..) => "--unit",
+        Subject::Unit(_) | Subject::Package(_) | Subject::Account(..) | Subject::Unknown(_) => "--unit",
     };
     let name = word(subject.argument());
     let text = format!(

@@ -11,7 +11,7 @@ use safe_path::Handle;
 use standby_setup::{Account, AccountKind};
 use twox_hash::XxHash3_64;
 
-use super::fingerprints::Fingerprints;
+use super::fingerprints::{Checksums, Fingerprints};
 use super::host_names;
 use super::packages::Versions;
 use crate::coverage::Coverage;
@@ -72,13 +72,19 @@ impl Stocktaker {
 }
 
 impl Circumstances<'_> {
-    fn state(&self, path: &Path, found: io::Result<(u64, Metadata)>, owners: &mut OwnerNames) -> FileState {
+    fn state(
+        &self,
+        path: &Path,
+        found: io::Result<(Checksums, Metadata)>,
+        owners: &mut OwnerNames,
+    ) -> FileState {
         let milliseconds =
             |seconds: i64, nanoseconds: i64| seconds.saturating_mul(1000) + nanoseconds / 1_000_000;
 
         match found {
-            Ok((checksum, file)) => FileState {
-                content: Fingerprint::Present(checksum),
+            Ok((checksums, file)) => FileState {
+                content: Fingerprint::Present(checksums.beginning),
+                remainder: checksums.remainder,
                 access: file.is_file().then(|| owners.access_of(&file)),
                 written: Some(milliseconds(file.mtime(), file.mtime_nsec())),
                 changed: Some(milliseconds(file.ctime(), file.ctime_nsec()))
@@ -93,7 +99,7 @@ impl Circumstances<'_> {
 }
 
 /// A checksum of the names in a directory, in any order, without those that need not be on every machine.
-fn listing(path: &Path, coverage: &Coverage<'_>) -> io::Result<(u64, Metadata)> {
+fn listing(path: &Path, coverage: &Coverage<'_>) -> io::Result<(Checksums, Metadata)> {
     let directory = Handle::directory(path)?;
     let mut checksum = 0;
 
@@ -106,7 +112,7 @@ fn listing(path: &Path, coverage: &Coverage<'_>) -> io::Result<(u64, Metadata)> 
             checksum ^= XxHash3_64::oneshot(entry.file_name().as_encoded_bytes());
         }
     }
-    Ok((checksum, directory.metadata()?))
+    Ok((Checksums { beginning: checksum, remainder: None }, directory.metadata()?))
 }
 
 /// Most files have the same few owners. They go by name, as when a file is copied, except for a container.

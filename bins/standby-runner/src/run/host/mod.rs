@@ -11,6 +11,7 @@ pub(super) mod host_names;
 pub(super) mod installation;
 pub(super) mod inventory;
 pub(super) mod links;
+pub(super) mod logs;
 pub(super) mod mount_point;
 pub(super) mod packages;
 pub(super) mod processes;

@@ -65,6 +65,34 @@ fn time_of(file: &Path) -> Option<SystemTime> {
     file.symlink_metadata().ok()?.modified().ok()
 }
 
+/// The packages that are the service itself: those of its programs, its units and its mirrored directories.
+#[derive(Default)]
+pub(crate) struct OwnPackages {
+    pub(crate) names: BTreeSet<String>,
+    known: BTreeSet<PathBuf>,
+    pending: BTreeSet<PathBuf>,
+}
+
+impl OwnPackages {
+    pub(crate) fn note(&mut self, paths: impl IntoIterator<Item = PathBuf>) {
+        let room = MOST_FILES.saturating_sub(self.known.len() + self.pending.len());
+        self.pending.extend(paths.into_iter().filter(|path| !self.known.contains(path)).take(room));
+    }
+
+    /// Looks up the paths that were noted since the last call. It blocks.
+    pub(crate) fn look_up(&mut self) -> io::Result<()> {
+        let Some(dpkg) = Dpkg::of_this_machine().filter(|_| !self.pending.is_empty()) else { return Ok(()) };
+
+        // A shell that starts the service is not the service.
+        let essential = dpkg.essential()?;
+        let owners = dpkg.owners(&self.pending)?.into_values().map(|owner| owner.package);
+        self.names.extend(owners.filter(|package| !essential.contains(package)));
+
+        self.known.append(&mut self.pending);
+        Ok(())
+    }
+}
+
 /// The versions of this machine's packages. They are read again only when dpkg has changed something.
 #[derive(Default)]
 pub(crate) struct Versions(Option<(Option<SystemTime>, BTreeMap<String, String>)>);

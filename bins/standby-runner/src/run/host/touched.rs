@@ -11,8 +11,10 @@ use std::{fs, io};
 use managed_service::{caches, places};
 use serde::{Deserialize, Serialize};
 use standby_setup::{Account, AccountKind};
+use tokio::sync::oneshot;
 
 use super::gaps::Gap;
+use super::logs;
 use super::processes::{Location, View};
 use crate::copy::TOUCHED;
 use crate::coverage::Coverage;
@@ -29,6 +31,10 @@ const MOST_NAMES: usize = 1000;
 pub(crate) enum Use {
     Read(PathBuf),
     Write(PathBuf),
+    /// It has written to this file in `/var/log`.
+    Log(PathBuf),
+    /// These are the programs of its processes.
+    Run(BTreeSet<PathBuf>),
     /// It has opened this directory.
     List(PathBuf),
     /// It needs this directory, but not the files in it, such as its logs or its sockets.
@@ -48,6 +54,8 @@ pub(crate) enum Use {
         found: BTreeMap<PathBuf, PathBuf>,
         views: Vec<View>,
     },
+    /// Not a use: the sender is dropped when all uses before it have been published.
+    Barrier(#[expect(dead_code, reason = "it is only dropped")] oneshot::Sender<()>),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,6 +74,10 @@ pub(crate) struct Touched {
     pub(crate) accounts: BTreeSet<(AccountKind, String)>,
     pub(crate) daemons: BTreeSet<Daemon>,
     pub(crate) reads_host_names: bool,
+    /// What it has written in `/var/log`, as long as that may be its data.
+    pub(crate) logs: BTreeSet<PathBuf>,
+    /// It keeps its data in the mirror, so its logs are only logs.
+    pub(crate) writes_to_mirror: bool,
 }
 
 impl Touched {
@@ -88,6 +100,9 @@ impl Touched {
             Use::Read(path) | Use::Write(path) | Use::List(path) if caches::is_in_cache(&path) => {}
             Use::Read(file) => insert_if_text(&mut self.read, &file),
             Use::Write(file) => self.note_write(&file),
+            Use::Log(_) if self.writes_to_mirror => {}
+            Use::Log(file) => insert_if_room(&mut self.logs, &as_text(&file)),
+            Use::Run(_) | Use::Barrier(_) => {}
             Use::List(directory) => insert_if_text(&mut self.listed, &directory),
             Use::Volatile(directory) => insert_if_text(&mut self.volatile_directories, &directory),
             Use::HostNames => self.reads_host_names = true,
@@ -133,7 +148,9 @@ impl Touched {
             self.written_places(coverage).into_iter().map(|(place, file)| Gap::Written { place, file });
         let in_containers =
             self.in_containers.clone().into_iter().map(|(place, file)| Gap::InContainer { place, file });
-        written.chain(in_containers).collect()
+        let logs =
+            self.logs.iter().map(|file| Gap::OnlyLogs { place: logs::place_of(file), file: file.clone() });
+        written.chain(in_containers).chain(logs).collect()
     }
 
     pub(crate) fn has_written_in(&self, top: &Path) -> bool {
@@ -167,6 +184,7 @@ impl Touched {
         self.review_writes(coverage);
 
         self.in_containers.retain(|_, file| !coverage.ignores_path(file));
+        self.logs.retain(|file| !coverage.settles_path(file) && !is_gone(&logs::place_of(file)));
         self.listed.retain(|directory| !coverage.layout.contains(directory) && !is_gone(directory));
         self.volatile_directories
             .retain(|directory| !coverage.layout.contains(directory) && !is_gone(directory));

@@ -24,8 +24,8 @@ pub(crate) struct Observations {
     pub(crate) problems: Vec<String>,
     /// What is worth knowing, although a failover would work.
     pub(crate) warnings: Vec<String>,
-    /// What this machine cannot find out, each as the end of a sentence.
-    pub(crate) blind_spots: Vec<String>,
+    /// The first look at this run of the service is not over, so the absence of findings means nothing yet.
+    pub(crate) is_incomplete: bool,
     /// Why the service could not start here.
     pub(crate) obstacles: Vec<String>,
     /// The service's addresses at which another program listens.
@@ -46,6 +46,8 @@ pub(crate) struct Observations {
     pub(crate) accounts: Vec<Account>,
     /// The daemons among that which still listen.
     pub(crate) daemons: Vec<Daemon>,
+    /// The packages that are the service itself.
+    pub(crate) own_packages: Vec<String>,
 }
 
 impl Observations {
@@ -57,8 +59,8 @@ impl Observations {
         Self { gaps: gaps.into_iter().collect(), ..Self::default() }
     }
 
-    pub(crate) fn of_blind_spots(blind_spots: impl IntoIterator<Item = String>) -> Self {
-        Self { blind_spots: blind_spots.into_iter().collect(), ..Self::default() }
+    pub(crate) fn incomplete() -> Self {
+        Self { is_incomplete: true, ..Self::default() }
     }
 
     fn add(&mut self, more: Self) {
@@ -66,7 +68,7 @@ impl Observations {
         self.gaps.extend(more.gaps);
         self.problems.extend(more.problems);
         self.warnings.extend(more.warnings);
-        self.blind_spots.extend(more.blind_spots);
+        self.is_incomplete |= more.is_incomplete;
         self.obstacles.extend(more.obstacles);
         self.taken_addresses.extend(more.taken_addresses);
         self.owners.extend(more.owners);
@@ -75,6 +77,7 @@ impl Observations {
         self.address_troubles.extend(more.address_troubles);
         self.takeover_troubles.extend(more.takeover_troubles);
         self.touched = self.touched.take().or(more.touched);
+        self.own_packages.extend(more.own_packages);
         self.accounts.extend(more.accounts);
         self.daemons.extend(more.daemons);
     }

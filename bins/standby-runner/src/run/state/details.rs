@@ -109,17 +109,18 @@ impl Node {
         let mut needs = Needs {
             listed_directories: touched.listed.clone(),
             packages: touched.packages.clone(),
+            own_packages: seen.own_packages.iter().cloned().collect(),
             accounts: seen.accounts.clone(),
             volatile_directories: touched.volatile_directories.clone(),
             daemons: seen.daemons.iter().filter(|daemon| !daemon.keeps_data).cloned().collect(),
             reads_host_names: touched.reads_host_names && is_open(Subject::Path(HOSTS.into())),
             single_files: self.declared.borrow().equal_files.union(&installed.files).cloned().collect(),
             reserved: coverage.layout.has_directories().then(|| coverage.reserved()),
-            blind_spots: seen.blind_spots.clone(),
         };
 
         needs.listed_directories.retain(|directory| coverage.leaves_out(directory));
         needs.packages.retain(|name| is_open(Subject::Package(name.clone())));
+        needs.own_packages.retain(|name| needs.packages.contains(name));
         needs.accounts.retain(|account| is_open(Subject::Account(account.kind, account.name.clone())));
         needs.daemons.retain(|daemon| is_open(Subject::of_daemon(daemon)));
         needs.volatile_directories.retain(|directory| {
@@ -156,7 +157,7 @@ impl Node {
             state: self.term().map(|term| term.service_state()).unwrap_or_default(),
             failure,
             starts: Some(self.starts.summary(&self.amendments())),
-            is_steady: self.starts.is_steady(),
+            is_steady: self.starts.is_steady() && !seen.is_incomplete,
             stop: *self.stop.lock(),
             obstacle: seen.obstacles.first().cloned().or(installed.obstacle),
             addresses: self.run.ports.iter().map(Port::service_name).collect(),

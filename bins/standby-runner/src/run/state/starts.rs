@@ -13,7 +13,7 @@ use crate::copy::STARTS;
 use crate::protocol::{FailedStart, Starts, unix_time};
 
 /// A service may listen before it finds that it cannot work.
-const STEADY: Duration = Duration::from_secs(3);
+pub(crate) const STEADY: Duration = Duration::from_secs(3);
 /// A start that is broken off after this time has failed, although the service never gave up.
 const HOPELESS: Duration = Duration::from_secs(60);
 /// After a power cut, the time of the last run is off by no more than this.

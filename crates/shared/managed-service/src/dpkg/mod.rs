@@ -91,6 +91,24 @@ impl Dpkg {
         Ok(versions)
     }
 
+    /// The packages that are a part of every system, such as the shell's.
+    ///
+    /// # Errors
+    /// If the database cannot be read.
+    pub fn essential(&self) -> io::Result<BTreeSet<String>> {
+        let mut essential = BTreeSet::new();
+        let mut package = String::new();
+
+        for line in lines_of(&self.database.join("status"))? {
+            match String::from_utf8_lossy(&line?).split_once(": ") {
+                Some(("Package", name)) => name.clone_into(&mut package),
+                Some(("Essential", "yes")) => _ = essential.insert(package.clone()),
+                _ => {}
+            }
+        }
+        Ok(essential)
+    }
+
     /// The owner of each of these files that has one. It reads the lists of all packages, and keeps none in memory.
     ///
     /// # Errors

@@ -1,13 +1,15 @@
 //! The kernel's tables of sockets.
 
+mod containers;
 mod local;
 mod netlink;
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
+pub use containers::called_from_other_networks;
 pub use local::{Endpoint, LocalConnection, endpoints, local_connections};
 
 /// The states in which a socket takes what anyone sends.
@@ -78,7 +80,10 @@ pub fn udp_servers() -> Vec<Socket> {
 
 /// The inode and the path of each listening Unix socket that has a path.
 pub fn unix_listeners() -> Vec<(u64, String)> {
-    let table = fs::read_to_string("/proc/net/unix").unwrap_or_default();
+    listeners_in_unix_table(&fs::read_to_string("/proc/net/unix").unwrap_or_default())
+}
+
+fn listeners_in_unix_table(table: &str) -> Vec<(u64, String)> {
     let parse = |row: &str| match row.split_whitespace().collect::<Vec<_>>()[..] {
         [_, _, _, UNIX_LISTENING, _, _, inode, path] if !path.starts_with('@') => {
             Some((inode.parse().ok()?, path.to_owned()))
@@ -101,7 +106,12 @@ fn read(tables: [&str; 2], state: &str) -> Vec<Socket> {
 fn parse(row: &str, wanted_state: &str) -> Option<Socket> {
     let fields: Vec<&str> = row.split_whitespace().collect();
     let [_, local, _, state, _, _, _, _, _, inode, ..] = fields[..] else { return None };
-    let (ip, port) = local.split_once(':').filter(|_| state == wanted_state)?;
+    let own = (state == wanted_state).then(|| parse_address(local))??;
+    Some(Socket { ip: own.ip(), port: own.port(), inode: inode.parse().ok()? })
+}
+
+fn parse_address(field: &str) -> Option<SocketAddr> {
+    let (ip, port) = field.split_once(':')?;
 
     // The kernel prints each four bytes as a number in the machine's order.
     let words = (0..ip.len()).step_by(8).filter_map(|at| u32::from_str_radix(ip.get(at..at + 8)?, 16).ok());
@@ -111,11 +121,7 @@ fn parse(row: &str, wanted_state: &str) -> Option<Socket> {
         Err(_) => IpAddr::from(<[u8; 4]>::try_from(&bytes[..]).ok()?),
     };
 
-    Some(Socket {
-        ip: ip.to_canonical(),
-        port: u16::from_str_radix(port, 16).ok()?,
-        inode: inode.parse().ok()?,
-    })
+    Some(SocketAddr::new(ip.to_canonical(), u16::from_str_radix(port, 16).ok()?))
 }
 
 #[cfg(test)]

@@ -231,14 +231,35 @@ fn names_in_etc_hosts_must_be_equal_except_those_of_the_machines() {
 }
 
 #[test]
-fn what_a_machine_cannot_tell_is_said_and_fails_nothing() {
-    let needs = Needs { blind_spots: vec!["which packages".to_owned()], ..Needs::default() };
-    let survey = survey_after(|all| service(&mut all[1]).needs = Some(needs));
-    let checks = run(&survey, &StoreMembers::Unknown, &Inventories::default());
+fn an_older_package_of_the_service_fails_and_an_older_library_warns() {
+    let failing = |on_standby: [&str; 2]| {
+        let names = ["wiki", "libssl"].map(str::to_owned);
+        let needs = Needs { own_packages: ["wiki".to_owned()].into(), ..Needs::default() };
+        let survey = survey_after(|all| service(&mut all[0]).needs = Some(needs));
 
-    let unknown = checks.iter().find(|check| check.result == Outcome::Unknown).unwrap();
-    assert_eq!(unknown.findings, ["m1:1 cannot tell which packages."]);
-    assert!(advice(&checks, false).unwrap().contains("nothing to do"));
+        let answer = |(index, versions): (usize, [&str; 2])| {
+            let packages = Some(names.clone().into_iter().zip(versions.map(str::to_owned)).collect());
+            (format!("m{index}:1"), Ok(Inventory { packages, ..Inventory::default() }))
+        };
+        let machines = [["2", "2"], ["2", "2"], on_standby].into_iter().enumerate().map(answer).collect();
+        let inventories = Inventories { question: Question::default(), machines };
+        advice(&run(&survey, &StoreMembers::Unknown, &inventories), false).err()
+    };
+
+    assert!(
+        failing(["1", "2"]).unwrap().contains("m2:1 would run version 1 of wiki on the data of version 2")
+    );
+    assert_eq!(failing(["2", "1"]), None);
+    assert_eq!(failing(["3", "2"]), None);
+}
+
+#[test]
+fn a_large_file_may_differ_only_at_its_end() {
+    let ending = |remainder| FileState { remainder, ..edited(1, 50) };
+    let differs = |theirs| !of_files(&["/srv/model"], &ending(Some(1)), &ending(theirs)).0.is_empty();
+
+    assert!(differs(Some(2)));
+    assert!(!differs(Some(1)) && !differs(None));
 }
 
 #[test]

@@ -42,6 +42,31 @@ fn the_service_must_work_now() {
 }
 
 #[test]
+fn nothing_is_vouched_for_before_the_machines_have_looked() {
+    let just_started = |all: &mut [Details; 3]| {
+        service(&mut all[0]).starts = Some(Default::default());
+        service(&mut all[0]).is_steady = false;
+    };
+    assert_eq!(failing_after(just_started), ["service_inspected"]);
+
+    let survey = Survey { late_inspections: ["m2:1".to_owned()].into(), ..survey_after(|_| {}) };
+    let checks = run(&survey, &StoreMembers::Unknown, &Inventories::default());
+    assert!(advice(&checks, false).unwrap_err().contains("could start on m2:1"));
+}
+
+#[test]
+fn only_some_failures_are_left_undone_by_protect() {
+    let leaves_work =
+        |change: fn(&mut [Details; 3])| leave_work(&checks_after(change, &Inventories::default()));
+
+    assert!(leaves_work(|all| service(&mut all[0])
+        .findings
+        .push(Finding::new(Concern::Port, String::new()))));
+    assert!(leaves_work(|all| all[0].report.leads = false));
+    assert!(!leaves_work(|all| all[1].reaches_store = false));
+}
+
+#[test]
 fn each_standby_must_be_able_to_start_the_service() {
     let taken = advice_after(|all| service(&mut all[2]).taken_addresses = vec!["127.0.0.1:80".into()]);
     assert!(taken.unwrap_err().contains("on m2:1, because another program listens on 127.0.0.1:80"));
@@ -71,6 +96,7 @@ fn a_finding_of_any_machine_fails_its_own_check() {
         (Concern::Undecided, "nothing_undecided"),
         (Concern::Daemon, "daemons_follow"),
         (Concern::OldProgram, "programs_current"),
+        (Concern::BlindSpot, "needs_known"),
         (Concern::Hang, "service_reads"),
         (Concern::Amendment, "machines_agree"),
     ] {
