@@ -21,7 +21,7 @@ x-runner: &runner
   init: true
   devices: [/dev/fuse]
   # systemd/standby-runner@.service says what each is for. The service gets none of them.
-  cap_add: [SYS_ADMIN, CHOWN, DAC_OVERRIDE, FOWNER, FSETID, SETUID, SETGID, KILL, SYS_PTRACE, MKNOD, SETFCAP]
+  cap_add: [SYS_ADMIN, CHOWN, DAC_OVERRIDE, FOWNER, FSETID, SETUID, SETGID, KILL, SYS_PTRACE, MKNOD, SETFCAP, NET_ADMIN]
   # Docker's AppArmor profile forbids all mounts.
   security_opt: ["no-new-privileges:true", "apparmor:unconfined"]
   # A primary drains its clients, stops the service and syncs its disk.

@@ -14,6 +14,10 @@ FROM muster/standby-runner:${MUSTER_TAG} AS runner
 
 # The runner is one file, which needs a glibc no older than the one it was built with.
 FROM service
+# It takes `ip` to let the service see its clients' addresses.
+RUN apt-get update \
+    && apt-get install -y --no-install-recommends iproute2 \
+    && rm -rf /var/lib/apt/lists/* /var/cache/apt/* /var/log/* /usr/share/doc/* /usr/share/man/*
 COPY --from=runner /usr/local/bin/standby-runner /usr/local/bin/
 COPY standby-runner.toml /etc/
 ENV STANDBY_RUNNER_CONFIG=/etc/standby-runner.toml

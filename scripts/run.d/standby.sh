@@ -39,6 +39,8 @@ api.address = "${at[0]}"
 advertise = "${at[1]}"
 ports = ["${at[2]}=${at[3]}"]
 command = ["$bin/demo", "--address", "${at[3]}", "--data", "$state/$1.mount/values"]
+# The demo uses no other files, and it may run without root or dpkg.
+ignore-unprotected = ["unknown:files", "unknown:packages"]
 TEXT
 }
 

@@ -14,6 +14,7 @@ use runner::api::ApiConfig;
 use runner::health::HealthConfig;
 use runner::will::LockUrl;
 use standby::{Amendments, Keeps};
+use standby_setup::Overrides;
 use supervise::User;
 use transparent_relay::ClientAddress;
 
@@ -44,6 +45,7 @@ pub(crate) struct InitConfig {
     pub(crate) directories: Vec<Directory>,
     /// Units or a compose project.
     pub(crate) service: Option<Service>,
+    pub(crate) overrides: Overrides,
 }
 
 #[derive(Clone, Debug)]
@@ -52,9 +54,7 @@ pub(crate) struct RunConfig {
     pub(crate) listen: Address,
     pub(crate) layout: Layout,
     pub(crate) ports: Vec<Port>,
-    pub(crate) client_address: ClientAddress,
-    /// The service sees remote clients as local ones, and the operator has not said that this is fine.
-    pub(crate) hides_clients_unasked: bool,
+    pub(crate) client_address: AddressRule,
     pub(crate) max_connections: usize,
     pub(crate) floating_addresses: Vec<FloatingAddress>,
     pub(crate) on_takeover: Option<String>,
@@ -67,6 +67,17 @@ pub(crate) struct RunConfig {
     pub(crate) health: HealthConfig,
     pub(crate) declared: Declared,
     pub(crate) tuning: Tuning,
+}
+
+/// Whose address the service is to see.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AddressRule {
+    /// The runner does not start if it cannot keep to this.
+    Fixed(ClientAddress),
+    /// The client's own, wherever one from the network would look local. A command may run without the rights for that.
+    RealWhereNeeded,
+    /// A loopback address, since the PROXY protocol tells the real one. A service that reads it may rely on that.
+    ByProxyProtocol,
 }
 
 /// What a reload changes, beside the health check, the API and what is [`Declared`].
@@ -212,7 +223,14 @@ impl Reader<'_> {
 
     fn init(&mut self) -> Option<InitConfig> {
         let service = runner::service::read_installed(self.values, self.problems);
-        Some(InitConfig { directories: self.directories()?, service })
+        Some(InitConfig { directories: self.directories()?, service, overrides: self.overrides() })
+    }
+
+    fn overrides(&self) -> Overrides {
+        Overrides {
+            ignore_fencing: self.values.switch(key!("ignore-fencing")),
+            ignore_memory: self.values.switch(key!("ignore-memory")),
+        }
     }
 
     fn layout(&mut self) -> Option<Layout> {
@@ -264,13 +282,15 @@ impl Reader<'_> {
         let equal_files = self.values.texts(key!("equal-files")).into_iter().map(absolute).collect();
         let equal_files = self.accept(key!("equal-files"), equal_files);
 
-        Some(Declared { equal_files: equal_files?, ignored: ignored?, undecided: undecided? })
+        Some(Declared {
+            equal_files: equal_files?,
+            ignored: ignored?,
+            undecided: undecided?,
+            overrides: self.overrides(),
+        })
     }
 
-    /// A command has always seen its clients as local, and a service that reads the PROXY protocol may rely on that.
-    fn client_address(&mut self, service: &Service, ports: &[Port]) -> Option<ClientAddress> {
-        let keeps_loopback =
-            matches!(service, Service::Command(_)) || self.values.switch(key!("proxy-protocol"));
+    fn client_address(&mut self, service: &Service, ports: &[Port]) -> Option<AddressRule> {
         let elsewhere = ports
             .iter()
             .filter_map(|port| port.service.as_ref())
@@ -283,9 +303,11 @@ impl Reader<'_> {
                 );
                 self.accept(key!("client-address"), Err(why))
             }
-            (Some("real"), None) => Some(ClientAddress::Real),
-            (None, _) if !keeps_loopback => Some(ClientAddress::Real),
-            _ => Some(ClientAddress::Loopback),
+            (Some("real"), None) => Some(AddressRule::Fixed(ClientAddress::Real)),
+            (Some(_), _) => Some(AddressRule::Fixed(ClientAddress::Loopback)),
+            (None, _) if self.values.switch(key!("proxy-protocol")) => Some(AddressRule::ByProxyProtocol),
+            (None, _) if matches!(service, Service::Command(_)) => Some(AddressRule::RealWhereNeeded),
+            (None, _) => Some(AddressRule::Fixed(ClientAddress::Real)),
         }
     }
 
@@ -304,9 +326,6 @@ impl Reader<'_> {
             .as_ref()
             .zip(ports.as_ref())
             .and_then(|(service, ports)| self.client_address(service, ports));
-        let hides_clients_unasked = client_address == Some(ClientAddress::Loopback)
-            && !values.is_set(key!("client-address"))
-            && ports.iter().flatten().any(Port::hides_remote_clients);
         let declared = self.declared();
         let floating_addresses = floating_addresses(values, self.problems);
         let fsync_waits_for_standbys = self.fsync_waits_for_standbys();
@@ -325,7 +344,6 @@ impl Reader<'_> {
             layout: layout?,
             ports: ports?,
             client_address: client_address?,
-            hides_clients_unasked,
             max_connections: values.opt_integer(key!("max-connections"))?,
             floating_addresses,
             on_takeover: values.opt_text(key!("on-takeover")).filter(|line| !line.trim().is_empty()),

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use managed_service::sockets::Endpoint;
 use managed_service::{Service, caches, pattern, places};
 use standby::Amendments;
-use standby_setup::AccountKind;
+use standby_setup::{AccountKind, Overrides};
 use terminal_text::operand;
 
 use crate::layout::Layout;
@@ -142,6 +142,7 @@ pub(crate) struct Declared {
     pub(crate) equal_files: BTreeSet<PathBuf>,
     pub(crate) ignored: Vec<Subject>,
     pub(crate) undecided: Vec<Subject>,
+    pub(crate) overrides: Overrides,
 }
 
 impl Declared {
@@ -257,7 +258,7 @@ pub(crate) mod tests {
         let declared = Declared {
             equal_files: ["/etc/wiki.conf".into()].into(),
             ignored: ignored.iter().map(|text| text.parse().unwrap()).collect(),
-            undecided: Vec::new(),
+            ..Declared::default()
         };
         Coverage {
             layout: Arc::new(Layout::of_directories("wiki", directories)),

@@ -143,6 +143,7 @@ fn setup_options(config: &Config, values: &Values) -> anyhow::Result<SetupOption
     let advertised = advertised_address(config, values)?;
 
     let mut choices = choices_of_machine(values)?;
+    choices.extend(chosen_overrides(values));
     choices.extend(values.opt_text(key!("lock")).map(|lock| ("lock", lock)));
     choices.extend(chosen_file(values, key!("secret-file"))?);
 
@@ -216,7 +217,7 @@ fn setup_from_backup(
         arguments_of_init,
         address: config.address.or(advertised.map(|address| address.ip())),
         first_port: advertised.map(|address| address.port()),
-        choices: choices_of_machine(values)?,
+        choices: [choices_of_machine(values)?, chosen_overrides(values)].concat(),
         reachability: reachability(config, values),
         ignores_firewall: values.switch(key!("ignore-firewall")),
         ignores_platform: values.switch(key!("ignore-platform")),
@@ -295,6 +296,11 @@ fn choices_of_machine(values: &Values) -> anyhow::Result<Choices> {
         choices.extend(chosen_file(values, key)?);
     }
     Ok(choices)
+}
+
+fn chosen_overrides(values: &Values) -> Choices {
+    let given = [key!("ignore-fencing"), key!("ignore-memory")].into_iter().filter(|key| values.switch(*key));
+    given.map(|key| (key.name(), true.to_string())).collect()
 }
 
 /// Links stay as they are, since a renewal of a certificate points them at another file.

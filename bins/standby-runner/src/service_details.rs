@@ -137,6 +137,12 @@ pub enum Concern {
     Privacy,
     /// The runner cannot see all that the service uses.
     BlindSpot,
+    /// The service starts something that would outlive the lease.
+    Fence,
+    /// The service acknowledges writes that are only in memory.
+    Memory,
+    /// Clients from the network look local to the service.
+    ClientAddress,
     /// Data can be left behind. A concern of a later version counts as this one.
     #[serde(other)]
     Write,

@@ -207,6 +207,20 @@ const ON_TAKEOVER: Setting = setting(
 .value_name("LINE")
 .at_start();
 
+const IGNORE_FENCING: Setting = setting(
+    "ignore-fencing",
+    Kind::Switch,
+    SERVICE,
+    "Accept that the service starts a container or a unit which the runner cannot stop, and so may run twice",
+);
+
+const IGNORE_MEMORY: Setting = setting(
+    "ignore-memory",
+    Kind::Switch,
+    SERVICE,
+    "Accept that the service keeps acknowledged writes only in memory, so that a failover loses them",
+);
+
 const YES: Setting = option("yes", Kind::Switch, "Do not ask for confirmation");
 
 const AT: Setting = option(
@@ -254,7 +268,7 @@ const RUN: Subcommand = Subcommand {
             CLIENTS,
             "Whether the service sees each client's real address, or a loopback address for all clients",
         )
-        .default_note("real for units and compose projects, loopback for a command")
+        .default_note("real, or loopback with --proxy-protocol")
         .at_start(),
         setting(
             "proxy-protocol",
@@ -303,6 +317,8 @@ const RUN: Subcommand = Subcommand {
         COMPOSE,
         COMPOSE_WITH,
         USER,
+        IGNORE_FENCING,
+        IGNORE_MEMORY,
         setting(
             "ignore-unprotected",
             Kind::Texts,

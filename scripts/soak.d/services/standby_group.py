@@ -61,6 +61,8 @@ class Group:
     def __init__(self, service: Service, runner: str, directory: Path) -> None:
         """Creates the group from the service's initial files, but starts no machine."""
         self.runner = runner
+        # The trial measures what such a service loses.
+        self.overrides = ["--ignore-memory"] if service.kept_in_memory else []
 
         locks = directory / "locks"
         locks.mkdir()
@@ -82,7 +84,7 @@ class Group:
         shutil.rmtree(initial_files)
 
     def start(self, machine: Machine) -> None:
-        machine.start([self.runner, "run", *self.flags], self.service_port, self.service_command)
+        machine.start([self.runner, "run", *self.flags, *self.overrides], self.service_port, self.service_command)
 
     def await_sync(self) -> Machine:
         """Waits until exactly the running machines are in sync, and returns the primary.

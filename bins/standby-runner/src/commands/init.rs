@@ -11,6 +11,7 @@ use mirror::{LiveCopy, Tree};
 use safe_path::real_path;
 use standby::{Id, Position, Record};
 use standby_backup::{Archive, LIST_OF_SINGLE_FILES};
+use standby_setup::Hazard;
 use terminal_text::word;
 
 use super::group::say;
@@ -55,6 +56,10 @@ pub(crate) async fn run(config: &Config, values: &Values) -> anyhow::Result<()> 
     );
     check_sources(config, init, from.as_deref(), backup.is_some())?;
     let plan = plan_of_service(config, init, values.switch(key!("live")))?;
+    // A backup is of a group that has existed, and nothing may keep that from being restored.
+    if let Some(plan) = plan.as_ref().filter(|_| backup.is_none()) {
+        check_hazards(plan, init)?;
+    }
 
     let copy = LocalCopy::open(dir)?;
     let record = Record::new(Id::of(rand::random()), copy.id, values.integer(key!("min-copies")));
@@ -151,6 +156,12 @@ fn plan_of_service(config: &Config, init: &InitConfig, is_live: bool) -> anyhow:
     let running = if is_live { Vec::new() } else { plan.running_parts()? };
     ensure!(running.is_empty(), "the service still runs: stop {}, and run this again", running.join(" "));
     Ok(Some(plan))
+}
+
+/// What cannot be told of a service that does not run fails `status` later.
+fn check_hazards(plan: &Plan, init: &InitConfig) -> anyhow::Result<()> {
+    let hazards = plan.describe().map(|description| Hazard::of_service(&description)).unwrap_or_default();
+    init.overrides.refusal(&hazards).map_or(Ok(()), |refusal| Err(Failure::configuration(refusal).into()))
 }
 
 /// Copies in two passes, between which the service is stopped if it still runs.

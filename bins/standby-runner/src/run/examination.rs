@@ -9,12 +9,12 @@ use std::sync::Arc;
 use anyhow::{Context, bail, ensure};
 use managed_service::{OpenFiles, Options, Plan, Service, places, sockets};
 use standby::{Amendments, OWN_HOST};
-use standby_setup::{HumanBytes, SingleFile};
+use standby_setup::{Hazard, HumanBytes, SingleFile};
 use terminal_text::{operand, word};
 
 use super::host::processes::MOST_DESCRIPTORS;
 use super::host::users::check_has_no_user;
-use super::host::{bare, mount_point};
+use super::host::{bare, gaps, mount_point};
 use super::own_files;
 use super::state::node::Node;
 use crate::layout::{self, Directory};
@@ -51,6 +51,7 @@ fn examine_here(
     check_ports(node, &resolved, is_primary)?;
     check_units(node, &resolved)?;
     if is_primary {
+        resolved.units.iter().try_for_each(|unit| check_hazards(node, unit))?;
         resolved.units.iter().try_for_each(|unit| check_data_follows(node, unit))?;
     }
 
@@ -210,6 +211,14 @@ pub(super) fn plan_of(node: &Node, service: &Service) -> anyhow::Result<Plan> {
     let options =
         Options { owner: managed_service::STANDBY, id: node.config.id.as_str(), ..Options::default() };
     Plan::new(service, &options)
+}
+
+fn check_hazards(node: &Node, unit: &str) -> anyhow::Result<()> {
+    let description = plan_of(node, &Service::Units(vec![unit.to_owned()]))?.describe()?;
+    let overrides = node.declared.borrow().overrides;
+
+    let open = Hazard::of_service(&description).into_iter().find(|hazard| !overrides.accept(hazard));
+    open.map_or(Ok(()), |hazard| bail!(gaps::of_hazard(&hazard).text))
 }
 
 /// Adding a unit moves the service, and a database would then start on another machine's own files. Nor can those be

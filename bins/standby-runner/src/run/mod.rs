@@ -68,9 +68,6 @@ pub(crate) async fn run(start: &Start<Config>) -> anyhow::Result<()> {
     });
     let (node, uses) =
         Node::new(config.clone(), run, startup, installation, keys, copy, lifecycle.drain.clone());
-    if let Some(warning) = node.warning_about_clients() {
-        tracing::warn!("{warning}");
-    }
     let recorder = usage::Recorder::load(node.clone());
     let checks = metrics::register(&node, &lifecycle.metrics);
     let api = api.map(|api| api.serve(node.clone(), lifecycle.admin.clone(), Drain::new()));

@@ -3,8 +3,8 @@
 use daemon::settings::{Argument, Kind, Setting, Subcommand, Uses};
 
 use super::{
-    AT, COMPOSE, COMPOSE_WITH, DIRECTORIES, GROUP_FLAGS, OPTIONS, PARTIAL, STORE_FLAGS, UNIT, USER,
-    USES_GROUP_AND_COPY, YES, option, subcommand,
+    AT, COMPOSE, COMPOSE_WITH, DIRECTORIES, GROUP_FLAGS, IGNORE_FENCING, IGNORE_MEMORY, OPTIONS, PARTIAL,
+    STORE_FLAGS, UNIT, USER, USES_GROUP_AND_COPY, YES, option, subcommand,
 };
 
 pub(super) const INIT: Subcommand = Subcommand {
@@ -32,6 +32,8 @@ pub(super) const INIT: Subcommand = Subcommand {
         UNIT,
         COMPOSE,
         COMPOSE_WITH,
+        IGNORE_FENCING,
+        IGNORE_MEMORY,
     ],
     ..subcommand("init", "Create a group by hand; run it once, on the machine that has the data")
 };

@@ -3,8 +3,8 @@
 use daemon::settings::{Argument, Kind, Setting, Subcommand, Uses};
 
 use super::{
-    AT, COMPOSE, DIRECTORIES, FLOATING_ADDRESS, GROUP_FLAGS, ON_TAKEOVER, PARTIAL, UNIT, YES, option,
-    subcommand,
+    AT, COMPOSE, DIRECTORIES, FLOATING_ADDRESS, GROUP_FLAGS, IGNORE_FENCING, IGNORE_MEMORY, ON_TAKEOVER,
+    PARTIAL, UNIT, YES, option, subcommand,
 };
 
 const USES_INSTALLED_GROUP: Uses =
@@ -73,6 +73,8 @@ pub(super) const SETUP: Subcommand = Subcommand {
         ON_TAKEOVER,
         ADDRESS,
         PUBLIC_ADDRESS,
+        IGNORE_FENCING,
+        IGNORE_MEMORY,
         IGNORE_FIREWALL,
         IGNORE_PLATFORM,
         option(

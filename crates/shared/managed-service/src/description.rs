@@ -28,6 +28,10 @@ pub struct Description {
     pub triggers: BTreeSet<String>,
     /// The command lines, variables and other options of its units that may name paths.
     pub commands: Vec<String>,
+    /// The command lines that start it.
+    pub starts: Vec<String>,
+    /// How it starts a container or a unit that no runner could stop, and what to do instead.
+    pub unfenced: Vec<String>,
     /// The users that its units run as.
     pub users: BTreeSet<String>,
     /// The TCP ports that Docker publishes, or at which systemd listens for it.

@@ -11,7 +11,7 @@
 //! | module | what it does |
 //! | --- | --- |
 //! | `plan`, `options`, `managed`, `findings` | chooses how a service is fenced; keeps it ready to start, and inspects it |
-//! | `recognise` | finds `docker` and `systemctl` in a command |
+//! | `recognise`, `scripts` | finds `docker` and `systemctl` in a command, and in its scripts |
 //! | `slice`, `requirements` | the slice and its permit; what they need of the machine |
 //! | `aftermath` | stops a service without a slice after its runner was killed |
 //! | `proof` | proves that a service is dead after its runner and guard were killed |
@@ -45,6 +45,7 @@ mod proof;
 mod recognise;
 mod report;
 mod requirements;
+mod scripts;
 mod slice;
 pub mod sockets;
 mod sync;
@@ -60,6 +61,7 @@ pub use open_files::OpenFiles;
 pub use options::Options;
 pub use plan::{Plan, Service, job_launch};
 pub use proof::Proof;
+pub use recognise::{simple_commands, starts_container};
 pub use report::{ContainerPort, PublishedPort, Report, Started};
 pub use sync::sync_file_system;
 pub use tool::Tool;

@@ -30,6 +30,8 @@ pub struct Managed {
     pub launch: Launch,
     /// Why the service might run twice, and what to do about that.
     pub warnings: Vec<String>,
+    /// See [`crate::Description::unfenced`]. Each is among the `warnings` too.
+    pub unfenced: Vec<String>,
     pub(crate) claim: Option<Claim>,
     pub(crate) parts: Parts,
 }
@@ -48,12 +50,16 @@ impl Managed {
         self.claim.as_ref().map(|claim| claim.slice.cgroup())
     }
 
+    /// Whether its command is the client of a manager, which the runner asks to stop the service.
+    pub fn is_stopped_by_request(&self) -> bool {
+        self.claim.is_none() && !self.launch.fence.stop_command.is_empty()
+    }
+
     /// How this machine could prove that the service is dead. `None` if only its manager could tell, or if a part
     /// of it may be out of the runner's reach.
     pub fn proof(&self) -> Option<Proof> {
         let slice = self.claim.as_ref().map(|claim| claim.slice.clone());
-        let is_within_reach = slice.is_some() || self.launch.fence.stop_command.is_empty();
-        (is_within_reach && self.warnings.is_empty()).then(|| Proof::new(slice))
+        (!self.is_stopped_by_request() && self.warnings.is_empty()).then(|| Proof::new(slice))
     }
 
     /// The names of the units or containers that run although no runner has started them.

@@ -4,7 +4,7 @@
 //! it gets a slice if that is possible, and otherwise a stop command and a warning.
 
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::ensure;
 use daemon::Failure;
@@ -17,15 +17,15 @@ use crate::docker::{self, CgroupDriver, LABEL};
 use crate::driver::Task;
 use crate::managed::{Launch, Managed, Parts};
 use crate::options::Options;
-use crate::recognise::{HiddenCall, Recognised, hidden_call, named_services, recognise};
+use crate::recognise::{HiddenCall, Recognised, named_services, recognise};
 use crate::requirements;
+use crate::scripts;
 use crate::slice::Slice;
 use crate::systemd::{self, Units};
 use crate::tool::Tool;
 
 /// Options of `compose up` with which it would return while the containers run.
 const DETACHING: [&str; 3] = ["-d", "--detach", "--wait"];
-const LARGEST_SCRIPT: u64 = 256 << 10;
 
 /// What a runner runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,13 +57,12 @@ impl Service {
             return None;
         }
 
-        let scripts = words.iter().take(2).filter_map(|word| read_script(Path::new(word)));
-        let call = std::iter::once(words.join(" ")).chain(scripts).find_map(|text| hidden_call(&text))?;
+        let call = scripts::call_behind(&words.join(" "))?;
         let (what, advice) = match call {
-            HiddenCall::Docker => {
+            HiddenCall::Container => {
                 ("a container", "use the setting `compose`, or make `docker run` itself the command")
             }
-            HiddenCall::Systemctl => ("a unit", "use the setting `unit`"),
+            HiddenCall::Unit => ("a unit", "use the setting `unit`"),
         };
         Some(format!(
             "the command seems to start {what}, which the runner cannot stop, and so may run twice: {advice}"
@@ -71,17 +70,13 @@ impl Service {
     }
 }
 
-fn read_script(path: &Path) -> Option<String> {
-    // Reading a pipe or a device could block.
-    let text = path.is_file().then(|| text_file::read(path, LARGEST_SCRIPT).ok())??;
-    (text.starts_with("#!") || path.extension().is_some_and(|extension| extension == "sh")).then_some(text)
-}
-
 /// How a service will be run. Making a plan changes nothing.
 #[derive(Debug)]
 pub struct Plan {
     method: Method,
     warnings: Vec<String>,
+    /// Those of the warnings that are about something which nothing would stop.
+    unfenced: Vec<String>,
     /// The kept ports that lead into a container.
     published_ports: Vec<u16>,
 }
@@ -126,7 +121,11 @@ impl Plan {
     }
 
     fn of(method: Method) -> Self {
-        Self { method, warnings: Vec::new(), published_ports: Vec::new() }
+        Self { method, warnings: Vec::new(), unfenced: Vec::new(), published_ports: Vec::new() }
+    }
+
+    fn with_unfenced(self, unfenced: Vec<String>) -> Self {
+        Self { warnings: unfenced.clone(), unfenced, ..self }
     }
 
     fn of_units(names: &[String], directory: &'static str, options: &Options<'_>) -> anyhow::Result<Self> {
@@ -134,8 +133,8 @@ impl Plan {
         let slice = Slice::new(options.owner, options.id)?;
         let units = Units::find(names)?;
 
-        let warnings = units.warnings()?;
-        Ok(Self { warnings, ..Self::of(Method::Units { slice, units, directory }) })
+        let unfenced = units.unfenced()?;
+        Ok(Self::of(Method::Units { slice, units, directory }).with_unfenced(unfenced))
     }
 
     fn of_project(named: &ComposeProject, options: &Options<'_>) -> anyhow::Result<Self> {
@@ -160,8 +159,8 @@ impl Plan {
     fn of_command(service: &Service, words: &[String], options: &Options<'_>) -> Self {
         let Some(recognised) = recognise(words) else {
             let launch = Launch { words: words.to_vec(), ..Launch::default() };
-            let warnings = service.hidden_call_warning().into_iter().collect();
-            return Self { warnings, ..Self::of(Method::Direct(launch)) };
+            let unfenced = service.hidden_call_warning().into_iter().collect();
+            return Self::of(Method::Direct(launch)).with_unfenced(unfenced);
         };
 
         let recognised = attached(recognised);
@@ -231,16 +230,20 @@ impl Plan {
         }
     }
 
-    /// What the units or containers use.
+    /// What the units or containers use. Of a command, little is known before it runs.
     ///
     /// # Errors
     /// If systemd or Docker does not tell.
     pub fn describe(&self) -> anyhow::Result<Description> {
-        match &self.method {
-            Method::Units { units, .. } => units.describe(),
-            Method::Project { deployment, .. } => deployment.describe(),
-            Method::Direct(_) | Method::Container { .. } => Ok(Description::default()),
-        }
+        let description = match &self.method {
+            Method::Units { units, .. } => units.describe()?,
+            Method::Project { deployment, .. } => deployment.describe()?,
+            Method::Direct(launch) => {
+                Description { starts: vec![launch.words.join(" ")], ..Description::default() }
+            }
+            Method::Container { .. } => Description::default(),
+        };
+        Ok(Description { unfenced: self.unfenced.clone(), ..description })
     }
 
     /// What another machine's Docker engine must have. `None` unless the service is a compose project.
@@ -314,7 +317,7 @@ impl Plan {
     /// # Errors
     /// If another runner has the slice, or systemd refuses.
     pub fn install(self) -> anyhow::Result<Managed> {
-        let Self { method, warnings, .. } = self;
+        let Self { method, warnings, unfenced, .. } = self;
         warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
 
         let (launch, claim, parts) = match method {
@@ -355,7 +358,7 @@ impl Plan {
                 (Launch { words: task.command()?, fence, is_driver }, Some(claim), Parts::Project(deployment))
             }
         };
-        Ok(Managed { launch, warnings, claim, parts })
+        Ok(Managed { launch, warnings, unfenced, claim, parts })
     }
 }
 

@@ -37,6 +37,9 @@ const UP_OPTIONS: [&str; 8] =
 const PLAIN_SYSTEMCTL_OPTIONS: [&str; 6] =
     ["--wait", "-q", "--quiet", "--no-block", "--no-ask-password", "--system"];
 
+/// The subcommands of an engine, or of compose, that start containers.
+const STARTING: [&str; 4] = ["run", "start", "restart", "up"];
+
 /// A command whose service a guard would not reach.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Recognised {
@@ -153,25 +156,66 @@ pub(crate) fn take_option(words: &mut Vec<String>, names: &[&str]) -> Vec<String
 /// A call that a shell line or a script makes, and that the runner cannot change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HiddenCall {
-    Docker,
-    Systemctl,
+    Container,
+    Unit,
 }
 
-/// Looks for the start of a container or a unit in a command line or a script.
-pub(crate) fn hidden_call(script: &str) -> Option<HiddenCall> {
+/// The words of each simple command in a command line or a shell script, without quotes. It expands nothing.
+pub fn simple_commands(script: &str) -> Vec<Vec<String>> {
     let joined = script.replace("\\\n", " ");
     let lines = joined.lines().filter(|line| !line.trim_start().starts_with('#'));
-    lines.flat_map(|line| line.split([';', '&', '|'])).find_map(call_in_simple_command)
+
+    let words_of = |command: &str| {
+        let words = command.split(|c: char| c.is_whitespace() || "\"'`()".contains(c));
+        words.filter(|word| !word.is_empty()).map(str::to_owned).collect()
+    };
+    lines.flat_map(|line| line.split([';', '&', '|'])).map(words_of).collect()
 }
 
-fn call_in_simple_command(command: &str) -> Option<HiddenCall> {
-    let mut words = command.split(|c: char| c.is_whitespace() || "\"'`()".contains(c));
-    let (call, verbs): (_, &[&str]) = words.find_map(|word| match word.rsplit('/').next()? {
-        "docker" | "docker-compose" => Some((HiddenCall::Docker, &["run", "start", "up"][..])),
-        "systemctl" => Some((HiddenCall::Systemctl, &["start", "restart"][..])),
+/// Looks for the start of a container or a unit in one simple command, also behind a wrapper such as `sudo`.
+pub(crate) fn hidden_call(command: &[String]) -> Option<HiddenCall> {
+    let only_prints = command.first().is_some_and(|first| first == "echo" || first == "printf");
+    if only_prints {
+        return None;
+    }
+
+    // A variable before the subcommand usually holds options.
+    let words: Vec<String> = command.iter().filter(|word| !word.starts_with('$')).cloned().collect();
+    (0..words.len()).find_map(|start| match &words[start..] {
+        call if starts_container(call) => Some(HiddenCall::Container),
+        [program, rest @ ..] if name_of(program) == "systemctl" => {
+            rest.iter().any(|word| word == "start" || word == "restart").then_some(HiddenCall::Unit)
+        }
         _ => None,
-    })?;
-    words.any(|word| verbs.contains(&word)).then_some(call)
+    })
+}
+
+/// Whether this program with its arguments has an engine run a container, outside the caller's cgroup.
+pub fn starts_container(call: &[String]) -> bool {
+    let Some((program, arguments)) = call.split_first() else { return false };
+    let is_start = |words: &[String]| words.first().is_some_and(|verb| STARTING.contains(&verb.as_str()));
+    let is_start_of_project = |words: &[String]| is_start(split_options(words, &COMPOSE_OPTIONS).1);
+
+    match name_of(program) {
+        "podman" if keeps_cgroup(arguments) => false,
+        "docker" | "podman" | "nerdctl" => match split_options(arguments, &DOCKER_OPTIONS).1 {
+            [compose, rest @ ..] if compose == "compose" => is_start_of_project(rest),
+            [noun, rest @ ..] if noun == "container" || noun == "pod" => is_start(rest),
+            words => is_start(words),
+        },
+        "docker-compose" | "podman-compose" => is_start_of_project(arguments),
+        _ => false,
+    }
+}
+
+/// Podman then leaves the container in its caller's cgroup, as it does in the units of Quadlet.
+fn keeps_cgroup(arguments: &[String]) -> bool {
+    let modes = take_option(&mut arguments.to_vec(), &["--cgroups"]);
+    modes.iter().any(|mode| mode == "split" || mode == "disabled")
+}
+
+fn name_of(program: &str) -> &str {
+    program.rsplit('/').next().unwrap_or(program)
 }
 
 #[cfg(test)]
@@ -250,17 +294,30 @@ mod tests {
 
     #[test]
     fn a_call_in_a_script_is_found() {
+        let hidden_call =
+            |script: &str| simple_commands(script).iter().find_map(|command| hidden_call(command));
+
         for script in [
             "sudo docker run web",
             "cd /srv && exec /usr/bin/docker-compose \\\n -f a up",
             "sh -c 'docker start -a web'",
+            "docker $OPTIONS compose -p a restart",
+            "/usr/bin/podman run --cgroups=no-conmon web",
+            "nerdctl container start web",
         ] {
-            assert_eq!(hidden_call(script), Some(HiddenCall::Docker), "{script}");
+            assert_eq!(hidden_call(script), Some(HiddenCall::Container), "{script}");
         }
-        assert_eq!(hidden_call("set -e\nsystemctl start --wait wiki"), Some(HiddenCall::Systemctl));
+        assert_eq!(hidden_call("set -e\nsystemctl start --wait wiki"), Some(HiddenCall::Unit));
 
-        for script in ["# docker run web", "docker pull web; wiki run", "systemctl status wiki", "run docker"]
-        {
+        for script in [
+            "# docker run web",
+            "docker pull web; wiki run",
+            "systemctl status wiki",
+            "run docker",
+            "docker exec web wiki start",
+            "echo try docker run",
+            "podman run --cgroups split web",
+        ] {
             assert_eq!(hidden_call(script), None, "{script}");
         }
     }

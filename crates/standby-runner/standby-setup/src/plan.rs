@@ -34,6 +34,8 @@ pub(crate) fn paragraphs(survey: &Survey, settings: &Settings, is_alone: bool) -
         ],
     };
 
+    let accepted: Vec<String> = survey.hazards.iter().map(|hazard| hazard.text().to_owned()).collect();
+
     let paragraphs = [
         with_reasons(&mirrored, &shown(&survey.directories)).or(Some(no_directory.to_owned())),
         with_reasons(of_files, &shown(settings.equal_files())),
@@ -45,6 +47,7 @@ pub(crate) fn paragraphs(survey: &Survey, settings: &Settings, is_alone: bool) -
             &shown(&survey.cron_jobs),
         ),
         list("This will not be protected:", &survey.not_covered),
+        list("You have accepted this:", &accepted),
         advice_on_udp(survey, settings).filter(|_| !is_alone),
         with_reasons(
             "`status` will fail until you have settled these with `standby-runner protect` or `standby-runner ignore`:",

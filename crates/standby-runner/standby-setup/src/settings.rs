@@ -12,6 +12,8 @@ use managed_service::{ComposeProject, Options, Plan, STANDBY, Service};
 use serde::Deserialize;
 use toml_edit::{Array, DocumentMut, Value, table, value};
 
+use crate::hazards::Overrides;
+
 /// The entry of a state directory that has the service's files.
 pub(crate) const DATA: &str = "data";
 const FIRST_PORT: u16 = 7160;
@@ -107,6 +109,8 @@ struct Keys {
     api: ApiKeys,
     #[serde(default)]
     tls: BTreeMap<String, PathBuf>,
+    #[serde(flatten)]
+    overrides: Overrides,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -253,6 +257,10 @@ impl Settings {
         texts.map(|text| text.parse().map_err(anyhow::Error::msg)).collect()
     }
 
+    pub(crate) fn overrides(&self) -> Overrides {
+        self.keys.overrides
+    }
+
     pub(crate) fn on_takeover(&self) -> Option<&String> {
         self.keys.on_takeover.as_ref()
     }
@@ -279,14 +287,15 @@ impl Settings {
         Plan::new(&self.service, &options)
     }
 
-    /// The same settings, with this text for one key.
+    /// The same settings, with this text for one key. `true` and `false` are for a switch.
     pub(crate) fn with(&self, key: &str, text: impl Display) -> anyhow::Result<Self> {
         let mut file: DocumentMut = self.text.parse()?;
         let setting = match key.split_once('.') {
             Some((outer, inner)) => &mut file.entry(outer).or_insert(table())[inner],
             None => &mut file[key],
         };
-        *setting = value(text.to_string());
+        let text = text.to_string();
+        *setting = text.parse::<bool>().map_or(value(text), value);
 
         Self::parse(&file.to_string())
     }

@@ -212,6 +212,9 @@ fn check(
     survey: &Survey,
 ) -> anyhow::Result<()> {
     let host = &group_files.host;
+    if let Some(refusal) = settings.overrides().refusal(&survey.hazards) {
+        bail!(refusal);
+    }
     place::check_directories(group_files, settings)?;
 
     match earlier {

@@ -69,8 +69,8 @@ pub enum Outcome {
     Unknown,
 }
 
-/// The codes of the checks that fail until the owner has used `protect` or `ignore`, or has installed something.
-pub const CHECKS_OF_COVERAGE: [&str; 10] = [
+/// The codes of the checks that fail until the owner has used `protect` or `ignore`, or has installed or set something.
+pub const CHECKS_OF_COVERAGE: [&str; 13] = [
     "packages_present",
     "accounts_equal",
     "writes_mirrored",
@@ -81,6 +81,9 @@ pub const CHECKS_OF_COVERAGE: [&str; 10] = [
     "nothing_undecided",
     "own_packages_current",
     "needs_known",
+    "service_fenced",
+    "clients_seen",
+    "writes_in_files",
 ];
 
 /// The codes of the checks that fail while a backup is too old, or has a fault.

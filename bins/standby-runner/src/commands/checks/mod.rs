@@ -63,7 +63,7 @@ pub(super) struct Work {
 type Row = (&'static str, Outcome, fn(&Facts<'_>) -> Vec<Flaw>);
 
 /// The most urgent comes first, since its first sentence is the advice.
-const CHECKS: [Row; 37] = [
+const CHECKS: [Row; 40] = [
     ("copies_equal", Outcome::Failed, copies::are_equal),
     ("primary_disk_responds", Outcome::Failed, copies::primary_disk_responds),
     ("enough_copies", Outcome::Failed, copies::are_enough),
@@ -81,6 +81,9 @@ const CHECKS: [Row; 37] = [
     ("store_reached", Outcome::Failed, store::is_reached),
     ("machines_connected", Outcome::Failed, agreement::are_connected),
     ("machines_agree", Outcome::Failed, agreement::on_the_service),
+    (CHECKS_OF_COVERAGE[10], Outcome::Failed, service::is_fenced),
+    (CHECKS_OF_COVERAGE[11], Outcome::Failed, service::sees_its_clients),
+    (CHECKS_OF_COVERAGE[12], Outcome::Failed, service::writes_reach_files),
     (CHECKS_OF_COVERAGE[2], Outcome::Failed, service::writes_are_mirrored),
     (CHECKS_OF_COVERAGE[3], Outcome::Failed, files::are_equal),
     (CHECKS_OF_COVERAGE[4], Outcome::Failed, needs::directories_are_present),

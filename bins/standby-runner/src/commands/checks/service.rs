@@ -100,6 +100,18 @@ pub(super) fn writes_are_mirrored(facts: &Facts<'_>) -> Vec<Flaw> {
     reported(facts, Concern::Write)
 }
 
+pub(super) fn is_fenced(facts: &Facts<'_>) -> Vec<Flaw> {
+    reported(facts, Concern::Fence)
+}
+
+pub(super) fn writes_reach_files(facts: &Facts<'_>) -> Vec<Flaw> {
+    reported(facts, Concern::Memory)
+}
+
+pub(super) fn sees_its_clients(facts: &Facts<'_>) -> Vec<Flaw> {
+    reported(facts, Concern::ClientAddress)
+}
+
 pub(super) fn ports_are_covered(facts: &Facts<'_>) -> Vec<Flaw> {
     reported(facts, Concern::Port)
 }

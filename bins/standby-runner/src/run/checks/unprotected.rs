@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use managed_service::sockets::{self, Endpoint, Socket};
 use managed_service::{OpenFiles, places};
-use standby_setup::{AccountKind, ContainerFiles, ids_of_process};
+use standby_setup::{AccountKind, ContainerFiles, Hazard, ids_of_process};
 use tokio::time::sleep;
 
 use super::usage::{tell, until_recorded};
@@ -54,8 +54,8 @@ async fn keep_looking(node: &Arc<Node>, service: &Service, incomplete: Section) 
     let look_now = async || {
         let looker = node.clone();
         let processes = service.processes.clone();
-        let (gaps, cost) = threads::blocking(move || processor_time(|| look(&looker, &processes))).await;
-        section.publish(Observations::of_gaps(gaps));
+        let (seen, cost) = threads::blocking(move || processor_time(|| look(&looker, &processes))).await;
+        section.publish(seen);
         cost
     };
     let look_repeatedly = async || -> Infallible {
@@ -85,7 +85,7 @@ async fn keep_looking(node: &Arc<Node>, service: &Service, incomplete: Section) 
     }
 }
 
-fn look(node: &Node, processes: &Processes) -> BTreeSet<Gap> {
+fn look(node: &Node, processes: &Processes) -> Observations {
     let pids = processes.list();
     let open = OpenFiles::of(&pids, MOST_DESCRIPTORS);
 
@@ -110,7 +110,15 @@ fn look(node: &Node, processes: &Processes) -> BTreeSet<Gap> {
         }
         note_written(node, &on_host);
     }
-    of_ports(node, &open)
+    Observations { hazards: hazards_of(node, &pids), ..Observations::of_gaps(of_ports(node, &open)) }
+}
+
+fn hazards_of(node: &Node, pids: &[i32]) -> Vec<Hazard> {
+    let managed = &node.installation.managed;
+    let is_client_expected = managed.is_stopped_by_request() || !managed.unfenced.is_empty();
+
+    let of_containers = (!is_client_expected).then(|| Hazard::of_container_clients(pids)).flatten();
+    Hazard::of_memory(pids).into_iter().chain(of_containers).collect()
 }
 
 /// With the script that an interpreter has as its first argument.

@@ -14,6 +14,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use transparent_relay::{Attachment, ClientAddress, Container, Destination, PrivatePort, Rebinding};
 
+use crate::config::AddressRule;
 use crate::port::{Port, loopback_addresses};
 
 /// One port of the running service.
@@ -70,7 +71,9 @@ pub(crate) struct Entrances {
     prepared: Vec<Prepared>,
     /// A service may keep one port number at several public addresses.
     rebound: Vec<Rebound>,
-    client_address: ClientAddress,
+    rule: AddressRule,
+    /// Why clients from the network look local to the service, although the operator has not chosen that.
+    pub(crate) hiding_cause: Option<String>,
 }
 
 enum Prepared {
@@ -89,12 +92,8 @@ struct Rebound {
 
 impl Entrances {
     /// Blocks. It fails if this machine cannot do what a port needs, and then leaves nothing behind.
-    pub(crate) fn prepare(
-        ports: &[Port],
-        client_address: ClientAddress,
-        plan: &Plan,
-    ) -> anyhow::Result<Self> {
-        let mut entrances = Self { prepared: Vec::new(), rebound: Vec::new(), client_address };
+    pub(crate) fn prepare(ports: &[Port], rule: AddressRule, plan: &Plan) -> anyhow::Result<Self> {
+        let mut entrances = Self { prepared: Vec::new(), rebound: Vec::new(), rule, hiding_cause: None };
         for port in ports {
             let prepared = entrances.prepare_port(port, plan);
             let refusal = |error| {
@@ -106,9 +105,13 @@ impl Entrances {
     }
 
     fn prepare_port(&mut self, port: &Port, plan: &Plan) -> io::Result<Prepared> {
+        if self.rule == AddressRule::ByProxyProtocol && port.hides_remote_clients() {
+            self.hiding_cause = Some("the runner was started with `proxy-protocol`: restart it".to_owned());
+        }
+
         let public = port.public.port();
         let (addresses, dialer) = match &port.service {
-            Some(service) => (vec![service.clone()], self.dialer_for(service)?),
+            Some(service) => (vec![service.clone()], self.dialer_for(port, service)?),
             None if plan.publishes(public) => return Ok(Prepared::InContainer(public)),
             None => {
                 let Rebound { private, destination, .. } = self.rebind(public)?;
@@ -123,15 +126,30 @@ impl Entrances {
         Ok(Prepared::OnHost(entrance, addresses))
     }
 
-    fn dialer_for(&self, service: &Address) -> io::Result<Dialer> {
-        Ok(match loopback_addresses(service).filter(|_| self.client_address == ClientAddress::Real) {
-            Some(addresses) => Dialer::Redirected(Arc::new(Destination::on_loopback(
-                &addresses,
-                service.port(),
-                self.client_address,
-            )?)),
-            None => Dialer::Plain(service.clone()),
-        })
+    fn client_address(&self) -> ClientAddress {
+        match self.rule {
+            AddressRule::Fixed(client_address) => client_address,
+            AddressRule::RealWhereNeeded => ClientAddress::Real,
+            AddressRule::ByProxyProtocol => ClientAddress::Loopback,
+        }
+    }
+
+    fn dialer_for(&mut self, port: &Port, service: &Address) -> io::Result<Dialer> {
+        let is_optional = self.rule == AddressRule::RealWhereNeeded;
+        let is_real =
+            self.client_address() == ClientAddress::Real && (!is_optional || port.hides_remote_clients());
+        let Some(addresses) = loopback_addresses(service).filter(|_| is_real) else {
+            return Ok(Dialer::Plain(service.clone()));
+        };
+
+        match Destination::on_loopback(&addresses, service.port(), ClientAddress::Real) {
+            Ok(destination) => Ok(Dialer::Redirected(Arc::new(destination))),
+            Err(error) if is_optional => {
+                self.hiding_cause = Some(error.to_string());
+                Ok(Dialer::Plain(service.clone()))
+            }
+            Err(error) => Err(error),
+        }
     }
 
     fn rebind(&mut self, public: u16) -> io::Result<&Rebound> {
@@ -141,7 +159,7 @@ impl Entrances {
 
         let private = PrivatePort::reserve(public)?;
         let programs = Rebinding::load(public, &private)?;
-        let destination = Arc::new(Destination::rebound(private.number(), self.client_address)?);
+        let destination = Arc::new(Destination::rebound(private.number(), self.client_address())?);
         Ok(self.rebound.push_mut(Rebound { public, private, programs, destination }))
     }
 
@@ -191,7 +209,7 @@ impl Entrances {
 
     fn open_in_container(&self, port: &ContainerPort) -> io::Result<Entrance> {
         let container = Container { pid: port.pid, addresses: &port.addresses, gateway: port.gateway };
-        let destination = Destination::in_container(&container, port.port, self.client_address)?;
+        let destination = Destination::in_container(&container, port.port, self.client_address())?;
 
         Ok(Entrance {
             name: format!("port {} of its container", port.port),

@@ -5,6 +5,7 @@ use std::mem::discriminant;
 use std::path::{Path, PathBuf};
 
 use managed_service::{PublishedPort, Service, Started};
+use standby_setup::Hazard;
 use terminal_text::word;
 
 use crate::coverage::{BlindSpot, Coverage, Subject};
@@ -240,6 +241,24 @@ pub(crate) fn findings(gaps: &BTreeSet<Gap>, coverage: &Coverage<'_>) -> Vec<Fin
         );
     }
     findings
+}
+
+/// For a hazard that the owner has not accepted.
+pub(crate) fn of_hazard(hazard: &Hazard) -> Finding {
+    let concern = match hazard {
+        Hazard::Unfenced(_) => Concern::Fence,
+        Hazard::Memory(_) => Concern::Memory,
+    };
+    let way_to_accept = format!("accept that with the setting `{}` on every machine", hazard.setting());
+    Finding::new(concern, format!("{}, or {way_to_accept}", hazard.text()))
+}
+
+/// `cause` is why the service cannot see its clients' own addresses, with the remedy.
+pub(crate) fn of_hidden_clients(cause: &str) -> String {
+    format!(
+        "the service would take every client for a local one, which many services let in without a login, because \
+         {cause}, or accept that with --client-address loopback"
+    )
 }
 
 /// `is_file` tells a single file from a directory.

@@ -1,19 +1,24 @@
 //! Takes the service over on this machine, at the runner's start.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use managed_service::{Managed, Options, Plan};
+use anyhow::bail;
+use daemon::Failure;
+use managed_service::{Managed, Options, Plan, Service};
 use runner::service::{Condition, InspectionRequests, Locate};
 use standby::Amendments;
+use standby_setup::Hazard;
 use tokio::sync::watch;
 
 use super::entrances::Entrances;
-use super::mount_point;
+use super::{gaps, mount_point};
 use crate::config::{Config, RunConfig};
-use crate::copy::DATA;
+use crate::copy::{DATA, LocalCopy};
 use crate::layout::Layout;
 use crate::port::Port;
+use crate::store::{COMMAND_TIMEOUT, Store};
 
 /// The service, ready to be started here.
 pub(crate) struct Installation {
@@ -47,18 +52,28 @@ pub(crate) async fn take_over(
     run: &RunConfig,
     amendments: &Amendments,
 ) -> anyhow::Result<Installation> {
-    let data = config.state_dir()?.join(DATA);
-    let own_config = config.clone();
-    let own_run = run.clone();
-    let own_data = data.clone();
-    let added = amendments.clone();
+    let state_dir = config.state_dir()?.to_owned();
+    let data = state_dir.join(DATA);
 
-    let installed = threads::blocking(move || {
-        let whole = own_run.layout.amended(&added, &own_data);
-        let (managed, entrances, own_layout) = check_and_install(&own_config, &own_run, &whole)?;
-        anyhow::Ok((managed, entrances, own_layout.amended(&added, &own_data), own_layout))
+    let examined = threads::blocking({
+        let (config, run, added, data) = (config.clone(), run.clone(), amendments.clone(), data.clone());
+        move || examine(&config, &run, &run.layout.amended(&added, &data))
     });
-    let (managed, entrances, layout, own_layout) = installed.await?;
+    let Examined { plan, entrances, refusal } = examined.await?;
+    if let Some(refusal) = refusal
+        && !has_had_primary(config).await
+    {
+        bail!(Failure::configuration(refusal));
+    }
+
+    let installed = threads::blocking({
+        let (layout, added, data) = (run.layout.clone(), amendments.clone(), data.clone());
+        move || {
+            let own_layout = mount_point::prepare(&layout, &state_dir)?;
+            anyhow::Ok((plan.install()?, own_layout.amended(&added, &data), own_layout))
+        }
+    });
+    let (managed, layout, own_layout) = installed.await?;
 
     let layout = watch::Sender::new(Arc::new(layout));
     let (condition, inspections) =
@@ -66,12 +81,16 @@ pub(crate) async fn take_over(
     Ok(Installation { managed, entrances, condition, inspections, own_layout, layout, data })
 }
 
+/// What this machine would do with the service.
+struct Examined {
+    plan: Plan,
+    entrances: Entrances,
+    /// Why a new group must not begin like that.
+    refusal: Option<String>,
+}
+
 /// `whole` also has the added directories.
-fn check_and_install(
-    config: &Config,
-    run: &RunConfig,
-    whole: &Layout,
-) -> anyhow::Result<(Managed, Entrances, Layout)> {
+fn examine(config: &Config, run: &RunConfig, whole: &Layout) -> anyhow::Result<Examined> {
     let state_dir = config.state_dir()?;
     let options = Options {
         owner: managed_service::STANDBY,
@@ -86,8 +105,29 @@ fn check_and_install(
     mount_point::clear_leftovers(whole, state_dir)?;
     let plan = Plan::new(&run.service, &options)?;
     let entrances = Entrances::prepare(&run.ports, run.client_address, &plan)?;
-    let layout = mount_point::prepare(&run.layout, state_dir)?;
-    Ok((plan.install()?, entrances, layout))
+
+    // Units and projects were examined by `setup` or `init`, before those stopped them.
+    let hazards = match run.service {
+        Service::Command(_) => {
+            plan.describe().map(|description| Hazard::of_service(&description)).unwrap_or_default()
+        }
+        Service::Units(_) | Service::Compose(_) => BTreeSet::new(),
+    };
+    let of_clients = entrances.hiding_cause.as_deref().filter(|_| !run.tuning.proxy_protocol);
+    let refusal = run.declared.overrides.refusal(&hazards).or(of_clients.map(gaps::of_hidden_clients));
+    Ok(Examined { plan, entrances, refusal })
+}
+
+/// An upgrade must not stop a service, nor keep a lost machine from being replaced. Such a group fails `status` instead.
+async fn has_had_primary(config: &Config) -> bool {
+    let stored = async { Store::new(config, COMMAND_TIMEOUT)?.read().await };
+    match stored.await {
+        Ok(Some(record)) => record.epoch > 0,
+        _ => {
+            let marks = config.state_dir().ok().and_then(|state_dir| LocalCopy::peek(state_dir).ok()?);
+            marks.is_some_and(|marks| marks.group.is_some())
+        }
+    }
 }
 
 /// A standby has no mount, so it finds the service's files in its copy. A new one has only its own so far.

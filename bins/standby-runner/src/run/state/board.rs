@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use standby_setup::Account;
+use standby_setup::{Account, Hazard};
 
 use crate::protocol::{Daemon, Finding};
 use crate::run::host::gaps::Gap;
@@ -20,6 +20,8 @@ pub(crate) struct Observations {
     pub(crate) findings: Vec<Finding>,
     /// Each is a finding until the owner has settled it.
     pub(crate) gaps: Vec<Gap>,
+    /// Each is a finding unless a setting accepts it.
+    pub(crate) hazards: Vec<Hazard>,
     /// What does not work on this machine.
     pub(crate) problems: Vec<String>,
     /// What is worth knowing, although a failover would work.
@@ -66,6 +68,7 @@ impl Observations {
     fn add(&mut self, more: Self) {
         self.findings.extend(more.findings);
         self.gaps.extend(more.gaps);
+        self.hazards.extend(more.hazards);
         self.problems.extend(more.problems);
         self.warnings.extend(more.warnings);
         self.is_incomplete |= more.is_incomplete;

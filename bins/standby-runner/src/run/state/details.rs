@@ -9,6 +9,7 @@ use managed_service::{Service, places};
 use mirror::RelativePath;
 use runner::service::Condition;
 use rustix::process::geteuid;
+use standby_setup::Hazard;
 
 use super::board::Observations;
 use super::node::{Node, Topic};
@@ -19,19 +20,12 @@ use crate::protocol::{Backup, Concern, Details, Finding, Needs, ServiceDetails, 
 use crate::run::host::gaps::{self, Gap};
 
 impl Node {
-    pub(crate) fn warning_about_clients(&self) -> Option<String> {
-        let warning = "the service sees every client as local, and some services let those in without a login: set \
-                       --client-address real, or --client-address loopback if that does no harm";
-        (self.run.hides_clients_unasked && !self.tuning().proxy_protocol).then(|| warning.to_owned())
-    }
-
     fn warnings(&self) -> Vec<String> {
         let Condition { mut warnings, findings } = self.installation.condition.borrow().clone();
         if self.service().is_some() {
             let of_obstacle =
                 |obstacle| format!("the service could not start again here, because {obstacle}");
             warnings.extend(findings.obstacle.map(of_obstacle));
-            warnings.extend(self.warning_about_clients());
             warnings.extend(self.warnings_about_logs());
         }
         warnings
@@ -57,10 +51,24 @@ impl Node {
 
         let mut findings = gaps::findings(&gaps, coverage);
         findings.extend(seen.findings.iter().cloned());
+        findings.extend(self.reasons_for_refusal(seen, coverage));
 
         let of_amendments = self.refused_amendments().into_iter().chain(self.unapplied_amendments());
         findings.extend(of_amendments.map(|text| Finding::new(Concern::Amendment, text)));
         findings
+    }
+
+    /// What a new group would be refused for.
+    fn reasons_for_refusal(&self, seen: &Observations, coverage: &Coverage<'_>) -> Vec<Finding> {
+        let unfenced = self.installation.managed.unfenced.iter().cloned().map(Hazard::Unfenced);
+        let hazards = unfenced.chain(seen.hazards.iter().cloned());
+        let open = hazards.filter(|hazard| !coverage.declared.overrides.accept(hazard));
+
+        let hiding_cause =
+            self.installation.entrances.hiding_cause.as_ref().filter(|_| !self.tuning().proxy_protocol);
+        let of_clients =
+            hiding_cause.map(|cause| Finding::new(Concern::ClientAddress, gaps::of_hidden_clients(cause)));
+        open.map(|hazard| gaps::of_hazard(&hazard)).chain(of_clients).collect()
     }
 
     /// The settings in which all machines must agree, in a form that leaves out what may differ between them.
@@ -138,6 +146,7 @@ impl Node {
         let coverage = self.coverage();
         let findings = self.findings(seen, &coverage);
         let mut warnings = self.warnings();
+        warnings.retain(|warning| !findings.iter().any(|finding| finding.text.starts_with(warning)));
         warnings.extend(seen.warnings.iter().cloned());
         warnings.extend(findings.iter().map(|finding| finding.text.clone()));
 

@@ -40,6 +40,7 @@ pub(super) fn describe(name: &str, units: &[Unit]) -> Description {
         description.settings.extend(settings(unit));
         description.unit_files.extend(defining_files(unit));
         description.commands.extend(commands(unit));
+        description.starts.extend(unit.start_lines().map(str::to_owned));
         description.ports.extend(open_ports(unit));
 
         if !unit.get("User").is_empty() && unit.get("DynamicUser") != "yes" {
@@ -178,6 +179,7 @@ mod tests {
                 .into()
         );
         assert_eq!(description.commands, ["{ path=/bin/wiki ; argv[]=/bin/wiki --config=/etc/w.toml"]);
+        assert_eq!(description.starts, ["/bin/wiki --config=/etc/w.toml"]);
         assert_eq!(description.ports, ["[::]:80".parse().unwrap()].into());
     }
 

@@ -16,7 +16,8 @@ use supervise::User;
 
 use crate::description::{Description, OtherService};
 use crate::findings::Findings;
-use crate::recognise::{HiddenCall, hidden_call};
+use crate::recognise::HiddenCall;
+use crate::scripts;
 use crate::slice::Slice;
 use crate::tool::Tool;
 use state::{PROPERTIES, Unit};
@@ -120,16 +121,20 @@ impl Units {
     }
 
     /// A container is outside the slice of the unit that has started it.
-    pub(crate) fn warnings(&self) -> anyhow::Result<Vec<String>> {
-        let units = show(&self.all)?;
-        let with_docker =
-            units.iter().filter(|unit| hidden_call(unit.get("ExecStart")) == Some(HiddenCall::Docker));
+    pub(crate) fn unfenced(&self) -> anyhow::Result<Vec<String>> {
+        let units = show_properties(describe::PROPERTIES, &self.all)?;
+        let starts_container = |unit: &&Unit| {
+            unit.start_lines().any(|line| scripts::call_behind(line) == Some(HiddenCall::Container))
+        };
 
         let warn = |unit: &Unit| {
-            let risk = "which ends only if the unit stops it, and so may run twice";
-            format!("{} starts a container, {risk}: use the setting `compose` instead", unit.name())
+            let risk = "which the runner cannot stop, and so may run twice";
+            format!(
+                "{} starts a container, {risk}: describe it in a compose file, and use `compose`",
+                unit.name()
+            )
         };
-        Ok(with_docker.map(warn).collect())
+        Ok(units.iter().filter(starts_container).map(warn).collect())
     }
 
     pub(crate) fn running(&self) -> anyhow::Result<Vec<String>> {
@@ -153,10 +158,7 @@ impl Units {
     }
 
     pub(crate) fn describe(&self) -> anyhow::Result<Description> {
-        let mut description =
-            describe::describe(&self.first, &show_properties(describe::PROPERTIES, &self.all)?);
-        description.not_covered.extend(self.warnings()?);
-        Ok(description)
+        Ok(describe::describe(&self.first, &show_properties(describe::PROPERTIES, &self.all)?))
     }
 
     pub(crate) fn timers(&self) -> Vec<String> {

@@ -70,6 +70,13 @@ impl Unit {
         rest.split(" ;").next()
     }
 
+    /// The command lines of its start, each with its arguments.
+    pub(super) fn start_lines(&self) -> impl Iterator<Item = &str> {
+        let commands =
+            ["ExecStartPre", "ExecStart", "ExecStartPost"].into_iter().flat_map(|key| self.get(key).lines());
+        commands.filter_map(|command| command.split_once("argv[]=")?.1.split(" ; ignore_errors=").next())
+    }
+
     /// Whether it does nothing itself, and only stands for other units.
     pub(super) fn is_umbrella(&self) -> bool {
         self.name().ends_with(".target")

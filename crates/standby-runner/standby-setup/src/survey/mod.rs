@@ -32,7 +32,7 @@ mod units;
 mod usage;
 mod users;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
@@ -40,6 +40,7 @@ use anyhow::{Context, ensure};
 use managed_service::places::is_volatile;
 use managed_service::{Description, OtherService, Service};
 
+use crate::hazards::Hazard;
 use crate::requirements::size_of;
 use connections::Connections;
 use files::{Files, Kind, LocalFiles};
@@ -104,6 +105,8 @@ pub(crate) struct Survey {
     pub(crate) bytes: u64,
     /// What a runner would not protect, each as the end of a sentence.
     pub(crate) not_covered: Vec<String>,
+    /// What it is refused for, unless the owner accepts that.
+    pub(crate) hazards: BTreeSet<Hazard>,
     /// The searches that ran out of time or could not be made, each as the end of a sentence.
     pub(crate) cut_short: Vec<String>,
 }
@@ -145,6 +148,7 @@ impl Survey {
         };
 
         survey.not_covered.extend(usage.description.not_covered.iter().cloned());
+        survey.hazards = Hazard::of_service(&usage.description);
         let random = random_ports();
         let is_fixed = |port| ports::is_fixed(port, &random, &usage, &findings.settings);
         Sockets::observe(&usage).add_to(&mut survey, subject.own_ip, subject.ask, &is_fixed);

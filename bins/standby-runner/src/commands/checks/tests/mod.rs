@@ -97,6 +97,9 @@ fn a_finding_of_any_machine_fails_its_own_check() {
         (Concern::Daemon, "daemons_follow"),
         (Concern::OldProgram, "programs_current"),
         (Concern::BlindSpot, "needs_known"),
+        (Concern::Fence, "service_fenced"),
+        (Concern::Memory, "writes_in_files"),
+        (Concern::ClientAddress, "clients_seen"),
         (Concern::Hang, "service_reads"),
         (Concern::Amendment, "machines_agree"),
     ] {

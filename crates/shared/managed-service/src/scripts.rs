@@ -1,0 +1,80 @@
+//! Follows a command line into the shell scripts that it names, to find a start of a container or a unit.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::path::{Path, PathBuf};
+
+use crate::places::is_installed;
+use crate::recognise::{HiddenCall, hidden_call, simple_commands};
+
+const LARGEST_SCRIPT: u64 = 256 << 10;
+const MOST_SCRIPTS: usize = 32;
+const SHELLS: [&str; 6] = ["sh", "bash", "dash", "ash", "ksh", "zsh"];
+
+/// A container counts before a unit. It blocks.
+pub(crate) fn call_behind(line: &str) -> Option<HiddenCall> {
+    let mut pending = VecDeque::from([(line.to_owned(), false)]);
+    let mut known = BTreeSet::new();
+    let mut found = None;
+
+    while let Some((text, is_of_package)) = pending.pop_front() {
+        for command in simple_commands(&text) {
+            match hidden_call(&command) {
+                Some(HiddenCall::Container) => return Some(HiddenCall::Container),
+                // A package's script, such as apache2ctl, starts its unit only if it is called in another way.
+                Some(HiddenCall::Unit) if !is_of_package => found = Some(HiddenCall::Unit),
+                _ => {}
+            }
+
+            for path in named_files(&command) {
+                if known.len() < MOST_SCRIPTS
+                    && !known.contains(&path)
+                    && let Some(script) = read_script(&path)
+                {
+                    pending.push_back((script, is_of_package || is_installed(&path)));
+                    known.insert(path);
+                }
+            }
+        }
+    }
+    found
+}
+
+/// Each word as a path, and the program as the search path has it.
+fn named_files(command: &[String]) -> Vec<PathBuf> {
+    let search_path = std::env::var_os("PATH").unwrap_or_default();
+    let program = command.iter().find(|word| !["exec", "sh", "bash", "-c"].contains(&word.as_str()));
+    let in_search_path = program.and_then(|program| {
+        std::env::split_paths(&search_path)
+            .map(|directory| directory.join(program))
+            .find(|path| path.is_file())
+    });
+
+    command.iter().map(PathBuf::from).chain(in_search_path).collect()
+}
+
+/// In any other language, the same words may well be a text.
+fn read_script(path: &Path) -> Option<String> {
+    // Reading a pipe or a device could block.
+    let text = path.is_file().then(|| text_file::read(path, LARGEST_SCRIPT).ok())??;
+
+    let interpreter = text.strip_prefix("#!").and_then(|rest| rest.lines().next()).unwrap_or_default();
+    let is_for_shell = interpreter.split([' ', '/']).any(|word| SHELLS.contains(&word));
+    (is_for_shell || path.extension().is_some_and(|extension| extension == "sh")).then_some(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_call_is_found_in_a_script_that_a_script_runs() {
+        let directory = testkit::TempDir::new();
+        let path = |name: &str| directory.join(name).display().to_string();
+        directory.write("inner", "#!/usr/bin/env bash\ndocker run -d web");
+        directory.write("outer", format!("#!/bin/sh\n{} --again\nexec {}", path("outer"), path("inner")));
+        directory.write("help", "#!/usr/bin/python3\nprint('or use docker run')");
+
+        assert_eq!(call_behind(&format!("nice -n 5 bash -e {}", path("outer"))), Some(HiddenCall::Container));
+        assert_eq!(call_behind(&path("help")), None);
+    }
+}
