@@ -1,6 +1,8 @@
 # shellcheck shell=bash
 # Stand-ins for systemctl and the wiki of the guide, and a client.
 export STANDBY_RUNNER_CONFIG=/etc/standby-runner/wiki.toml
+# These machines have an empty /var, and so no database of dpkg.
+export STANDBY_RUNNER_IGNORE_UNPROTECTED=unknown:packages
 cat >/run/bin/wiki <<'EOF'
 #!/bin/sh
 [ "$1" = serve ] || exec touch "/var/lib/wiki/$1"
@@ -29,13 +31,19 @@ systemctl() {
         esac
         echo $! >"/var/lib/$unit.pid"
         # A reader would take longer than etcd's first election.
-        [ "$unit $HERE" != "etcd 10.0.0.3" ] || curl -fs --retry 60 --retry-delay 1 --retry-all-errors "$HERE:2379/health"
+        [ "$unit $HERE" != "etcd 10.0.0.3" ] || until_etcd_is_healthy
         ;;
     esac
 }
 
+until_etcd_is_healthy() {
+    local health=https://$HERE:2379/health files=/etc/muster-etcd
+    curl -fs --retry 60 --retry-delay 1 --retry-all-errors --cacert $files/cert.pem --cert $files/cert.pem --key $files/key.pem "$health"
+    ! curl -fs --insecure "$health"
+}
+
 ask() (exec 2>/dev/null 3<>"/dev/tcp/$1/80" && echo "$2" >&3 && head -n 1 <&3)
-export -f systemctl ask
+export -f systemctl until_etcd_is_healthy ask
 
 start_writing() {
     for ((n = 1; ; n++)); do

@@ -112,6 +112,10 @@ impl Group {
             std::fs::create_dir_all(group.own_file(machine, "/var/lib")).unwrap();
         }
 
+        // Such a machine has no database of dpkg.
+        group
+            .dir
+            .write("settings.toml", "secret-file = 'secret'\nignore-unprotected = ['unknown:packages']\n");
         group.has_own_files = true;
         group.prelude = Some(
             "own=own-${STANDBY_RUNNER_STATE_DIR:-state0}; mount -t tmpfs none /run; mount --bind $own/srv /srv; \

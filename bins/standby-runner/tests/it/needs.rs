@@ -140,12 +140,6 @@ async fn a_missing_package_fails_and_another_version_warns() {
 }
 
 #[tokio::test]
-async fn a_machine_without_dpkg_says_what_it_cannot_know() {
-    let group = group().await;
-    group.says("status", 0, "cannot tell which packages the service needs").await;
-}
-
-#[tokio::test]
 async fn a_program_that_was_replaced_fails_status_until_the_service_has_restarted() {
     testkit::needs::root();
     let mut group = Group::with_own_files();

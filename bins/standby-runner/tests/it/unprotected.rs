@@ -58,9 +58,10 @@ time.sleep(600)"
     }
     assert_eq!(group.says("status", 1, "").await.matches("standby-runner ignore").count(), findings.len());
 
-    group
-        .dir
-        .write("settings.toml", format!("secret-file = 'secret'\nignore-unprotected = ['/srv', '{port}']\n"));
+    group.dir.write(
+        "settings.toml",
+        format!("secret-file = 'secret'\nignore-unprotected = ['/srv', '{port}', 'unknown:packages']\n"),
+    );
     group.runner(0).hup();
     group.status("there is nothing to do").await;
 }

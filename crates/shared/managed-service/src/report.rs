@@ -39,6 +39,9 @@ pub struct ContainerPort {
     pub public: u16,
     /// Its number in the container.
     pub port: u16,
+    /// The compose file publishes it only on loopback addresses.
+    #[serde(default)]
+    pub is_local: bool,
     /// A process in the container's network namespace.
     pub pid: i32,
     /// The container's own addresses.

@@ -203,13 +203,11 @@ fn settings_for_this_machine(
         .with("advertise", addresses.runner)?
         .with("lock", group_files.local_lock())?
         .with("secret-file", group_files.file(SECRET).display())?
+        .with("api.token-file", group_files.file(API_TOKEN).display())?
         .with("state-dir", group_files.default_state_dir().display())?
         .with_floating_addresses(&reachable)?;
     if old.listeners().any(|address| address == old.addresses().api()) {
         settings = settings.with("api.address", addresses.api())?;
-    }
-    if old.api_token_file().is_some() {
-        settings = settings.with("api.token-file", group_files.file(API_TOKEN).display())?;
     }
     backup.reachability.add_to(settings.with_choices(&backup.choices)?)
 }

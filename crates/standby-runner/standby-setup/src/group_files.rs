@@ -21,7 +21,7 @@ pub(crate) const JOIN_KEY: &str = "/etc/standby-runner/join.key";
 const LONGEST_NAME: usize = 64;
 
 pub(crate) const SECRET: &str = "secret";
-/// The inviting machine's, on a machine that has none of its own.
+/// The token of the API, unless the operator has named a file that this machine has.
 pub(crate) const API_TOKEN: &str = "api-token";
 
 /// The address at which backups reach a single server behind a NAT.

@@ -8,7 +8,7 @@ use managed_service::Service;
 use terminal_text::word;
 
 use crate::certificates::Authority;
-use crate::group_files::{GroupFiles, SECRET};
+use crate::group_files::{API_TOKEN, GroupFiles, SECRET};
 use crate::host::Host;
 use crate::invite::{new_token, until_switched};
 use crate::phase::{NOTES, Phase, Role, Switch, unfinished};
@@ -97,7 +97,8 @@ pub fn setup(host: &Host, options: &SetupOptions) -> anyhow::Result<()> {
         accepted: &survey.accepted,
         undecided: &survey.undecided,
     };
-    let settings = options.reachability.add_to(draft.into_settings()?.with_choices(&options.choices)?)?;
+    let usual = with_api_token(&group_files, draft.into_settings()?, earlier.as_ref())?;
+    let settings = options.reachability.add_to(usual.with_choices(&options.choices)?)?;
 
     check(&group_files, &settings, earlier.as_ref(), &survey)?;
     if !options.ignores_firewall {
@@ -120,6 +121,18 @@ pub fn setup(host: &Host, options: &SetupOptions) -> anyhow::Result<()> {
     );
     host.say(line);
     Ok(())
+}
+
+/// The API is open to the network, for load balancers. An attempt of an earlier version goes on as it has begun.
+fn with_api_token(
+    group_files: &GroupFiles,
+    settings: Settings,
+    earlier: Option<&Settings>,
+) -> anyhow::Result<Settings> {
+    if earlier.is_some_and(|earlier| earlier.api_token_file().is_none()) {
+        return Ok(settings);
+    }
+    settings.with("api.token-file", group_files.file(API_TOKEN).display())
 }
 
 /// The unit that serves the token makes the switch, so that goes on if this command is interrupted.
@@ -286,6 +299,9 @@ fn install(
     group_files.write_settings(settings)?;
     if *settings.secret_file() == group_files.file(SECRET) && !group_files.has(SECRET)? {
         group_files.write_new_secret()?;
+    }
+    if settings.api_token_file() == Some(&group_files.file(API_TOKEN)) && !group_files.has(API_TOKEN)? {
+        group_files.write_random(API_TOKEN)?;
     }
 
     let placeholder = placeholder_directory(group_files);

@@ -134,12 +134,17 @@ impl Destination {
         }
     }
 
-    /// Connects on behalf of this client.
+    /// Connects on behalf of this client, to one of those of its addresses that are allowed.
     ///
     /// # Errors
     /// Mostly that the service does not listen.
-    pub async fn connect(self: &Arc<Self>, client: IpAddr) -> io::Result<TcpStream> {
-        let attempts = attempts(self.apparent_client(client.to_canonical()), &self.targets);
+    pub async fn connect(
+        self: &Arc<Self>,
+        client: IpAddr,
+        is_allowed: impl Fn(IpAddr) -> bool,
+    ) -> io::Result<TcpStream> {
+        let mut attempts = attempts(self.apparent_client(client.to_canonical()), &self.targets);
+        attempts.retain(|attempt| is_allowed(attempt.target));
         best_connection(&attempts, |attempt| self.connect_in_time(attempt)).await
     }
 

@@ -54,7 +54,8 @@ async fn keep_looking(node: &Arc<Node>, service: &Service, incomplete: Section) 
     let look_now = async || {
         let looker = node.clone();
         let processes = service.processes.clone();
-        let (seen, cost) = threads::blocking(move || processor_time(|| look(&looker, &processes))).await;
+        let (mut seen, cost) = threads::blocking(move || processor_time(|| look(&looker, &processes))).await;
+        seen.gaps.extend(of_local_ports(node, service).await);
         section.publish(seen);
         cost
     };
@@ -214,6 +215,18 @@ fn of_ports(node: &Node, open: &OpenFiles) -> BTreeSet<Gap> {
     let udp = sockets::udp_servers().into_iter().filter(is_on_network).filter(is_of_service);
 
     tcp.chain(udp.map(|socket| Gap::Udp(socket.port))).collect()
+}
+
+async fn of_local_ports(node: &Node, service: &Service) -> Vec<Gap> {
+    let mut gaps = Vec::new();
+    for (index, port) in node.run.ports.iter().enumerate().filter(|(_, port)| port.hides_remote_clients()) {
+        if let Some(entrance) = service.entrance(index)
+            && entrance.is_local().await
+        {
+            gaps.push(Gap::LocalPort(port.public.port()));
+        }
+    }
+    gaps
 }
 
 async fn search_links(node: &Arc<Node>) -> Vec<Gap> {

@@ -14,6 +14,8 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use transparent_relay::{Attachment, ClientAddress, Container, Destination, PrivatePort, Rebinding};
 
+use super::private_port::{PortGuard, Target};
+use super::processes::Processes;
 use crate::config::AddressRule;
 use crate::port::{Port, loopback_addresses};
 
@@ -27,6 +29,16 @@ pub(crate) struct Entrance {
     /// A process in the service's network namespace, if that is not ours.
     container: Option<i32>,
     dialer: Dialer,
+    admission: Admission,
+}
+
+/// Keeps a port from reaching further than it did without the runner.
+#[derive(Clone)]
+enum Admission {
+    Everybody,
+    /// Only clients that come from a loopback address.
+    Local,
+    Guarded(Arc<PortGuard>),
 }
 
 #[derive(Clone)]
@@ -47,11 +59,34 @@ impl Entrance {
         sockets::unread_input(self.number, self.container)
     }
 
+    /// Whether the service takes clients here, but none from the network.
+    pub(crate) async fn is_local(&self) -> bool {
+        match &self.admission {
+            Admission::Everybody => false,
+            Admission::Local => true,
+            Admission::Guarded(guard) => {
+                let targets = guard.targets().await;
+                !targets.is_empty() && !targets.iter().any(|target| target.is_for_network)
+            }
+        }
+    }
+
     /// Connects for this client, and sends the header.
     pub(crate) async fn connect(&self, client: IpAddr, header: &str) -> io::Result<TcpStream> {
+        let is_local = client.to_canonical().is_loopback();
+        let targets = match &self.admission {
+            Admission::Local if !is_local => Some(Vec::new()),
+            Admission::Everybody | Admission::Local => None,
+            Admission::Guarded(guard) => Some(guard.targets().await),
+        };
+        let is_allowed = |address: IpAddr| {
+            let admits = |target: &Target| target.address == address && (is_local || target.is_for_network);
+            targets.as_ref().is_none_or(|targets| targets.iter().any(admits))
+        };
+
         let mut socket = match &self.dialer {
             Dialer::Plain(address) => TcpStream::connect(address.to_string()).await?,
-            Dialer::Redirected(destination) => destination.connect(client).await?,
+            Dialer::Redirected(destination) => destination.connect(client, is_allowed).await?,
         };
 
         // While nothing listens, the kernel may pick that very port for our end, which then talks to itself.
@@ -121,8 +156,13 @@ impl Entrances {
             }
         };
 
-        let entrance =
-            Entrance { name: port.service_name(), number: addresses[0].port(), container: None, dialer };
+        let entrance = Entrance {
+            name: port.service_name(),
+            number: addresses[0].port(),
+            container: None,
+            dialer,
+            admission: Admission::Everybody,
+        };
         Ok(Prepared::OnHost(entrance, addresses))
     }
 
@@ -192,12 +232,17 @@ impl Entrances {
     }
 
     /// The entrances of a service that has started, in the order of the ports. It blocks.
-    pub(crate) fn open(&self, started: &Started) -> anyhow::Result<Vec<Entrance>> {
+    pub(crate) fn open(&self, started: &Started, processes: &Processes) -> anyhow::Result<Vec<Entrance>> {
         let open = |prepared: &Prepared| match prepared {
+            Prepared::OnHost(entrance, _) if self.is_private(entrance.number) => {
+                let guard = PortGuard::new(entrance.number, processes.clone());
+                Ok(Entrance { admission: Admission::Guarded(Arc::new(guard)), ..entrance.clone() })
+            }
             Prepared::OnHost(entrance, _) => Ok(entrance.clone()),
             Prepared::InContainer(public) => {
-                let port = started.ports.iter().find(|port| port.public == *public);
-                let port = port.with_context(|| {
+                // It may be published at several addresses, of which the widest counts.
+                let published = started.ports.iter().filter(|port| port.public == *public);
+                let port = published.min_by_key(|port| port.is_local).with_context(|| {
                     format!("no running container publishes port {public}: check the compose file")
                 })?;
                 self.open_in_container(port)
@@ -215,6 +260,7 @@ impl Entrances {
             name: format!("port {} of its container", port.port),
             number: port.port,
             container: Some(port.pid),
+            admission: if port.is_local { Admission::Local } else { Admission::Everybody },
             dialer: Dialer::Redirected(Arc::new(destination)),
         })
     }

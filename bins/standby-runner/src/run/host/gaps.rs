@@ -36,6 +36,8 @@ pub(crate) enum Gap {
     /// The service's side of a `--port` can be reached directly.
     OpenPort(u16),
     OtherPort(u16),
+    /// The runner listens on the network at this port, and the service only on loopback.
+    LocalPort(u16),
     Udp(u16),
     /// The service calls this daemon, which keeps data.
     Daemon(Daemon),
@@ -65,7 +67,9 @@ impl Gap {
             | Self::Volume(path)
             | Self::InContainer { place: path, .. }
             | Self::Link { target: path, .. } => Subject::Path(path.clone()),
-            Self::OpenPort(number) | Self::OtherPort(number) => Subject::Port(*number),
+            Self::OpenPort(number) | Self::OtherPort(number) | Self::LocalPort(number) => {
+                Subject::Port(*number)
+            }
             Self::Udp(number) => Subject::UdpPort(*number),
             Self::Daemon(daemon) => Subject::of_daemon(daemon),
             Self::Unknown(spot) => Subject::Unknown(*spot),
@@ -91,7 +95,7 @@ impl Gap {
             | Self::Volume(_)
             | Self::InContainer { .. }
             | Self::Link { .. } => Concern::Write,
-            Self::OpenPort(_) | Self::OtherPort(_) | Self::Udp(_) => Concern::Port,
+            Self::OpenPort(_) | Self::OtherPort(_) | Self::LocalPort(_) | Self::Udp(_) => Concern::Port,
             Self::Daemon(_) => Concern::Daemon,
             Self::Unknown(_) => Concern::BlindSpot,
         }
@@ -180,6 +184,12 @@ impl Gap {
                     }
                     _ => format!("run `standby-runner protect --port {port}`"),
                 },
+            ),
+            Self::LocalPort(port) => (
+                format!(
+                    "the service has port {port} only on loopback, so the runner passes no client from the network to it"
+                ),
+                format!("open it in the service's own settings, or write `127.0.0.1:{port}` in `ports`"),
             ),
             Self::Udp(port) => (
                 format!(

@@ -14,6 +14,7 @@ pub(super) mod links;
 pub(super) mod logs;
 pub(super) mod mount_point;
 pub(super) mod packages;
+pub(super) mod private_port;
 pub(super) mod processes;
 pub(super) mod readiness;
 pub(super) mod tmpfiles;

@@ -137,7 +137,8 @@ pub(super) async fn follow(
 
 async fn open_entrances(node: &Arc<Node>, service: &Service, started: Started) -> anyhow::Result<()> {
     let opener = node.clone();
-    let open = move || match opener.installation.entrances.open(&started) {
+    let processes = service.processes.clone();
+    let open = move || match opener.installation.entrances.open(&started, &processes) {
         // The driver reports again when it has restarted that container, or ends.
         Err(_) if started.is_outdated() => Ok(None),
         opened => opened.map(Some),

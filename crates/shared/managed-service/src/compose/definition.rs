@@ -1,6 +1,7 @@
 //! A compose project as `compose config` prints it, and the changes that tie it to a runner. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use anyhow::{Context, bail};
 use serde::Deserialize;
@@ -28,6 +29,8 @@ pub(crate) struct TakenPort {
     pub(crate) public: u16,
     pub(super) service: String,
     pub(super) port: u16,
+    /// It was published on a loopback address.
+    pub(super) is_local: bool,
 }
 
 /// Only the variables, each as the text that it has in the file.
@@ -162,7 +165,13 @@ impl Definition {
             let Some(ports) = service.get_mut("ports").and_then(Value::as_array_mut) else { continue };
             ports.retain(|entry| {
                 let mapping = tcp_mapping(entry).filter(|(public, _)| public_ports.contains(public));
-                taken.extend(mapping.map(|(public, port)| TakenPort { public, service: name.clone(), port }));
+                let is_local = is_on_loopback(entry);
+                taken.extend(mapping.map(|(public, port)| TakenPort {
+                    public,
+                    service: name.clone(),
+                    port,
+                    is_local,
+                }));
                 mapping.is_none()
             });
         }
@@ -184,6 +193,12 @@ impl Definition {
 fn shares_host_name(service: &Map<String, Value>) -> bool {
     let mode = service.get("network_mode").and_then(Value::as_str).unwrap_or_default();
     mode == "host" || mode.contains(':') || service.contains_key("uts")
+}
+
+fn is_on_loopback(entry: &Value) -> bool {
+    let of_short_form = entry.as_str().and_then(|short| short.rsplitn(3, ':').nth(2));
+    let host = of_short_form.or_else(|| entry.get("host_ip")?.as_str()).unwrap_or_default();
+    host.trim_matches(['[', ']']).parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
 
 /// The host's port and the container's, of an entry like `127.0.0.1:8080:80/tcp` or its long form.
@@ -284,19 +299,36 @@ services:
     }
 
     #[test]
+    fn a_port_on_loopback_is_known_in_each_form() {
+        for local in
+            [json!("127.0.0.1:1:2/tcp"), json!("[::1]:1:2"), json!("::1:1:2"), json!({ "host_ip": "::1" })]
+        {
+            assert!(is_on_loopback(&local), "{local}");
+        }
+        for open in [json!("1:2"), json!("0.0.0.0:1:2"), json!({ "published": 1 })] {
+            assert!(!is_on_loopback(&open), "{open}");
+        }
+    }
+
+    #[test]
     fn only_the_named_tcp_ports_are_taken() {
-        let taken = |public, service: &str, port| TakenPort { public, service: service.into(), port };
+        let taken = |public, service: &str, port, is_local| TakenPort {
+            public,
+            service: service.into(),
+            port,
+            is_local,
+        };
 
         let mut first = Definition::parse(VERSION_1).unwrap();
         assert_eq!(
             first.take_ports(&[8443, 8080]).unwrap(),
-            [taken(8080, "my_web", 80), taken(8443, "my_web", 443)]
+            [taken(8080, "my_web", 80, false), taken(8443, "my_web", 443, true)]
         );
         assert_eq!(services(&first)["my_web"]["ports"], json!(["0.0.0.0:8080:80/udp"]));
 
         let mut second = Definition::parse(VERSION_2).unwrap();
         assert!(second.clone().take_ports(&[80]).unwrap_err().to_string().contains("publishes TCP port 80:"));
-        assert_eq!(second.take_ports(&[8080]).unwrap(), [taken(8080, "web", 80)]);
+        assert_eq!(second.take_ports(&[8080]).unwrap(), [taken(8080, "web", 80, false)]);
         assert_eq!(services(&second)["web"]["ports"][0]["protocol"], "udp");
     }
 }

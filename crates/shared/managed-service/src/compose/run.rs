@@ -168,6 +168,7 @@ impl RunningProject {
             Some(ContainerPort {
                 public: taken.public,
                 port: taken.port,
+                is_local: taken.is_local,
                 pid: container.state.pid,
                 addresses: container.addresses(),
                 gateway: container.gateway(),

@@ -27,6 +27,10 @@ pub struct Socket {
     pub port: u16,
     /// Identifies it among the descriptors of a process.
     pub inode: u64,
+    /// The user who has created it.
+    pub uid: u32,
+    /// It is tied to one network interface. The tables in `/proc` do not tell.
+    pub has_interface: bool,
 }
 
 /// The TCP listeners of this network namespace.
@@ -105,9 +109,15 @@ fn read(tables: [&str; 2], state: &str) -> Vec<Socket> {
 
 fn parse(row: &str, wanted_state: &str) -> Option<Socket> {
     let fields: Vec<&str> = row.split_whitespace().collect();
-    let [_, local, _, state, _, _, _, _, _, inode, ..] = fields[..] else { return None };
+    let [_, local, _, state, _, _, _, uid, _, inode, ..] = fields[..] else { return None };
     let own = (state == wanted_state).then(|| parse_address(local))??;
-    Some(Socket { ip: own.ip(), port: own.port(), inode: inode.parse().ok()? })
+    Some(Socket {
+        ip: own.ip(),
+        port: own.port(),
+        inode: inode.parse().ok()?,
+        uid: uid.parse().ok()?,
+        has_interface: false,
+    })
 }
 
 fn parse_address(field: &str) -> Option<SocketAddr> {

@@ -36,6 +36,8 @@ pub(super) struct TcpEnd {
     pub(super) own: SocketAddr,
     pub(super) peer: SocketAddr,
     pub(super) inode: u64,
+    uid: u32,
+    has_interface: bool,
 }
 
 /// The server's end of a connection to a Unix socket with a path.
@@ -47,7 +49,13 @@ pub(super) struct UnixEnd {
 
 /// Fails if the kernel lacks `tcp_diag`, or if a sandbox forbids netlink.
 pub(super) fn listeners() -> io::Result<Vec<Socket>> {
-    let socket = |end: TcpEnd| Socket { ip: end.own.ip(), port: end.own.port(), inode: end.inode };
+    let socket = |TcpEnd { own, inode, uid, has_interface, .. }| Socket {
+        ip: own.ip(),
+        port: own.port(),
+        inode,
+        uid,
+        has_interface,
+    };
     Ok(tcp_ends(LISTENING)?.into_iter().map(socket).collect())
 }
 
@@ -131,8 +139,10 @@ fn parse_tcp(body: &[u8], family: AddressFamily) -> Option<TcpEnd> {
         Some(SocketAddr::new(ip.to_canonical(), u16::from_be_bytes(field(body, port_at)?)))
     };
 
+    let has_interface = u32::from_ne_bytes(field(body, 40)?) != 0;
+    let uid = u32::from_ne_bytes(field(body, 64)?);
     let inode = u32::from_ne_bytes(field(body, 68)?);
-    Some(TcpEnd { own: address(4, 8)?, peer: address(6, 24)?, inode: inode.into() })
+    Some(TcpEnd { own: address(4, 8)?, peer: address(6, 24)?, inode: inode.into(), uid, has_interface })
 }
 
 /// Reads a `unix_diag_msg`. An abstract name begins with a null byte, and is no path.

@@ -64,6 +64,12 @@ impl PrivatePort {
         Ok(Self { number, _reservation: reservation })
     }
 
+    /// Whether the service has meant this listener of its private port for the network. `has_interface` is whether the
+    /// socket is tied to one.
+    pub fn is_for_network(address: IpAddr, has_interface: bool) -> bool {
+        address.is_unspecified() || address == PUBLIC_LOOPBACK || address.is_ipv6() && has_interface
+    }
+
     /// Its number.
     pub fn number(&self) -> u16 {
         self.number
@@ -127,7 +133,9 @@ fn programs(public: u16, private: u16) -> [(Hook, Step); 6] {
     let if_to = |address: Vec<(Field, u32)>| Step::If(address, vec![to_private.clone()]);
 
     let bind_4 = [&moved[..], &to_loopback_4(Field::IPV4)].concat();
-    let bind_6 = [&moved[..], &to_loopback_6()].concat();
+    // IPv6 has only one loopback address, so the device tells which sockets were meant for the network.
+    let stays_local = Step::If(ipv6(Ipv6Addr::LOCALHOST), vec![to_private.clone(), Step::Done]);
+    let bind_6 = [&[stays_local][..], &moved[..], &to_loopback_6()].concat();
     let connect_4 = vec![if_to(vec![(Field::IPV4, ipv4(Ipv4Addr::LOCALHOST))])];
     let connect_6 = vec![if_to(ipv6(Ipv6Addr::LOCALHOST)), if_to(ipv6(Ipv4Addr::LOCALHOST.to_ipv6_mapped()))];
 

@@ -196,7 +196,7 @@ async fn all_kinds_of_units_keep_their_ports() {
 }
 
 #[tokio::test]
-async fn a_command_sees_its_clients_if_asked_and_otherwise_gets_a_warning() {
+async fn a_command_sees_its_clients_unless_told_otherwise() {
     let lab = Lab::new(1).await;
     let machine = &lab.machines[0];
     machine.sh("umask 077 && echo 'a secret of more than sixteen bytes' >/run/secret");
@@ -205,11 +205,12 @@ async fn a_command_sees_its_clients_if_asked_and_otherwise_gets_a_warning() {
     let run = format!(
         "standby-runner run {STANDBY} --secret-file /run/secret --advertise 127.0.0.1:7160 --mount /srv/web"
     );
-    let redis = "redis-server --port 6380 --bind 127.0.0.1 ::1 --protected-mode no --dir /srv/web";
-    for (flags, seen, warns) in [
-        ("--client-address real", ["10.0.0.9", "[fd00::9]"], false),
-        ("--client-address loopback", ["[::1]", "[::1]"], false),
-        ("", ["[::1]", "[::1]"], true),
+    let redis =
+        "redis-server --port 6380 --bind 127.0.0.1 ::1 --protected-mode no --dir /srv/web --appendonly yes";
+    for (flags, seen) in [
+        ("--client-address real", ["10.0.0.9", "[fd00::9]"]),
+        ("--client-address loopback", ["[::1]", "[::1]"]),
+        ("", ["10.0.0.9", "[fd00::9]"]),
     ] {
         launch(machine, &format!("{run} --port :6379=localhost:6380 {flags} -- {redis}"));
         for (address, seen) in [machine.ipv4(), machine.ipv6()].iter().zip(seen) {
@@ -219,8 +220,7 @@ async fn a_command_sees_its_clients_if_asked_and_otherwise_gets_a_warning() {
 
         let status =
             machine.run(&format!("standby-runner status {STANDBY} --secret-file /run/secret")).stdout;
-        assert_eq!(String::from_utf8_lossy(&status).contains("--client-address"), warns, "{flags}");
-        assert_eq!(machine.sh("cat /run/output").contains("--client-address"), warns, "{flags}");
+        assert!(!String::from_utf8_lossy(&status).contains("--client-address"), "{flags}");
         machine.sh("kill $(cat /run/pid)");
         machine.until("! pgrep -r R,S,D standby-runner").await;
     }
