@@ -265,7 +265,7 @@ components:
               $ref: '#/components/schemas/Starts'
             is_steady:
               type: boolean
-              description: The service has worked for 3 s since its last start.
+              description: The service has worked for 3 s since its last start, and the runner has looked at what it uses.
             stop:
               type: string
               nullable: true
@@ -299,6 +299,10 @@ components:
                       - port
                       - undecided
                       - hang
+                      - blind_spot
+                      - fence
+                      - memory
+                      - client_address
                       - daemon
                       - old_program
                       - amendment
@@ -537,9 +541,9 @@ components:
           description: The paths around which no further directory can be mirrored. Null in a group with `mount`.
           items:
             type: string
-        blind_spots:
+        own_packages:
           type: array
-          description: What this machine cannot find out.
+          description: Those of the packages that are the service itself, and not a library.
           items:
             type: string
     Backup:

@@ -96,7 +96,7 @@ async fn the_owner_says_whether_an_edit_on_a_standby_counts() {
     let from = format!("protect --file /srv/notes.conf --from {}", group.machines[2].address);
     assert!(group.failing("files_equal").await.contains(&from));
 
-    group.says("protect --yes", 0, "left to you").await;
+    group.says("protect --yes", 1, "left to you").await;
     assert_eq!(fs::read_to_string(group.own_file(2, "/srv/notes.conf")).unwrap(), "edited");
 
     group.says("protect --dir /srv/other --from 127.0.0.1:1", 2, "with --file alone").await;
@@ -128,7 +128,7 @@ async fn a_missing_package_fails_and_another_version_warns() {
 
     install_plugin(&group, 2, None);
     assert!(group.failing("packages_present").await.contains(&format!("{last} lacks")));
-    group.says("protect --yes", 0, "`apt-get install plugin`").await;
+    group.says("protect --yes", 1, "`apt-get install plugin`").await;
 
     install_plugin(&group, 2, Some("1.9"));
     let (code, _) = group.status(&format!("--only-upgrade plugin` on {last}")).await;

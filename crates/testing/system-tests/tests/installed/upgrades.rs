@@ -86,7 +86,7 @@ async fn protect_sends_a_rebuilt_image_and_one_with_a_new_tag() {
     for machine in [second, third] {
         machine.sh(&format!("{join} --yes"));
     }
-    assert!(until_whole(first).await.contains("cannot tell whether the containers call a daemon"));
+    until_whole(first).await;
 
     let original = second.sh("docker images --quiet programs");
     // Each command runs at once, before the runner's next inspection of the project.
