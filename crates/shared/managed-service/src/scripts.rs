@@ -54,8 +54,9 @@ fn named_files(command: &[String]) -> Vec<PathBuf> {
 
 /// In any other language, the same words may well be a text.
 fn read_script(path: &Path) -> Option<String> {
-    // Reading a pipe or a device could block.
-    let text = path.is_file().then(|| text_file::read(path, LARGEST_SCRIPT).ok())??;
+    // Reading a pipe, a device or a file of the kernel could block, and none of those has a size.
+    let has_content = path.metadata().is_ok_and(|file| file.is_file() && file.len() > 0);
+    let text = has_content.then(|| text_file::read(path, LARGEST_SCRIPT).ok())??;
 
     let interpreter = text.strip_prefix("#!").and_then(|rest| rest.lines().next()).unwrap_or_default();
     let is_for_shell = interpreter.split([' ', '/']).any(|word| SHELLS.contains(&word));

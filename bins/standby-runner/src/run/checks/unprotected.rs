@@ -94,7 +94,7 @@ fn look(node: &Node, processes: &Processes) -> Observations {
     let accounts: BTreeSet<_> = pids.iter().flat_map(|pid| ids_of_process(*pid)).collect();
     if !matches!(node.run.service, managed_service::Service::Compose(_)) {
         note_boot_directories(node, &accounts, &open);
-        tell(node, Use::Run(programs_of(&pids)));
+        tell(node, Use::Run(programs_of(node, &pids)));
     }
     if matches!(node.run.service, managed_service::Service::Units(_)) {
         tell(node, Use::Ids(accounts));
@@ -123,13 +123,15 @@ fn hazards_of(node: &Node, pids: &[i32]) -> Vec<Hazard> {
 }
 
 /// With the script that an interpreter has as its first argument.
-fn programs_of(pids: &[i32]) -> BTreeSet<PathBuf> {
+fn programs_of(node: &Node, pids: &[i32]) -> BTreeSet<PathBuf> {
     let mut programs = BTreeSet::new();
     for pid in pids.iter().filter(|pid| View::of(**pid).is_some_and(|view| !view.is_container())) {
         programs.extend(fs::read_link(format!("/proc/{pid}/exe")));
         programs.extend(managed_service::arguments_of(*pid).get(1).map(PathBuf::from));
     }
-    programs.retain(|program| places::is_installed(program) && program.is_file());
+    let layout = node.layout();
+    programs
+        .retain(|program| places::is_installed(program) && !layout.contains(program) && program.is_file());
     programs
 }
 

@@ -255,8 +255,9 @@ fn file_on_host(event: &FileEvent, view: &View) -> Option<PathBuf> {
 
 /// Returns whether the file is among the logs, and has any content.
 pub(super) fn note_log_if_written(node: &Node, file: &Path) -> bool {
-    let is_written =
-        places::has_logs(file) && file.metadata().is_ok_and(|file| file.is_file() && file.len() > 0);
+    // The runner must not wait for its own mount.
+    let is_log = places::has_logs(file) && !node.layout().contains(file);
+    let is_written = is_log && file.metadata().is_ok_and(|file| file.is_file() && file.len() > 0);
     if is_written {
         tell(node, Use::Log(file.to_owned()));
     }
