@@ -98,6 +98,7 @@ DeviceAllow=block-* m
 RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX AF_NETLINK AF_PACKET
 # It connects to a container from inside the container's network, and hides the group's secret from the command.
 RestrictNamespaces=net mnt
+ProtectClock=yes
 RestrictRealtime=yes
 LockPersonality=yes
 SystemCallArchitectures=native
