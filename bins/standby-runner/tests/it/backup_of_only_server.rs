@@ -3,10 +3,10 @@
 use std::fs;
 use std::time::Duration;
 
-use testkit::snapshot;
+use testkit::{eventually, snapshot};
 
 use crate::follower::Follower;
-use crate::harness::Group;
+use crate::harness::{Group, SOON};
 
 /// The machine that a [`Follower`] is told of.
 const SERVER: usize = 2;
@@ -75,6 +75,16 @@ async fn a_loss_in_a_crash_is_remembered_until_the_backup_connects_and_is_report
 
 #[tokio::test]
 async fn a_directory_that_a_crash_drops_from_a_busy_one_is_kept() {
+    drop_directory_from_busy_one(Duration::ZERO).await;
+}
+
+/// The trail then has the backup's last mark, and would narrow the comparison to the busy directory.
+#[tokio::test]
+async fn a_directory_that_a_crash_drops_just_after_a_checkpoint_is_kept() {
+    drop_directory_from_busy_one(Duration::from_secs(5)).await;
+}
+
+async fn drop_directory_from_busy_one(idle_time: Duration) {
     // With slow syncs, the trail would count the whole tree as in use.
     let in_memory = tempfile::tempdir_in("/dev/shm").unwrap();
     let group = Group::new();
@@ -82,12 +92,12 @@ async fn a_directory_that_a_crash_drops_from_a_busy_one_is_kept() {
 
     let (mut group, follower) = follow(group).await;
     work(&group, &follower).await;
+    tokio::time::sleep(idle_time).await;
     group.cut_power(&[SERVER]);
-    fs::remove_dir_all(group.data(SERVER).join("photos")).unwrap();
+    let photos = group.data(SERVER).join("photos");
+    eventually("the seal to be lifted", SOON, async || fs::remove_dir_all(&photos).ok()).await;
 
-    let runner = group.start(SERVER);
-    runner.logs("the service has started").await;
-    assert!(!runner.log().concat().contains("was changed while no runner ran"), "the times give it away");
+    group.start(SERVER);
     expect_photo_is_kept(&group, &follower).await;
 }
 

@@ -20,6 +20,12 @@ pub(crate) fn scope_of_differences(source: &Source, target: &mut impl Target) ->
     let Some(theirs) = target.history()? else { return Ok(Scope::everything()) };
 
     let milestone = theirs.milestone.filter(|milestone| milestone.epoch == source.epoch);
+    // A directory that a crash has dropped shows as a loss only by the entries below it, which no area has.
+    let may_have_lost_files = milestone.is_none() && target.is_only_other_copy();
+    if may_have_lost_files && doubts_of_source(source, target)?.iter().next().is_some() {
+        return Ok(Scope::everything());
+    }
+
     let parting = last_common_position(&source.trail.history().spans, &theirs.spans);
     let (our_position, their_point, rest) = match (milestone, parting) {
         (Some(milestone), _) => (milestone.since, Point::Milestone, milestone.rest),
