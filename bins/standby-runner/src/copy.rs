@@ -367,6 +367,7 @@ impl LocalCopy {
     /// Declares the files to be those of this position.
     pub(crate) fn complete(&self, position: Position) -> io::Result<Arc<Journal>> {
         self.sync()?;
+        let _no_look = self.lookout.as_ref().map(Lookout::restart);
         self.trail.begin(position)?;
         self.trail.settle()?;
         self.reached.note(position).map_err(|error| self.blame(&error))?;

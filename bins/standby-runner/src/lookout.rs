@@ -9,6 +9,7 @@ use standby::Position;
 
 /// How long one search takes at most.
 pub(crate) const LONGEST_SEARCH: Duration = Duration::from_secs(10);
+const LONGEST_TICK: Duration = Duration::from_millis(20);
 
 /// When the last look began, and a position that the copy had passed by then.
 #[derive(Clone, Copy)]
@@ -25,15 +26,29 @@ impl Lookout {
     pub(crate) fn look(&self, tree: &Tree, trail: &Trail) -> io::Result<Option<RelativePath>> {
         let mut baseline = self.0.lock();
         let last_span = trail.history().spans.pop();
-        let passed = last_span.map(|span| Position { epoch: span.epoch, number: span.last });
-        let began = file_time_now();
+        let began = SystemTime::now();
 
+        // From here on, no change gets a time before `began`. If the clock was set back, it has to catch up first.
+        std::thread::sleep(LONGEST_TICK);
+        if file_time_now() <= began || baseline.is_some_and(|last| last.time > began) {
+            return Ok(None);
+        }
+
+        let passed = last_span.map(|span| Position { epoch: span.epoch, number: span.last });
         let next = passed.map(|passed| Baseline { time: began, passed });
         let Some(last) = std::mem::replace(&mut *baseline, next) else { return Ok(None) };
 
         let found =
             OwnChanges::noted(trail, last.passed, last.time).find_other(tree, began, LONGEST_SEARCH)?;
         Ok(found.filter(|other| other.is_certain).map(|other| other.path))
+    }
+
+    /// Forgets the last look, and allows no other until the result is dropped. Call it when a refill ends: the trail
+    /// has no note of that if the copy returns to the position that it had.
+    pub(crate) fn restart(&self) -> impl Drop {
+        let mut baseline = self.0.lock();
+        *baseline = None;
+        baseline
     }
 }
 

@@ -39,8 +39,7 @@ impl OwnChanges {
 
     /// What the trail has noted so far, of a copy that had passed this position at this moment.
     pub fn noted(trail: &Trail, passed: Position, moment: SystemTime) -> Self {
-        // A file can get the very time that the clock has just shown.
-        Self { until: moment - Duration::from_nanos(1), later: trail.since(Point::Position(passed)) }
+        Self { until: moment, later: trail.since(Point::Position(passed)) }
     }
 
     /// A change that was made before `now`, if one is found within the time limit. A certain one is preferred.
