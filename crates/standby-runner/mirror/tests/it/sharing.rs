@@ -260,5 +260,8 @@ fn a_hollow_copy_takes_no_room_and_gets_all_the_changes_that_a_whole_one_needs()
         snapshot(&whole).assert_equals(&snapshot(&primary.data));
     }
     assert!(hollow.join("table").metadata().unwrap().blocks() < 64);
+
+    // The files that are still shared have a further name until then.
+    drop((backup, hollow));
     snapshot(&earlier).assert_equals(&before);
 }
