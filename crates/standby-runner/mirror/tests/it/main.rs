@@ -9,6 +9,7 @@ mod disk;
 mod exercisers;
 mod like_a_disk;
 mod listings;
+mod mapped;
 mod mount;
 mod pace;
 mod power_cuts;
