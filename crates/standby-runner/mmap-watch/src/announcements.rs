@@ -141,6 +141,16 @@ fn parse_list(list: &str) -> Option<Vec<usize>> {
 
 #[cfg(test)]
 mod tests {
+    use super::*;
+
+    #[test]
+    fn lists_of_processors_have_ranges_and_gaps() {
+        assert_eq!(parse_list("0-2,5\n"), Some(vec![0, 1, 2, 5]));
+    }
+}
+
+#[cfg(test)]
+mod as_root {
     use std::fs::File;
     use std::os::unix::fs::MetadataExt;
 
@@ -178,10 +188,5 @@ mod tests {
         let processors = announcements.rings.lock().of_processors.len();
         (0..processors * RING_BYTES / 64).for_each(|_| drop(MmapRaw::map_raw(&file).unwrap()));
         assert!(announcements.read(device).is_incomplete);
-    }
-
-    #[test]
-    fn lists_of_processors_have_ranges_and_gaps() {
-        assert_eq!(parse_list("0-2,5\n"), Some(vec![0, 1, 2, 5]));
     }
 }
