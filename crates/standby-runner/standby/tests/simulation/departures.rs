@@ -10,7 +10,7 @@ use crate::rules::{local, machine};
 fn leaving_standby() -> Machine {
     let mut machine = machine(1, &[0, 1, 2]);
     let copies = (0..3).map(|copy| (Id(copy), copy.to_string())).collect();
-    machine.read(Record { copies, ..machine.record().unwrap().clone() });
+    machine.read(Record { copies, ..machine.record().expect("it was read").clone() });
     machine.following(true);
     machine.leave();
     machine
