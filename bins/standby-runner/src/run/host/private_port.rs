@@ -109,10 +109,6 @@ fn target_at(address: IpAddr, listeners: &[Socket], own: &BTreeSet<u64>) -> Opti
 
 #[cfg(test)]
 mod tests {
-    use std::net::TcpStream;
-
-    use testkit::{Program, eventually, free_port};
-
     use super::*;
 
     /// A `+` marks an address for the network.
@@ -147,6 +143,15 @@ mod tests {
         assert_eq!(described(&["0.0.0.0"], &["::1"]), "127.0.0.2+ 127.0.0.1+");
         assert_eq!(described(&["127.0.0.1"], &["127.0.0.2"]), "127.0.0.1");
     }
+}
+
+#[cfg(test)]
+mod as_root {
+    use std::net::TcpStream;
+
+    use testkit::{Program, eventually, free_port};
+
+    use super::*;
 
     #[tokio::test]
     async fn a_listener_is_known_by_its_user() {

@@ -56,10 +56,6 @@ fn foreign_paths(table: &str) -> Vec<Endpoint> {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::net::UnixListener;
-
-    use testkit::{Program, TempDir};
-
     use super::*;
 
     #[test]
@@ -70,6 +66,15 @@ mod tests {
 
         assert!(outer_peers(&table).eq(["172.18.0.1:5432".parse().unwrap()]));
     }
+}
+
+#[cfg(test)]
+mod as_root {
+    use std::os::unix::net::UnixListener;
+
+    use testkit::{Program, TempDir};
+
+    use super::*;
 
     #[test]
     fn a_socket_of_the_host_is_found_from_another_network() {
