@@ -91,7 +91,7 @@ async fn what_the_trail_cannot_know_has_everything_compared() {
     tokio::time::sleep(Duration::from_millis(50)).await;
     fs::write(group.data(1).join("old/archive"), vec![9; STORED]).unwrap();
     assert!(bytes_compared_for(&mut group, 1).await >= STORED);
-    group.runner(1).logs("was changed while no runner ran: all files will be compared").await;
+    group.runner(1).logs("was changed while no runner ran: this copy is no longer intact").await;
 
     // Version 0.3 has run in between.
     group.runner(2).kill9();

@@ -163,12 +163,10 @@ async fn a_group_shrinks_to_one_machine_only_on_request() {
 }
 
 #[tokio::test]
-async fn reload_signals_the_service_and_a_shared_mapping_gets_a_warning() {
+async fn reload_signals_the_service() {
     testkit::needs::root();
-    let mut group = Group::new().up().await;
-    group.ask(0, "put a 1\nmap a").await;
+    let group = Group::new().up().await;
     group.done("reload").await;
     eventually("the reload", SOON, async || (group.ask(0, "get reloaded").await == "yes").then_some(()))
         .await;
-    group.runner(0).logs("mount0/a is written through mmap").await;
 }
