@@ -142,8 +142,9 @@ impl History {
         // The next mark is due while the primary still counts on them, so only the gate can hold it back.
         tokio::time::sleep(until_middle_of_second()).await;
         standbys.iter().for_each(|standby| self.group.runner(*standby).sigstop());
-        let mount = self.group.mount(self.primary);
-        std::fs::write(mount.join("never-acknowledged"), self.rng.bytes(100)).unwrap();
+        // The service has no ports, so this call waits until the primary is lost.
+        let file = self.group.mount(self.primary).join("never-acknowledged");
+        std::thread::spawn(|| std::fs::File::create(file));
 
         let last = next_second().await;
         tokio::time::sleep(Duration::from_secs(1)).await;

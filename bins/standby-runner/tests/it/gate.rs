@@ -25,7 +25,10 @@ async fn is_silent(socket: &TcpStream) -> bool {
 #[tokio::test]
 async fn answers_reads_and_closes_wait_for_a_standby() {
     testkit::needs::root();
-    let mut group = Group::new().up().await;
+    let mut group = Group::new();
+    // Only the gate is to hold anything back. Otherwise the write itself might not have returned before the read.
+    group.flags = vec!["--fsync-waits-for", "disk"];
+    let mut group = group.up().await;
     let mut clients =
         [established(&group, 0).await, established(&group, 0).await, established(&group, 0).await];
     (1..3).for_each(|standby| group.runner(standby).sigstop());

@@ -66,9 +66,10 @@ async fn an_ordinary_failover_rescues_nothing() {
     group.machines[0].link().blackhole();
     fs::File::create(group.mount(0).join("unacknowledged")).unwrap();
     group.runner(0).kill9();
-    group.machines[0].link().heal();
 
-    group.status("The service runs").await;
+    group.machines[0].link().cut();
+    assert_eq!(group.ask(1, "get unacknowledged").await, "none");
+    group.machines[0].link().heal();
     group.start(0);
     group.whole().await;
     assert!(!group.data(0).join("unacknowledged").exists());

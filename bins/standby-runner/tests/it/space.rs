@@ -14,7 +14,9 @@ struct SmallDisks(Group);
 impl SmallDisks {
     async fn up() -> Self {
         let group = Group::new();
-        for (machine, size) in [c"size=16m", c"size=8m", c"size=6m"].into_iter().enumerate() {
+        for (machine, size) in
+            [c"size=16m,mode=700", c"size=8m,mode=700", c"size=6m,mode=700"].into_iter().enumerate()
+        {
             let state = group.dir.join(format!("state{machine}"));
             fs::create_dir(&state).unwrap();
             rustix::mount::mount("small", &state, "tmpfs", MountFlags::empty(), size).unwrap();
@@ -123,7 +125,7 @@ async fn the_machines_move_to_larger_disks_one_at_a_time() {
         assert!(group.runner(machine).stop().await.success());
         let state = group.dir.join(format!("state{machine}"));
         rustix::mount::unmount(&state, UnmountFlags::empty()).unwrap();
-        rustix::mount::mount("large", &state, "tmpfs", MountFlags::empty(), c"size=64m").unwrap();
+        rustix::mount::mount("large", &state, "tmpfs", MountFlags::empty(), c"size=64m,mode=700").unwrap();
         group.start(machine);
         group.whole().await;
     }
