@@ -166,6 +166,13 @@ impl daemon::settings::Config for Config {
     }
 }
 
+pub(crate) fn overrides(values: &Values) -> Overrides {
+    Overrides {
+        ignore_fencing: values.switch(key!("ignore-fencing")),
+        ignore_memory: values.switch(key!("ignore-memory")),
+    }
+}
+
 struct Reader<'a> {
     values: &'a Values,
     problems: &'a mut Problems,
@@ -223,14 +230,7 @@ impl Reader<'_> {
 
     fn init(&mut self) -> Option<InitConfig> {
         let service = runner::service::read_installed(self.values, self.problems);
-        Some(InitConfig { directories: self.directories()?, service, overrides: self.overrides() })
-    }
-
-    fn overrides(&self) -> Overrides {
-        Overrides {
-            ignore_fencing: self.values.switch(key!("ignore-fencing")),
-            ignore_memory: self.values.switch(key!("ignore-memory")),
-        }
+        Some(InitConfig { directories: self.directories()?, service, overrides: overrides(self.values) })
     }
 
     fn layout(&mut self) -> Option<Layout> {
@@ -286,7 +286,7 @@ impl Reader<'_> {
             equal_files: equal_files?,
             ignored: ignored?,
             undecided: undecided?,
-            overrides: self.overrides(),
+            overrides: overrides(self.values),
         })
     }
 

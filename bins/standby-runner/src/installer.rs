@@ -13,6 +13,7 @@ use safe_path::real_path;
 use standby_setup::{Backup, Choices, JoinOptions, Reachability, SetupOptions};
 
 use crate::backup::restore::Chosen;
+use crate::config::overrides;
 use crate::coverage::Subject;
 use crate::join_token;
 use crate::own_program::this_machine;
@@ -143,7 +144,6 @@ fn setup_options(config: &Config, values: &Values) -> anyhow::Result<SetupOption
     let advertised = advertised_address(config, values)?;
 
     let mut choices = choices_of_machine(values)?;
-    choices.extend(chosen_overrides(values));
     choices.extend(values.opt_text(key!("lock")).map(|lock| ("lock", lock)));
     choices.extend(chosen_file(values, key!("secret-file"))?);
 
@@ -156,6 +156,7 @@ fn setup_options(config: &Config, values: &Values) -> anyhow::Result<SetupOption
         public_address: config.public_address,
         first_port: advertised.map(|address| address.port()),
         choices,
+        overrides: overrides(values),
         is_alone,
         reachability: reachability(config, values),
         ignores_firewall: values.switch(key!("ignore-firewall")),
@@ -217,7 +218,8 @@ fn setup_from_backup(
         arguments_of_init,
         address: config.address.or(advertised.map(|address| address.ip())),
         first_port: advertised.map(|address| address.port()),
-        choices: [choices_of_machine(values)?, chosen_overrides(values)].concat(),
+        choices: choices_of_machine(values)?,
+        overrides: overrides(values),
         reachability: reachability(config, values),
         ignores_firewall: values.switch(key!("ignore-firewall")),
         ignores_platform: values.switch(key!("ignore-platform")),
@@ -296,11 +298,6 @@ fn choices_of_machine(values: &Values) -> anyhow::Result<Choices> {
         choices.extend(chosen_file(values, key)?);
     }
     Ok(choices)
-}
-
-fn chosen_overrides(values: &Values) -> Choices {
-    let given = [key!("ignore-fencing"), key!("ignore-memory")].into_iter().filter(|key| values.switch(*key));
-    given.map(|key| (key.name(), true.to_string())).collect()
 }
 
 /// Links stay as they are, since a renewal of a certificate points them at another file.

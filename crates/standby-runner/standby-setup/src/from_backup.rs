@@ -14,6 +14,7 @@ use crate::compatibility::{Candidate, Comparison};
 use crate::description::InstallerPart;
 use crate::first_start::{self, Verdict};
 use crate::group_files::{API_TOKEN, GroupFiles, SECRET};
+use crate::hazards::Overrides;
 use crate::host::Host;
 use crate::kept::{Kept, Locate};
 use crate::phase::{Phase, RESTORING, Role, unfinished};
@@ -43,6 +44,8 @@ pub struct Backup<'a> {
     pub first_port: Option<u16>,
     /// What is to differ from the machine that the backup has followed.
     pub choices: Choices,
+    /// What the service may do although no runner can protect it.
+    pub overrides: Overrides,
     /// How clients are to find the service, where that is to differ from before.
     pub reachability: Reachability,
     /// Go on even if the firewall would let other clients reach the service.
@@ -209,7 +212,7 @@ fn settings_for_this_machine(
     if old.listeners().any(|address| address == old.addresses().api()) {
         settings = settings.with("api.address", addresses.api())?;
     }
-    backup.reachability.add_to(settings.with_choices(&backup.choices)?)
+    backup.reachability.add_to(settings.with_choices(&backup.choices)?.with_overrides(backup.overrides)?)
 }
 
 fn check(

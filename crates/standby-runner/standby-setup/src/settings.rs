@@ -287,16 +287,24 @@ impl Settings {
         Plan::new(&self.service, &options)
     }
 
-    /// The same settings, with this text for one key. `true` and `false` are for a switch.
+    /// The same settings, with this text for one key.
     pub(crate) fn with(&self, key: &str, text: impl Display) -> anyhow::Result<Self> {
         let mut file: DocumentMut = self.text.parse()?;
         let setting = match key.split_once('.') {
             Some((outer, inner)) => &mut file.entry(outer).or_insert(table())[inner],
             None => &mut file[key],
         };
-        let text = text.to_string();
-        *setting = text.parse::<bool>().map_or(value(text), value);
+        *setting = value(text.to_string());
 
+        Self::parse(&file.to_string())
+    }
+
+    /// The same settings, which also accept what these overrides do.
+    pub(crate) fn with_overrides(&self, overrides: Overrides) -> anyhow::Result<Self> {
+        let mut file: DocumentMut = self.text.parse()?;
+        for key in overrides.settings() {
+            file[key] = value(true);
+        }
         Self::parse(&file.to_string())
     }
 
@@ -386,5 +394,8 @@ mod tests {
             other.text().starts_with("stop-grace = '1m' # slow\n")
                 && other.text().contains("\"[fd00::2]:7171\"")
         );
+
+        let with_hook = other.with("on-takeover", "true").unwrap();
+        assert_eq!(with_hook.on_takeover().unwrap(), "true");
     }
 }

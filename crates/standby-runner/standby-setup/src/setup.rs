@@ -9,6 +9,7 @@ use terminal_text::word;
 
 use crate::certificates::Authority;
 use crate::group_files::{API_TOKEN, GroupFiles, SECRET};
+use crate::hazards::Overrides;
 use crate::host::Host;
 use crate::invite::{new_token, until_switched};
 use crate::phase::{NOTES, Phase, Role, Switch, unfinished};
@@ -39,6 +40,8 @@ pub struct SetupOptions {
     pub first_port: Option<u16>,
     /// Such as an existing store, in place of an etcd of the group's own.
     pub choices: Choices,
+    /// What the service may do although no runner can protect it.
+    pub overrides: Overrides,
     /// The group is to have only this machine, and a backup.
     pub is_alone: bool,
     /// How clients find the primary.
@@ -98,7 +101,8 @@ pub fn setup(host: &Host, options: &SetupOptions) -> anyhow::Result<()> {
         undecided: &survey.undecided,
     };
     let usual = with_api_token(&group_files, draft.into_settings()?, earlier.as_ref())?;
-    let settings = options.reachability.add_to(usual.with_choices(&options.choices)?)?;
+    let chosen = usual.with_choices(&options.choices)?.with_overrides(options.overrides)?;
+    let settings = options.reachability.add_to(chosen)?;
 
     check(&group_files, &settings, earlier.as_ref(), &survey)?;
     if !options.ignores_firewall {

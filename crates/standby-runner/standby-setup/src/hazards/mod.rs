@@ -7,6 +7,9 @@ use std::collections::BTreeSet;
 use managed_service::{Description, arguments_of, starts_container};
 use serde::Deserialize;
 
+const IGNORE_FENCING: &str = "ignore-fencing";
+const IGNORE_MEMORY: &str = "ignore-memory";
+
 /// A reason for a refusal. Each text says what the service does, and what to change.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Hazard {
@@ -57,8 +60,8 @@ impl Hazard {
     /// The setting that accepts it, which is also a flag.
     pub fn setting(&self) -> &'static str {
         match self {
-            Self::Unfenced(_) => "ignore-fencing",
-            Self::Memory(_) => "ignore-memory",
+            Self::Unfenced(_) => IGNORE_FENCING,
+            Self::Memory(_) => IGNORE_MEMORY,
         }
     }
 }
@@ -80,6 +83,12 @@ impl Overrides {
             Hazard::Unfenced(_) => self.ignore_fencing,
             Hazard::Memory(_) => self.ignore_memory,
         }
+    }
+
+    /// The names of those that are on.
+    pub(crate) fn settings(self) -> impl Iterator<Item = &'static str> {
+        let all = [(IGNORE_FENCING, self.ignore_fencing), (IGNORE_MEMORY, self.ignore_memory)];
+        all.into_iter().filter_map(|(name, is_on)| is_on.then_some(name))
     }
 
     /// A sentence on all that are not accepted, with their remedies and flags. `None` if there are none.

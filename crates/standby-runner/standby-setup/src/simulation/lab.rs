@@ -236,6 +236,7 @@ pub(super) fn setup_options(choices: &Choices) -> SetupOptions {
         public_address: None,
         first_port: None,
         choices: choices.clone(),
+        overrides: Default::default(),
         is_alone: false,
         reachability: Default::default(),
         ignores_firewall: false,

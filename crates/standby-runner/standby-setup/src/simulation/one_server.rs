@@ -60,6 +60,7 @@ fn set_up_from(host: &Host, description: &Description) -> anyhow::Result<()> {
         address: None,
         first_port: None,
         choices: Choices::new(),
+        overrides: Default::default(),
         reachability: Default::default(),
         ignores_firewall: false,
         ignores_platform: false,
