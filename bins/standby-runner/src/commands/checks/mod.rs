@@ -19,7 +19,7 @@ mod versions;
 
 use std::collections::BTreeSet;
 
-use standby::status::{CHECKS_OF_BACKUPS, CHECKS_OF_COVERAGE, Check, Outcome};
+use standby::status::{CHECKS_OF_COVERAGE, Check, Outcome};
 
 use super::group::Survey;
 use super::images;
@@ -72,8 +72,8 @@ const CHECKS: [Row; 40] = [
     ("service_works", Outcome::Failed, service::works),
     ("service_reads", Outcome::Failed, service::reads_its_clients),
     ("address_follows", Outcome::Failed, service::has_its_address),
-    (CHECKS_OF_COVERAGE[0], Outcome::Failed, needs::packages_are_present),
-    (CHECKS_OF_COVERAGE[1], Outcome::Failed, needs::accounts_are_equal),
+    ("packages_present", Outcome::Failed, needs::packages_are_present),
+    ("accounts_equal", Outcome::Failed, needs::accounts_are_equal),
     (IMAGES_CURRENT, Outcome::Failed, service::runs_its_newest_images),
     (STANDBYS_CAN_START, Outcome::Failed, service::could_start_elsewhere),
     ("spare_copy", Outcome::Failed, copies::have_a_spare),
@@ -81,22 +81,22 @@ const CHECKS: [Row; 40] = [
     ("store_reached", Outcome::Failed, store::is_reached),
     ("machines_connected", Outcome::Failed, agreement::are_connected),
     ("machines_agree", Outcome::Failed, agreement::on_the_service),
-    (CHECKS_OF_COVERAGE[10], Outcome::Failed, service::is_fenced),
-    (CHECKS_OF_COVERAGE[11], Outcome::Failed, service::sees_its_clients),
-    (CHECKS_OF_COVERAGE[12], Outcome::Failed, service::writes_reach_files),
-    (CHECKS_OF_COVERAGE[2], Outcome::Failed, service::writes_are_mirrored),
-    (CHECKS_OF_COVERAGE[3], Outcome::Failed, files::are_equal),
-    (CHECKS_OF_COVERAGE[4], Outcome::Failed, needs::directories_are_present),
-    (CHECKS_OF_COVERAGE[5], Outcome::Failed, service::ports_are_covered),
-    (CHECKS_OF_COVERAGE[6], Outcome::Failed, needs::daemons_follow),
-    (CHECKS_OF_COVERAGE[7], Outcome::Failed, service::nothing_is_undecided),
-    (CHECKS_OF_COVERAGE[8], Outcome::Failed, needs::own_packages_are_current),
-    (CHECKS_OF_COVERAGE[9], Outcome::Failed, needs::are_all_known),
+    ("service_fenced", Outcome::Failed, service::is_fenced),
+    ("clients_seen", Outcome::Failed, service::sees_its_clients),
+    ("writes_in_files", Outcome::Failed, service::writes_reach_files),
+    ("writes_mirrored", Outcome::Failed, service::writes_are_mirrored),
+    ("files_equal", Outcome::Failed, files::are_equal),
+    ("directories_present", Outcome::Failed, needs::directories_are_present),
+    ("ports_covered", Outcome::Failed, service::ports_are_covered),
+    ("daemons_follow", Outcome::Failed, needs::daemons_follow),
+    ("nothing_undecided", Outcome::Failed, service::nothing_is_undecided),
+    ("own_packages_current", Outcome::Failed, needs::own_packages_are_current),
+    ("needs_known", Outcome::Failed, needs::are_all_known),
     ("programs_current", Outcome::Failed, service::runs_its_installed_programs),
     ("starts_succeed", Outcome::Failed, service::has_started_everywhere),
     ("data_private", Outcome::Failed, service::data_is_private),
-    (CHECKS_OF_BACKUPS[0], Outcome::Failed, backups::are_current),
-    (CHECKS_OF_BACKUPS[1], Outcome::Failed, backups::are_sound),
+    ("backups_current", Outcome::Failed, backups::are_current),
+    ("backups_sound", Outcome::Failed, backups::are_sound),
     ("service_inspected", Outcome::Failed, service::has_been_inspected),
     (VERSIONS_EQUAL, Outcome::Warning, needs::versions_are_equal),
     ("backups_well", Outcome::Warning, backups::are_well),

@@ -19,6 +19,13 @@ fn failing_after(change: impl FnOnce(&mut [Details; 3])) -> Vec<String> {
 }
 
 #[test]
+fn each_code_that_the_installer_knows_is_that_of_a_check() {
+    for code in CHECKS_OF_COVERAGE.iter().chain(&standby::status::CHECKS_OF_BACKUPS) {
+        assert!(CHECKS.iter().any(|(own, ..)| own == code), "{code}");
+    }
+}
+
+#[test]
 fn copies_in_sync_are_not_enough() {
     assert!(advice_after(|_| {}).unwrap().contains("nothing to do"));
     assert!(advice_after(|all| all[0].service_refuses = true).unwrap_err().contains("check --port on m0"));
