@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use rustix::fs::CWD;
 use rustix::mount::{OpenTreeFlags, open_tree};
 use serde_json::Value;
-use testkit::{FaultLink, Process, Program, TempDir, eventually, free_port, scaled};
+use testkit::{FaultLink, Process, Program, TempDir, free_port, scaled};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -258,11 +258,15 @@ impl Group {
     }
 
     async fn status_with(&self, text: &str, part: fn(&str) -> &str) -> (i32, String) {
-        eventually(format!("status to say: {text}"), SOON, async || {
+        let deadline = Instant::now() + scaled(SOON);
+        loop {
             tokio::time::sleep(Duration::from_millis(200)).await;
-            Some(self.call("status --json").await).filter(|(_, said)| part(said).contains(text))
-        })
-        .await
+            let (exit, said) = self.call("status --json").await;
+            if part(&said).contains(text) {
+                return (exit, said);
+            }
+            assert!(Instant::now() < deadline, "status does not say {text}, but: {said}");
+        }
     }
 
     /// Waits until this check of `status` fails, and returns its findings.
