@@ -207,6 +207,13 @@ async fn restart_agents_under_a_writing_client(mode: &str) {
     };
     let mut agents: Vec<Process> = nodes.iter().zip(&folders).map(start_agent).collect();
 
+    // A node that is listed only after the proxy has started would be new to it, and out of sync.
+    eventually("Consul to list all nodes", SOON, async || {
+        let listed = get(consul.addr(), "/v1/health/service/web?passing").await.json();
+        (listed.as_array()?.len() == nodes.len()).then_some(())
+    })
+    .await;
+
     let folder = TempDir::new();
     std::fs::create_dir(folder.join("deploy")).unwrap();
     let (name, command) = commands().into_iter().find(|(name, _)| *name == "spawn-proxy").unwrap();
