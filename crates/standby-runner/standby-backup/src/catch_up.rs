@@ -51,6 +51,8 @@ impl Follower {
         let filling = if self.tip.lock().lacks_room_for_draft { Filling::Hollow } else { Filling::Whole };
         match self.archive.advance(next_copy, state, filling) {
             Err(error) if mirror::is_full(&error) => {
+                // The disk was full a moment ago, so this may fail too. The next attempt must not fill it again.
+                self.tip.lock().lacks_room_for_draft = true;
                 self.archive.advance(next_copy, state, Filling::Hollow)?
             }
             advanced => advanced?,

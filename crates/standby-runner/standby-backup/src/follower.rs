@@ -46,7 +46,7 @@ pub(crate) struct Tip {
     pub(crate) has_unmarked: bool,
     /// Those are of a refill, and the next copy has them too. So they must not be dropped without it.
     pub(crate) is_refilling: bool,
-    /// The last refill has filled the disk.
+    /// The last catch-up has filled the disk.
     pub(crate) lacks_room_for_draft: bool,
     /// It is stored with the next mark.
     pub(crate) description: Option<String>,
