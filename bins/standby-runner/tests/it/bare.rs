@@ -94,3 +94,19 @@ async fn no_response_follows_a_foreign_mount_in_or_over_the_mirrored_directory()
         assert!(group.mount(primary).read_dir().unwrap().next().is_none(), "nothing is left mounted");
     }
 }
+
+#[tokio::test]
+async fn a_mount_that_the_command_makes_itself_is_foreign_too() {
+    testkit::needs::root();
+    let mut group = Group::new();
+    fs::create_dir(group.dir.join("seed/uploads")).unwrap();
+    // As without systemd, the machine's mounts do not propagate.
+    group.prelude = Some("mount --make-rprivate /; exec");
+    group.service = format!("case $0 in *mount0) mount -t tmpfs none $0/uploads ;; esac; {}", group.service);
+    group.done("init --state-dir state0 --from seed").await;
+    (0..3).for_each(|machine| _ = group.start(machine));
+
+    group.runner(0).logs("another file system was mounted at").await;
+    assert_eq!(group.ask(1, "put uploads/a 1").await, "ok");
+    assert!((1..3).any(|machine| group.data(machine).join("uploads/a").exists()));
+}

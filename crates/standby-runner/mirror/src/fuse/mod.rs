@@ -78,6 +78,10 @@ impl Mount {
             session = start()?;
         }
 
+        // A command can have a mount namespace of its own. What it mounts in here must show in ours, which is watched.
+        // Without the right to do this, a runner gives it none.
+        let _ = rustix::mount::mount_change(path, rustix::mount::MountPropagationFlags::SHARED);
+
         let mount = Self { source, path: path.to_owned(), session };
         mount.mapped_files().start(path, mount.session.passthrough.clone())?;
         Ok(mount)
