@@ -19,6 +19,15 @@ fn kept(group: &Group, machine: usize) -> Vec<String> {
     files.map(|file| fs::read_to_string(file.unwrap().path()).unwrap()).collect()
 }
 
+/// A runner would notice that by itself, unless the service works in the same directory.
+async fn remove_unnoticed(group: &Group, machines: &[usize], directory: &str, name: &str) {
+    assert_eq!(group.ask(0, &format!("put {directory}/before 1")).await, "ok");
+    for machine in machines {
+        fs::remove_file(group.data(*machine).join(directory).join(name)).unwrap();
+    }
+    assert_eq!(group.ask(0, &format!("put {directory}/after 1")).await, "ok");
+}
+
 async fn assert_repaired(group: &Group) {
     let is_good = |machine| fs::read(group.data(machine).join("a")).is_ok_and(|content| content == b"good");
     eventually("the repair", SOON, async || (0..3).all(is_good).then_some(())).await;
@@ -63,10 +72,7 @@ async fn files_that_only_the_primary_has_are_not_voted_away() {
     fs::create_dir(group.dir.join("seed/d")).unwrap();
     group.dir.write("seed/d/a", "good");
     let mut group = group.up().await;
-    for standby in 1..3 {
-        fs::remove_file(group.data(standby).join("d/a")).unwrap();
-        fs::File::open(group.data(standby).join("d")).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
-    }
+    remove_unnoticed(&group, &[1, 2], "d", "a").await;
     group.says("verify", 1, "all copies are kept").await;
     group.runner(0).logs("no copy agrees with the primary").await;
 }
@@ -79,7 +85,7 @@ async fn verify_finds_a_file_that_another_program_deleted_deep_in_a_standby() {
     group.dir.write("seed/pages/home.txt", "good");
     let group = group.up().await;
     let page = group.data(1).join("pages/home.txt");
-    fs::remove_file(&page).unwrap();
+    remove_unnoticed(&group, &[1], "pages", "home.txt").await;
 
     group.says("verify", 1, "differed at ./pages").await;
 

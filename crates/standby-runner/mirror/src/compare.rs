@@ -30,7 +30,7 @@ pub struct Mismatch {
     /// `None` if not its content differs, but its attributes or its existence.
     pub block: Option<u64>,
     /// The primary has a directory there.
-    pub(crate) is_directory: bool,
+    is_directory: bool,
     /// One copy has nothing there, or another kind of thing, so the content was not compared.
     is_replaced: bool,
     theirs: Option<Checksum>,
@@ -40,6 +40,12 @@ impl Mismatch {
     /// Sorts in the order of a comparison.
     pub(crate) fn place(&self) -> (&RelativePath, Option<u64>) {
         (&self.path, self.block)
+    }
+
+    /// Whether a repair of the primary at this place could delete files.
+    pub(crate) fn puts_files_at_stake(&self) -> bool {
+        let standby_lacks_it = self.is_replaced && self.theirs.is_none();
+        self.is_directory || standby_lacks_it
     }
 
     /// Whether this standby differs from the primary at the place of another's mismatch.

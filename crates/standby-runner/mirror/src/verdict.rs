@@ -44,7 +44,7 @@ fn vote_at(mismatch: &Mismatch, findings: &[Vec<Mismatch>]) -> Vote {
 
     match vote(&None, &versions) {
         // The standbys may lack any number of files there, as after the same `rm` on both, so a person decides.
-        Vote::AgainstPrimary if mismatch.is_directory => Vote::Undecided,
+        Vote::AgainstPrimary if mismatch.puts_files_at_stake() => Vote::Undecided,
         counted => counted,
     }
 }
