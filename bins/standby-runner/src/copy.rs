@@ -6,7 +6,7 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, bail, ensure};
 use daemon::Failure;
@@ -15,7 +15,7 @@ use mirror::{Change, Journal, Operation, OtherChange, OwnChanges, Trail, Tree};
 use parking_lot::Mutex;
 use standby::{CopyMarks, Halt, Id, Integrity, Local, Position, Record};
 
-use crate::lookout::{LONGEST_SEARCH, Lookout, file_time_now};
+use crate::lookout::{LONGEST_SEARCH, LONGEST_SEARCH_UNDER_SEAL, Lookout, file_time_now};
 use crate::marks_file::{MARKS, Stored};
 use crate::reached::{self, Reached};
 use crate::reserve::{self, Reserve};
@@ -66,8 +66,8 @@ pub(crate) struct LocalCopy {
     journal: Mutex<Option<Arc<Journal>>>,
     reached: Reached,
     vetting: Option<Vetting>,
-    /// Present if nothing keeps other programs out of the copy.
-    lookout: Option<Lookout>,
+    lookout: Lookout,
+    has_seal: bool,
     /// The last epoch that the runner before this one has seen.
     earlier_epoch: u64,
     /// `None` if the disk had no room even for an empty file.
@@ -140,7 +140,8 @@ impl LocalCopy {
             journal: Mutex::new(position.map(Journal::new)),
             reached,
             vetting,
-            lookout: None,
+            lookout: Lookout::default(),
+            has_seal: false,
             earlier_epoch,
             reserve: Reserve::open(&dir.file(reserve::FILE_NAME)).ok(),
             has_room: AtomicBool::new(true),
@@ -169,15 +170,24 @@ impl LocalCopy {
         Some(ForeignChange { description, is_certain: is_certain || *had_position })
     }
 
-    /// Keeps other programs from changing the copy. If that fails, [`Self::find_recent_change`] notices them.
+    /// Keeps other programs from changing the copy. [`Self::find_recent_change`] notices those that still do.
     pub(crate) fn seal(&mut self) -> io::Result<Seal> {
-        Seal::apply(&self.dir.file(DATA)).inspect_err(|_| self.lookout = Some(Lookout::default()))
+        Seal::apply(&self.dir.file(DATA)).inspect(|_| self.has_seal = true)
     }
 
     /// A change that another program has made since the last call.
     pub(crate) fn find_recent_change(&self) -> Option<ForeignChange> {
+        self.find_change_within(LONGEST_SEARCH)
+    }
+
+    /// The same while clients wait. A seal makes such a change so rare that they do not wait for all of a large tree.
+    pub(crate) fn find_change_before_takeover(&self) -> Option<ForeignChange> {
+        self.find_change_within(if self.has_seal { LONGEST_SEARCH_UNDER_SEAL } else { LONGEST_SEARCH })
+    }
+
+    fn find_change_within(&self, limit: Duration) -> Option<ForeignChange> {
         // The probes report a disk that fails.
-        let path = self.lookout.as_ref()?.look(&self.tree, &self.trail).ok()??;
+        let path = self.lookout.look(&self.tree, &self.trail, limit).ok()??;
         let description = format!("another program has changed {path} in {}", self.dir.file(DATA).display());
         Some(ForeignChange { description, is_certain: true })
     }
@@ -367,7 +377,7 @@ impl LocalCopy {
     /// Declares the files to be those of this position.
     pub(crate) fn complete(&self, position: Position) -> io::Result<Arc<Journal>> {
         self.sync()?;
-        let _no_look = self.lookout.as_ref().map(Lookout::restart);
+        let _no_look = self.lookout.restart();
         self.trail.begin(position)?;
         self.trail.settle()?;
         self.reached.note(position).map_err(|error| self.blame(&error))?;

@@ -1,7 +1,10 @@
-//! Notices the changes of other programs in a copy that has no [seal](crate::seal).
+//! Notices the changes of other programs in a copy.
+//!
+//! A [seal](crate::seal) keeps most of them out, but not one that has entered the directory earlier, or that has a
+//! mount namespace into which the seal does not reach.
 
 use std::io;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use mirror::{OwnChanges, RelativePath, Time, Trail, Tree};
 use parking_lot::Mutex;
@@ -9,6 +12,8 @@ use standby::Position;
 
 /// How long one search takes at most.
 pub(crate) const LONGEST_SEARCH: Duration = Duration::from_secs(10);
+/// How long a takeover waits for the search of a copy that has a seal.
+pub(crate) const LONGEST_SEARCH_UNDER_SEAL: Duration = Duration::from_secs(1);
 const LONGEST_TICK: Duration = Duration::from_millis(20);
 
 /// When the last look began, and a position that the copy had passed by then.
@@ -22,15 +27,19 @@ struct Baseline {
 pub(crate) struct Lookout(Mutex<Option<Baseline>>);
 
 impl Lookout {
-    /// A path that another program has certainly changed since the last call. It blocks.
-    pub(crate) fn look(&self, tree: &Tree, trail: &Trail) -> io::Result<Option<RelativePath>> {
+    /// A path that another program has certainly changed since the last call, if one is found in time. It blocks.
+    pub(crate) fn look(
+        &self,
+        tree: &Tree,
+        trail: &Trail,
+        limit: Duration,
+    ) -> io::Result<Option<RelativePath>> {
         let mut baseline = self.0.lock();
         let last_span = trail.history().spans.pop();
         let began = SystemTime::now();
 
         // From here on, no change gets a time before `began`. If the clock was set back, it has to catch up first.
-        std::thread::sleep(LONGEST_TICK);
-        if file_time_now() <= began || baseline.is_some_and(|last| last.time > began) {
+        if !has_file_time_passed(began) || baseline.is_some_and(|last| last.time > began) {
             return Ok(None);
         }
 
@@ -38,8 +47,7 @@ impl Lookout {
         let next = passed.map(|passed| Baseline { time: began, passed });
         let Some(last) = std::mem::replace(&mut *baseline, next) else { return Ok(None) };
 
-        let found =
-            OwnChanges::noted(trail, last.passed, last.time).find_other(tree, began, LONGEST_SEARCH)?;
+        let found = OwnChanges::noted(trail, last.passed, last.time).find_other(tree, began, limit)?;
         Ok(found.filter(|other| other.is_certain).map(|other| other.path))
     }
 
@@ -50,6 +58,15 @@ impl Lookout {
         *baseline = None;
         baseline
     }
+}
+
+/// Waits for that, up to a tick.
+fn has_file_time_passed(moment: SystemTime) -> bool {
+    let deadline = Instant::now() + LONGEST_TICK;
+    while file_time_now() <= moment && Instant::now() < deadline {
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    file_time_now() > moment
 }
 
 /// The clock from which files get their times. It lags behind the usual one by up to a tick.

@@ -139,7 +139,7 @@ async fn lead(node: &Arc<Node>, fence: &Fence, will: Option<Arc<Will>>) {
 
 /// A copy that another program has changed is no longer intact, and the state machine then declines the lease.
 fn prepare_copy(copy: &LocalCopy) -> io::Result<()> {
-    if let Some(finding) = copy.find_recent_change() {
+    if let Some(finding) = copy.find_change_before_takeover() {
         copy.distrust(&finding);
     }
     copy.sync()

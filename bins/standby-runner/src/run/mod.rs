@@ -64,7 +64,7 @@ pub(crate) async fn run(start: &Start<Config>) -> anyhow::Result<()> {
     // Last of all that can fail, because only a clean stop gives the copy its position back.
     let mut copy = LocalCopy::open(config.state_dir()?)?;
     let _seal = copy.seal().inspect_err(|error| {
-        tracing::info!(%error, "cannot make the copy read-only for other programs, so it is searched for their changes");
+        tracing::info!(%error, "cannot make the copy read-only for other programs, so their changes are only noticed");
     });
     let (node, uses) =
         Node::new(config.clone(), run, startup, installation, keys, copy, lifecycle.drain.clone());

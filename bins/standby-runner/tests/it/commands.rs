@@ -1,6 +1,7 @@
 //! What operators do to a running group.
 
 use std::fs;
+use std::path::Path;
 
 use testkit::eventually;
 
@@ -115,11 +116,14 @@ pub(crate) fn damage(group: &Group, machine: usize) {
     damage_file(group, machine, "a");
 }
 
-/// Overwrites four bytes, and keeps the mtime.
 pub(crate) fn damage_file(group: &Group, machine: usize, name: &str) {
-    let path = group.data(machine).join(name);
+    rot(&group.data(machine).join(name), "evil");
+}
+
+/// Overwrites four bytes, and keeps the mtime.
+fn rot(path: &Path, content: &str) {
     let time = path.metadata().unwrap().modified().unwrap();
-    fs::write(&path, "evil").unwrap();
+    fs::write(path, content).unwrap();
     fs::File::open(path).unwrap().set_modified(time).unwrap();
 }
 
@@ -135,13 +139,13 @@ async fn a_damaged_standby_is_refilled_and_a_damaged_primary_overwrites_nothing(
 
     // No two copies agree.
     damage(&group, 0);
-    fs::write(group.data(1).join("a"), "other").unwrap();
+    rot(&group.data(1).join("a"), "else");
     group.dir.write("settings.toml", "secret-file = 'secret'\nverify-every = '1s'\n");
     group.runner(0).hup();
     group.runner(0).logs("no copy agrees with the primary").await;
     assert_eq!(group.status("all copies are kept").await.0, 1);
     let versions = [0, 1, 2].map(|machine| fs::read_to_string(group.data(machine).join("a")).unwrap());
-    assert_eq!(versions, ["evil", "other", "good"]);
+    assert_eq!(versions, ["evil", "else", "good"]);
 }
 
 #[tokio::test]

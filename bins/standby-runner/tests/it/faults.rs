@@ -68,7 +68,7 @@ async fn a_copy_that_was_changed_by_hand_does_not_lead() {
     let mut group = group.up().await;
     std::fs::remove_file(group.data(1).join("a")).unwrap();
     group.runner(0).kill9();
-    group.runner(1).logs("another program has changed this copy").await;
+    group.runner(1).logs("another program has changed").await;
     assert_eq!(group.ask(1, "get a").await, "good");
 
     group.runner(1).stop().await;

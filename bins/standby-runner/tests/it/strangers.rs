@@ -67,7 +67,17 @@ async fn a_seal_that_is_left_behind_is_lifted_by_the_unit_or_by_the_next_runner(
 #[tokio::test]
 async fn without_a_seal_a_changed_copy_is_repaired_and_does_not_take_over() {
     testkit::needs::root();
-    let mut group = group_with_page(Some(WITHOUT_SEALS)).await;
+    change_both_standbys(group_with_page(Some(WITHOUT_SEALS)).await).await;
+}
+
+/// As a shell can that had entered the directory before, or a program in a container.
+#[tokio::test]
+async fn a_copy_that_is_changed_past_its_seal_is_repaired_and_does_not_take_over() {
+    testkit::needs::root();
+    change_both_standbys(group_with_page(None).await).await;
+}
+
+async fn change_both_standbys(mut group: Group) {
     tokio::time::sleep(std::time::Duration::from_secs(5)).await;
 
     fs::remove_file(group.data(1).join(PAGE)).unwrap();
