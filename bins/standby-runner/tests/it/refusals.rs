@@ -2,7 +2,9 @@
 
 use std::net::Ipv4Addr;
 
-use crate::harness::{Group, refuses};
+use testkit::eventually;
+
+use crate::harness::{Group, SOON, refuses};
 
 const REDIS: &str = "exec redis-server --bind 127.0.0.1 --port $1 --dir $0";
 
@@ -53,6 +55,31 @@ async fn redis_fails_status_while_it_has_no_journal() {
     assert!(group.failing("writes_in_files").await.contains("appendonly"));
 
     accept(&mut group, "ignore-memory");
+    group.whole().await;
+}
+
+#[tokio::test]
+async fn redis_fails_status_until_its_next_start_would_have_the_journal_too() {
+    testkit::needs::root();
+    let mut group = Group::new();
+    let settings = "bind 127.0.0.1\ninclude of-machine.conf\n";
+    group.dir.write("redis.conf", settings);
+    group.dir.write(
+        "start.sh",
+        r#"printf 'dir %s\nport %s\n' "$@" >of-machine.conf; exec redis-server redis.conf"#,
+    );
+    group.service = "exec sh start.sh $0 $1".into();
+    group.done("init --state-dir state0 --from seed").await;
+    (0..3).for_each(|machine| _ = group.start(machine));
+    assert!(group.failing("writes_in_files").await.contains("only in memory"));
+
+    assert_eq!(group.ask(0, "config set appendonly yes").await, "+OK");
+    eventually("status to name the next start", SOON, async || {
+        group.failing("writes_in_files").await.contains("the next start would be of Redis").then_some(())
+    })
+    .await;
+
+    group.dir.write("redis.conf", format!("{settings}appendonly yes\n"));
     group.whole().await;
 }
 

@@ -16,6 +16,8 @@ pub struct Findings {
     pub image_times: BTreeMap<String, i64>,
     /// The single files that define its units or its project, which must be equal on all machines.
     pub files: BTreeSet<PathBuf>,
+    /// The command lines with which its units start.
+    pub starts: Vec<String>,
     /// The directories for logs and sockets that systemd creates at each start of its units.
     pub created_directories: BTreeSet<PathBuf>,
     /// Containers of the project that someone had started beside the runner. They have been stopped.

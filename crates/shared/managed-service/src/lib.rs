@@ -63,6 +63,7 @@ pub use plan::{Plan, Service, job_launch};
 pub use proof::Proof;
 pub use recognise::{simple_commands, starts_container};
 pub use report::{ContainerPort, PublishedPort, Report, Started};
+pub use scripts::commands_behind;
 pub use sync::sync_file_system;
 pub use tool::Tool;
 

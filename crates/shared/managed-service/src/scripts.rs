@@ -1,4 +1,4 @@
-//! Follows a command line into the shell scripts that it names, to find a start of a container or a unit.
+//! Follows a command line into the shell scripts that it names, as to find a start of a container or a unit.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
@@ -10,33 +10,51 @@ const LARGEST_SCRIPT: u64 = 256 << 10;
 const MOST_SCRIPTS: usize = 32;
 const SHELLS: [&str; 6] = ["sh", "bash", "dash", "ash", "ksh", "zsh"];
 
+/// A simple command of a line, or of a script behind it.
+struct Call {
+    words: Vec<String>,
+    is_of_package: bool,
+}
+
 /// A container counts before a unit. It blocks.
 pub(crate) fn call_behind(line: &str) -> Option<HiddenCall> {
+    let mut found = None;
+    for call in calls_behind(line, &Path::to_owned) {
+        match hidden_call(&call.words) {
+            Some(HiddenCall::Container) => return Some(HiddenCall::Container),
+            // A package's script, such as apache2ctl, starts its unit only if it is called in another way.
+            Some(HiddenCall::Unit) if !call.is_of_package => found = Some(HiddenCall::Unit),
+            _ => {}
+        }
+    }
+    found
+}
+
+/// The simple commands that this line may run. `locate` tells where a script can be read. It blocks.
+pub fn commands_behind(line: &str, locate: &dyn Fn(&Path) -> PathBuf) -> Vec<Vec<String>> {
+    calls_behind(line, locate).into_iter().map(|call| call.words).collect()
+}
+
+fn calls_behind(line: &str, locate: &dyn Fn(&Path) -> PathBuf) -> Vec<Call> {
     let mut pending = VecDeque::from([(line.to_owned(), false)]);
     let mut known = BTreeSet::new();
-    let mut found = None;
+    let mut calls = Vec::new();
 
     while let Some((text, is_of_package)) = pending.pop_front() {
-        for command in simple_commands(&text) {
-            match hidden_call(&command) {
-                Some(HiddenCall::Container) => return Some(HiddenCall::Container),
-                // A package's script, such as apache2ctl, starts its unit only if it is called in another way.
-                Some(HiddenCall::Unit) if !is_of_package => found = Some(HiddenCall::Unit),
-                _ => {}
-            }
-
-            for path in named_files(&command) {
+        for words in simple_commands(&text) {
+            for path in named_files(&words) {
                 if known.len() < MOST_SCRIPTS
                     && !known.contains(&path)
-                    && let Some(script) = read_script(&path)
+                    && let Some(script) = read_script(&locate(&path))
                 {
                     pending.push_back((script, is_of_package || is_installed(&path)));
                     known.insert(path);
                 }
             }
+            calls.push(Call { words, is_of_package });
         }
     }
-    found
+    calls
 }
 
 /// Each word as a path, and the program as the search path has it.

@@ -119,7 +119,9 @@ fn hazards_of(node: &Node, pids: &[i32]) -> Vec<Hazard> {
     let is_client_expected = managed.is_stopped_by_request() || !managed.unfenced.is_empty();
 
     let of_containers = (!is_client_expected).then(|| Hazard::of_container_clients(pids)).flatten();
-    Hazard::of_memory(pids).into_iter().chain(of_containers).collect()
+
+    let starts = node.installation.start_lines(&node.run.service);
+    Hazard::of_memory(pids, &starts, &*node.installation.locator()).into_iter().chain(of_containers).collect()
 }
 
 /// With the script that an interpreter has as its first argument.

@@ -38,6 +38,18 @@ impl Installation {
         self.layout.borrow().clone()
     }
 
+    /// The command lines with which the service's next run would start. Those in containers are not known.
+    pub(crate) fn start_lines(&self, service: &Service) -> Vec<String> {
+        match service {
+            Service::Command(words) => vec![words.join(" ")],
+            Service::Units(_) | Service::Compose(_) => self.condition.borrow().findings.starts.clone(),
+        }
+    }
+
+    pub(crate) fn locator(&self) -> Locate {
+        locator(self.layout.subscribe(), self.data.clone())
+    }
+
     /// Looks which of the added directories the copy has now. It blocks.
     pub(crate) fn update_layout(&self, amendments: &Amendments) -> Arc<Layout> {
         let layout = Arc::new(self.own_layout.amended(amendments, &self.data));

@@ -256,6 +256,7 @@ impl Units {
     ) -> anyhow::Result<()> {
         let units = with_related(&show(&self.all)?, &RELATIONS)?;
         findings.files = units.iter().flat_map(describe::files_read_by_systemd).collect();
+        findings.starts = units.iter().flat_map(Unit::start_lines).map(str::to_owned).collect();
         findings.created_directories = units.iter().flat_map(describe::created_directories).collect();
 
         // A part may be new, as after `pg_createcluster`. It gets its drop-in at the next start.

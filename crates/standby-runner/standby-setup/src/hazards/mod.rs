@@ -3,6 +3,7 @@
 mod memory;
 
 use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 
 use managed_service::{Description, arguments_of, starts_container};
 use serde::Deserialize;
@@ -34,7 +35,7 @@ impl Hazard {
             hazards
                 .extend(description.starts.iter().flat_map(|line| memory::of_line(line)).map(Self::Memory));
         } else {
-            hazards.extend(Self::of_memory(&pids));
+            hazards.extend(Self::of_memory(&pids, &description.starts, &Path::to_owned));
         }
         hazards
     }
@@ -46,9 +47,9 @@ impl Hazard {
         pids.iter().any(|pid| starts_container(&arguments_of(*pid))).then(|| Self::Unfenced(text.to_owned()))
     }
 
-    /// It blocks.
-    pub fn of_memory(pids: &[i32]) -> BTreeSet<Self> {
-        pids.iter().filter_map(|pid| memory::of_process(*pid)).map(Self::Memory).collect()
+    /// `starts` are the service's command lines, and `locate` tells where a file that they name can be read. It blocks.
+    pub fn of_memory(pids: &[i32], starts: &[String], locate: &dyn Fn(&Path) -> PathBuf) -> BTreeSet<Self> {
+        pids.iter().filter_map(|pid| memory::of_process(*pid, starts, locate)).map(Self::Memory).collect()
     }
 
     /// What the service does, and what to change.
