@@ -127,6 +127,10 @@ impl Recorder {
         self.sort_out_logs(self.touched.logs.len() > known_logs);
         if now >= self.due.review {
             self.review(&coverage);
+            self.save();
+        } else if self.has_unsaved_gap(&coverage) {
+            // A gap that `status` has named must outlast a crash, after which its files are left on this machine.
+            self.save();
         }
 
         self.publish();
@@ -230,13 +234,19 @@ impl Recorder {
         }
     }
 
-    /// Forgets what is settled, and saves the rest.
+    /// Forgets what is settled.
     fn review(&mut self, coverage: &Coverage<'_>) {
         self.due.review = Instant::now() + REVIEW_EVERY;
         let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
         self.touched.review(coverage, now.try_into().unwrap_or(i64::MAX));
+    }
 
-        // A write that fails is repeated, and the probes report the disk.
+    fn has_unsaved_gap(&self, coverage: &Coverage<'_>) -> bool {
+        self.touched != self.saved && self.touched.gaps(coverage).len() > self.saved.gaps(coverage).len()
+    }
+
+    /// A write that fails is repeated, and the probes report the disk.
+    fn save(&mut self) {
         if self.touched != self.saved && self.touched.save(self.node.copy.path()).is_ok() {
             self.saved = self.touched.clone();
         }
