@@ -1,12 +1,14 @@
 //! Disks that fill up.
 
 use std::fs;
+use std::io::Write;
 use std::process::Command;
 
 use rustix::mount::{MountFlags, UnmountFlags};
+use testkit::eventually;
 use tokio::io::AsyncWriteExt;
 
-use crate::harness::{Group, rest};
+use crate::harness::{Group, SOON, rest};
 
 /// A group whose primary has the largest disk.
 struct SmallDisks(Group);
@@ -38,6 +40,7 @@ async fn a_change_on_its_way_fits_although_another_program_has_just_filled_the_s
     testkit::needs::root();
     let mut disks = SmallDisks::up().await;
     let group = &mut disks.0;
+    let mut late = fs::File::create(group.mount(0).join("late")).unwrap();
     group.ask(0, "put a 1").await;
 
     // While they are stopped, the primary cannot learn that they are full.
@@ -45,8 +48,12 @@ async fn a_change_on_its_way_fits_although_another_program_has_just_filled_the_s
         group.runner(standby).sigstop();
         fs::write(group.dir.join(format!("state{standby}/ballast")), vec![1; 9 << 20]).unwrap_err();
     }
-    fs::write(group.mount(0).join("late"), [1; 50_000]).unwrap();
+    // The call may wait for them.
+    let writer = std::thread::spawn(move || late.write_all(&[1; 50_000]));
+    let is_written = || group.dir.join("state0/data/late").metadata().unwrap().len() == 50_000;
+    eventually("the write", SOON, async || is_written().then_some(())).await;
     (1..3).for_each(|standby| group.runner(standby).sigcont());
+    writer.join().unwrap().unwrap();
 
     assert_eq!(group.ask(0, "get a").await, "1");
 }

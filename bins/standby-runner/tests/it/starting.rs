@@ -88,6 +88,10 @@ async fn a_long_poll_does_not_hold_up_a_switchover() {
     poll.write_all(b"echo\n").await.unwrap();
 
     let began = Instant::now();
-    group.done("switchover").await;
-    assert!(began.elapsed() < Duration::from_secs(10), "it has used up the default drain-timeout");
+    let drain = async {
+        let _closed_or_reset = rest(&mut poll).await;
+        began.elapsed()
+    };
+    let (_, drain_took) = tokio::join!(group.done("switchover"), drain);
+    assert!(drain_took < Duration::from_secs(10), "it has used up the default drain-timeout");
 }
