@@ -96,7 +96,7 @@ impl Checksums {
 
         let mut lines = BufReader::new(file).split(0);
         if lines.next().transpose()? != Some(line_of_point(copy)?) {
-            return Err(io::Error::other(format!("{POINT} is not as it was, or its checksum is not")));
+            return Err(io::Error::other(format!("its file `{CHECKSUMS}` or {POINT} is not as it was")));
         }
         Ok(Some(Self(lines)))
     }

@@ -50,7 +50,7 @@ pub fn create_parent(copy: &Path, relies_on_parents: bool) -> anyhow::Result<Han
         "other users could read the service's files in {}, since only the directories above them keep those out on the \
          server: name a directory inside one that has mode 0700 or does not exist yet, such as {}",
         copy.display(),
-        copy.join("files").display()
+        parent.join("private").join(copy.file_name().unwrap_or_default()).display()
     );
     Ok(created)
 }
