@@ -53,6 +53,9 @@ class Cluster:
         service = [sys.executable, "-S", str(script), str(self.group.mount), service_address, str(SERVICE)]
         # Older runners do not know that setting.
         flags = [] if self.failover_keeps == "all" else ["--failover-keeps", self.failover_keeps]
+        if not self.gated:
+            # `status` rightly fails for a port that bypasses the gate.
+            flags += ["--ignore-unprotected", str(SERVICE)]
         self.group.start(service, "--expiry", f"{self.expiry * 1000:.0f}ms", *flags, seed=seed)
 
     def doors(self, machines: list[Machine]) -> list[list[Machine]]:
