@@ -35,7 +35,7 @@ jobs:
             --volume /var/run/docker.sock:/var/run/docker.sock \
             --volume "$(command -v micromamba):/usr/local/bin/micromamba:ro" \
             --env RUSTUP_HOME=/tmp/rustup --env CARGO_HOME=/tmp/cargo \
-            rust:1.95-trixie bash -ec '
+            rust:1.100-trixie bash -ec '
               cp -a /usr/local/rustup /usr/local/cargo /tmp
               git config --global safe.directory "$PWD"
               apt-get update
@@ -45,7 +45,7 @@ jobs:
   advisories:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v5
       - run: scripts/advisories
@@ -54,7 +54,7 @@ jobs:
     if: github.event_name != 'schedule'
     runs-on: ubuntu-24.04
     timeout-minutes: 30
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v5
       - run: scripts/manual
@@ -73,7 +73,7 @@ jobs:
     runs-on: ${{ matrix.architecture == 'arm64' && 'ubuntu-24.04-arm' || 'ubuntu-24.04' }}
     timeout-minutes: 120
     # A package depends on the libraries of the Debian that builds it: bookworm is 12, and trixie is 13.
-    container: rust:1.95-${{ matrix.suite }}
+    container: rust:1.100-${{ matrix.suite }}
     steps:
       - uses: actions/checkout@v5
       - run: scripts/release "$GITHUB_REF_NAME"

@@ -369,7 +369,7 @@ pub fn put(frames: &mut Vec<u8>, message: &impl Serialize) {
 fn put_followed_by(frames: &mut Vec<u8>, message: &impl Serialize, more: usize) {
     let start = frames.len();
     frames.extend([0; 4]);
-    postcard::to_io(message, &mut *frames).expect("a vector takes any bytes");
+    postcard::to_extend(message, frames).expect("a vector takes any bytes");
     let length = (frames.len() - start - 4 + more) as u32;
     frames[start..start + 4].copy_from_slice(&length.to_be_bytes());
 }

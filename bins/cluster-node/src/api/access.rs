@@ -55,7 +55,9 @@ impl fmt::Debug for Password {
 impl Password {
     pub(crate) fn new(text: &str, is_secret: bool) -> anyhow::Result<Self> {
         let key = cluster::stretch::<64>(text, SALT).context("deriving the token signing key")?;
-        let (sign, verify) = (EncodingKey::from_secret(key.as_ref()), DecodingKey::from_secret(key.as_ref()));
+        let sign = EncodingKey::from_secret(key.as_ref())?;
+        let verify = DecodingKey::from_secret(key.as_ref())?;
+
         Ok(Self { digest: Sha256::digest(text).into(), sign, verify, is_secret })
     }
 
@@ -346,7 +348,7 @@ mod tests {
         let all = serde_json::json!({"sub":"ann","username":"ann","exp":later,"expire":later});
         assert!(password.read(&signed(Algorithm::HS512, &password.sign, &all), now()).is_ok());
         assert_eq!(password.read(&signed(Algorithm::HS256, &password.sign, &all), now()), Err(UNSIGNED));
-        let guessed = EncodingKey::from_secret(TEXT.as_bytes());
+        let guessed = EncodingKey::from_secret(TEXT.as_bytes()).unwrap();
         assert!(password.read(&signed(Algorithm::HS512, &guessed, &all), now()).is_err());
         for lacking in ["sub", "username", "exp", "expire"] {
             let mut some = all.clone();

@@ -158,7 +158,7 @@ impl RenderSchedule {
             listed: BTreeSet::new(),
             names_known: false,
             none_since: None,
-            reads_until: Some(now + rule.held.empty_grace).filter(|_| before.snapshot.is_some()),
+            reads_until: before.snapshot.is_some().then(|| now + rule.held.empty_grace),
             refused: false,
             begun: false,
             snapshot: None,

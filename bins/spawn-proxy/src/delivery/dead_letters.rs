@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 use crate::config::ordering::OrderingKey;
 
 /// A list of sequences, usually empty.
-pub type SequenceList = SmallVec<[Sequence; 2]>;
+pub type SequenceList = SmallVec<Sequence, 2>;
 
 /// The dead letters of one node that no later write has overtaken.
 #[derive(Debug, Default)]

@@ -291,7 +291,7 @@ impl Driver {
         let effects = state.group.step(self.clock.now(), event, &LogLedger(&self.log));
 
         // Jobs begin only when all other effects of the step are carried out.
-        let mut jobs = SmallVec::<[Job; 1]>::new();
+        let mut jobs = SmallVec::<Job, 1>::new();
         let mut decision = None;
         for effect in effects {
             match effect {

@@ -144,7 +144,7 @@ async fn ask(
         seen.content = crc32c::crc32c_append(seen.content, &part);
         whole.extend(part.iter().filter(|_| !is_state));
         if data.is_none() {
-            let body = Some(&*whole).filter(|_| !is_state);
+            let body = (!is_state).then_some(&*whole);
             return Some(Seen { fingerprint: Fingerprint::of(None, body, &config.compared), ..seen });
         }
     }

@@ -63,8 +63,8 @@ impl RequiredAcks {
                 is_counted: self.excluded.as_ref().is_some_and(|all| !all.contains(node)),
             }
         };
-        let nodes: SmallVec<[_; 4]> = tracker.nodes.iter().map(recipient).collect();
-        let replies: SmallVec<[_; 4]> = reports.iter().map(reply).collect();
+        let nodes: SmallVec<_, 4> = tracker.nodes.iter().map(recipient).collect();
+        let replies: SmallVec<_, 4> = reports.iter().map(reply).collect();
         decide(Acks { nodes: &nodes, replies: &replies, needs_all: self.needs_all })
     }
 }

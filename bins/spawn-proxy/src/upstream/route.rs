@@ -17,7 +17,7 @@ pub struct Choice<'a> {
 }
 
 /// The nodes to try, best first; no allocation for eight or fewer.
-pub type Choices<'a> = SmallVec<[Choice<'a>; 8]>;
+pub type Choices<'a> = SmallVec<Choice<'a>, 8>;
 
 /// The nodes to try for one read, best first: the usable ones that `fits` accepts. If all healthy ones are
 /// behind by more than `max_lag`, the one that is least behind comes first.

@@ -45,9 +45,10 @@ pub(crate) struct Orders {
 impl Orders {
     /// `None` if the primary cannot send that.
     pub(crate) fn ask_for(feed: Feed, keys: &Keys, primary: &str, group: Id) -> io::Result<Option<Self>> {
-        let (is_possible, mut orders) = Self::call(&Call::FeedBackup { group, feed }, keys, primary)?;
+        let (is_possible, mut orders): (bool, _) =
+            Self::call(&Call::FeedBackup { group, feed }, keys, primary)?;
         orders.stream.receiver.expand()?;
-        Ok(Some(orders).filter(|_| is_possible))
+        Ok(is_possible.then_some(orders))
     }
 
     /// Writes a single file or an image of the service.

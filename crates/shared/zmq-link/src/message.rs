@@ -33,7 +33,7 @@ impl AsRef<[u8]> for Owned {
 
 /// A message: a sequence of frames, delivered atomically.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Multipart(SmallVec<[Bytes; 2]>);
+pub struct Multipart(SmallVec<Bytes, 2>);
 
 impl Multipart {
     /// A message of one frame.
@@ -89,12 +89,12 @@ impl<F: Into<Bytes>> FromIterator<F> for Multipart {
 ///
 /// It is an address, not an identity; for that, use [`Peer::name`].
 #[derive(Clone, PartialEq, Eq, Hash, Default)]
-pub struct PeerId(SmallVec<[u8; 16]>);
+pub struct PeerId(SmallVec<u8, 16>);
 
 impl PeerId {
     /// Wraps a routing ID of at most 255 bytes.
     pub fn new(bytes: &[u8]) -> Self {
-        Self(SmallVec::from_slice(bytes))
+        Self(SmallVec::from(bytes))
     }
 
     /// The raw routing ID.

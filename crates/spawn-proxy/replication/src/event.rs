@@ -251,7 +251,7 @@ pub enum Effect {
         /// The write that reads must see.
         sequence: u64,
         /// The nodes that do not have it yet.
-        lacking: SmallVec<[NodeId; 2]>,
+        lacking: SmallVec<NodeId, 2>,
     },
     /// Call [`Floor::add_node`](crate::Floor::add_node).
     AddNodeToFloor {

@@ -91,7 +91,7 @@ struct Sums<'a> {
 #[derive(Default)]
 struct Sum {
     hash: u32,
-    places: SmallVec<[u32; 16]>,
+    places: SmallVec<u32, 16>,
 }
 
 impl Sum {
@@ -325,11 +325,7 @@ mod tests {
 
     fn of(location: &str, body: &str) -> Fingerprint {
         let fields = ComparedFields { added: vec!["number".into()], ignored: vec!["node_id".into()] };
-        Fingerprint::of(
-            Some(location.as_bytes()).filter(|_| !location.is_empty()),
-            Some(body.as_bytes()),
-            &fields,
-        )
+        Fingerprint::of((!location.is_empty()).then_some(location.as_bytes()), Some(body.as_bytes()), &fields)
     }
 
     #[test]

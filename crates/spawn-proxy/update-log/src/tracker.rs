@@ -89,7 +89,7 @@ pub type ReadCounter = Arc<AtomicU64>;
 struct Inner {
     reports: Vec<Report>,
     /// One for each node that the write was sent to.
-    sent: SmallVec<[ReadsAtSend; 3]>,
+    sent: SmallVec<ReadsAtSend, 3>,
     interim: Option<Box<InterimResponses>>,
     /// The number of callers that wait now.
     waiting: usize,

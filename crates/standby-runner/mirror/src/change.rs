@@ -150,9 +150,9 @@ impl<'a> Change<'a> {
 
 fn encode(value: &impl Serialize) -> Bytes {
     // Of the exact size, since the ring counts only what is used.
-    let size = postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default());
+    let size = postcard::serialized_size(value);
     let mut bytes = Vec::with_capacity(size.unwrap_or_default());
-    postcard::to_io(value, &mut bytes).expect("a vector takes any bytes");
+    postcard::to_extend(value, &mut bytes).expect("a vector takes any bytes");
     bytes.into()
 }
 

@@ -207,5 +207,5 @@ pub(crate) fn value_of(checksum: Option<&Checksum>) -> Option<u128> {
 }
 
 pub(crate) fn hash(value: &impl Serialize) -> u128 {
-    XxHash3_128::oneshot(&postcard::to_stdvec(value).expect("numbers and bytes can be encoded"))
+    XxHash3_128::oneshot(&postcard::to_vec(value).expect("numbers and bytes can be encoded"))
 }

@@ -7,7 +7,7 @@ use std::time::SystemTime;
 use jiff::civil::{Date, DateTime};
 use jiff::fmt::temporal::DateTimeParser;
 use jiff::tz::{AmbiguousOffset, TimeZone};
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 
 use crate::log::Cursor;
 use crate::mark::milliseconds;
@@ -48,12 +48,12 @@ impl fmt::Display for StateName {
 
 /// The present, in the zone that counts for times without one.
 #[derive(Clone, Debug)]
-pub struct Clock(Zoned);
+pub struct Clock(ZonedDateTime);
 
 impl Clock {
     /// The clock with this machine's time zone, or with that of the variable `TZ`.
     pub fn of_this_machine() -> Self {
-        Self(timestamp(milliseconds(SystemTime::now())).to_zoned(TimeZone::system()))
+        Self(timestamp(milliseconds(SystemTime::now())).to_zoned_datetime(TimeZone::system()))
     }
 
     /// The zone's name, or else its offset.
@@ -63,7 +63,7 @@ impl Clock {
 
     /// A time that [`Self::parse`] reads back, to the second.
     pub fn show(&self, time: i64) -> String {
-        timestamp(time).to_zoned(self.0.time_zone().clone()).strftime("%F %T %Z").to_string()
+        timestamp(time).to_zoned_datetime(self.0.time_zone().clone()).strftime("%F %T %Z").to_string()
     }
 
     /// How many seconds ago this was.
@@ -114,8 +114,15 @@ impl Clock {
             let seconds = number.split_once('.').map_or(number, |(whole, _)| whole);
             Timestamp::from_second(seconds.parse().ok()?).ok()
         };
-        let as_name =
-            || Some(DateTime::strptime(NAME_FORMAT, text).ok()?.to_zoned(TimeZone::UTC).ok()?.timestamp());
+        let as_name = || {
+            Some(
+                DateTime::strptime(NAME_FORMAT, text)
+                    .ok()?
+                    .to_zoned_datetime(TimeZone::UTC)
+                    .ok()?
+                    .timestamp(),
+            )
+        };
         text.parse().ok().or_else(since_1970).or_else(as_name)
     }
 
@@ -168,7 +175,7 @@ fn in_zone(civil: DateTime, zone: &TimeZone, abbreviation: Option<&str>) -> Resu
 }
 
 fn whole_day(date: Date, zone: &TimeZone) -> Option<Wanted> {
-    let start_of = |date: Date| Some(date.to_zoned(zone.clone()).ok()?.timestamp().as_millisecond());
+    let start_of = |date: Date| Some(date.to_zoned_datetime(zone.clone()).ok()?.timestamp().as_millisecond());
     Some(Wanted::FirstWithin(start_of(date)?..start_of(date.tomorrow().ok()?)?))
 }
 
@@ -183,7 +190,7 @@ mod tests {
     /// It is 15:00 in Berlin.
     fn clock() -> Clock {
         let zone = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();
-        Clock(timestamp(time("2027-01-05T14:00:00Z")).to_zoned(zone))
+        Clock(timestamp(time("2027-01-05T14:00:00Z")).to_zoned_datetime(zone))
     }
 
     #[test]

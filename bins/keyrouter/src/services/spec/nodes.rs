@@ -47,7 +47,7 @@ impl<'a> Node<'a> {
 
     /// The strings that no other node may use. A shard does not claim its address.
     fn claims(&self) -> impl Iterator<Item = &'a str> + use<'a> {
-        [Some(self.address).filter(|_| !self.is_shard), self.name].into_iter().flatten()
+        [(!self.is_shard).then_some(self.address), self.name].into_iter().flatten()
     }
 
     /// Whether `other`, which makes one of the same claims, is the same node listed again.

@@ -48,7 +48,7 @@ impl OrderingGroups {
     }
 
     /// Removes a finished write. Returns the writes that no longer depend on any other.
-    pub fn finish(&mut self, sequence: Sequence, key: &OrderingKey) -> SmallVec<[Sequence; 4]> {
+    pub fn finish(&mut self, sequence: Sequence, key: &OrderingKey) -> SmallVec<Sequence, 4> {
         let mut released = SmallVec::new();
         let Some(group) = self.0.get_mut(&key.group) else { return released };
         group.free.remove(&sequence);

@@ -1,5 +1,6 @@
 //! Parses a TOML or JSON configuration file into a common tree with line numbers.
 use jsonc_parser::ast;
+use jsonc_parser::common::Ranged as _;
 use toml::de::{DeTable, DeValue};
 
 use super::place::Place;
@@ -183,10 +184,10 @@ impl Reader<'_> {
         for property in &object.properties {
             let key = property.name.as_str().to_owned();
             if members.iter().any(|member| member.key == key) {
-                self.syntax(property.range.start, &format!("duplicate key '{key}'"));
+                self.syntax(property.start(), &format!("duplicate key '{key}'"));
                 continue;
             }
-            let line = self.lines.of(property.range.start);
+            let line = self.lines.of(property.start());
             let node = self.json_node(&property.value);
             members.push(Member { key, line, node });
         }
@@ -194,7 +195,6 @@ impl Reader<'_> {
     }
 
     fn json_node(&mut self, value: &ast::Value<'_>) -> Node {
-        use jsonc_parser::common::Ranged as _;
         let line = self.lines.of(value.range().start);
         let content = match value {
             ast::Value::NullKeyword(_) => Content::Null,

@@ -36,6 +36,7 @@ impl TestContender {
         self.session.ask(&request).await.unwrap()
     }
 
+    #[expect(clippy::result_large_err, reason = "tests match on the reply")]
     pub(crate) async fn try_acquire(&mut self, floor: u64) -> Result<(u64, u64), Reply> {
         match self.ask(Request::Acquire { observed: None, floor, fresh: true }).await {
             Reply::Acquired { token, end_us } => Ok((token, end_us)),

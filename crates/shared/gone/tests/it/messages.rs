@@ -267,7 +267,7 @@ async fn a_slow_child_slows_its_senders_and_nothing_piles_up() {
         let outbox = store.outbox_of(OutboxOptions { window: WINDOW as usize, ..plain });
         let enqueued = Arc::clone(&enqueued);
         senders.push(tokio::spawn(async move {
-            for number in 0_u64.. {
+            for number in 0..u64::MAX {
                 let mut data = number.to_be_bytes().to_vec();
                 data.resize(32 << 10, 1);
                 outbox.enqueue("job", data, WAIT).await.unwrap();

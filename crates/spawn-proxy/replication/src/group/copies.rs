@@ -42,7 +42,7 @@ impl Step<'_> {
     /// These nodes have agreed, so each takes note of the clones among them.
     pub(super) fn note_agreement(&mut self, nodes: &[usize], note: fn(&mut Lineage, CloneMark)) {
         let replicas = &mut self.group.replicas;
-        let lineages: SmallVec<[&Lineage; 4]> =
+        let lineages: SmallVec<&Lineage, 4> =
             nodes.iter().map(|node| &replicas[*node].record.lineage).collect();
         let clones = Lineage::clones_among(&lineages);
         drop(lineages);

@@ -183,7 +183,7 @@ impl Step<'_> {
     fn note_equal_counters(&mut self, sequence: u64) {
         let outcomes = self.outcomes(sequence);
         let voters = outcomes.iter().filter(|outcome| has_vote(&outcome.progress));
-        let voters: SmallVec<[usize; 4]> = voters.map(|outcome| outcome.node).collect();
+        let voters: SmallVec<usize, 4> = voters.map(|outcome| outcome.node).collect();
 
         if voters.len() == self.group.replicas.len() {
             self.note_agreement(&voters, Lineage::note_equal_counters);

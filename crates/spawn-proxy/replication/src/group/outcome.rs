@@ -11,7 +11,7 @@ pub(super) struct Outcome {
 }
 
 /// One for each active node that a write is for. A node that has joined since has none.
-pub(super) type Outcomes = SmallVec<[Outcome; 4]>;
+pub(super) type Outcomes = SmallVec<Outcome, 4>;
 
 impl Outcome {
     pub(super) fn evidence(&self) -> Evidence {

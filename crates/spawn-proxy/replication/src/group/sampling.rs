@@ -62,7 +62,7 @@ impl Step<'_> {
             ProbeKind::Read => in_sync().any(Replica::is_unchecked),
             ProbeKind::Made | ProbeKind::State => false,
         };
-        let pinned: SmallVec<[u64; 4]> = in_sync().filter_map(pinned_sequence).collect();
+        let pinned: SmallVec<u64, 4> = in_sync().filter_map(pinned_sequence).collect();
 
         self.group.audits.is_wanted |= is_worth_an_audit;
         self.group.sample.add(probe, self.now, &pinned);

@@ -22,7 +22,7 @@ use crate::service::{ACTION, Data, Write};
 
 type Action = Box<dyn FnOnce(&mut World)>;
 /// Each active node, with the number of its renames.
-type Observed = SmallVec<[(usize, usize, Observation); 6]>;
+type Observed = SmallVec<(usize, usize, Observation), 6>;
 
 pub(crate) struct World {
     pub(crate) chance: Chance,

@@ -12,15 +12,15 @@ use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use fuser::{
-    BsdFileFlags, Errno, FileAttr, FileHandle, Filesystem, FopenFlags, Generation, INodeNo, InitFlags,
-    KernelConfig, LockOwner, OpenAccMode, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyData,
-    ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr, Request,
-    TimeOrNow, WriteFlags,
+    Errno, FallocateFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo,
+    InitFlags, KernelConfig, LockOwner, Mode, OpenAccMode, OpenFlags, Owner, RenameFlags, ReplyAttr,
+    ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr,
+    Request, SecurityContext, SetAttr, TimeOrNow, WriteFlags, XattrFlags,
 };
-use rustix::fs::{self, FallocateFlags, FileType};
+use rustix::fs;
 
 use super::caller::Caller;
 use super::listing::Entry;
@@ -73,7 +73,7 @@ impl Calls {
     /// Pages that were changed through a mapping arrive late, and would overwrite the mtime. So they are fetched first.
     fn set_mtime(&self, node: INodeNo, change: AttributeChange, caller: Caller, reply: ReplyAttr) {
         let size = match self.passthrough.attributes(node) {
-            Ok(FileAttr { kind: fuser::FileType::RegularFile, size: size @ 1.., .. }) => size,
+            Ok(FileAttr { kind: FileType::RegularFile, size: size @ 1.., .. }) => size,
             _ => return self.changed(caller, self.passthrough.set_attributes(node, change), reply),
         };
 
@@ -104,6 +104,9 @@ impl Calls {
 
 impl Filesystem for Calls {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
+        // It turns a direct write that has only partly fitted on the disk into EIO, and reorders its parts.
+        config.remove_capabilities(InitFlags::FUSE_ASYNC_DIO);
+
         // No write-back cache: it would hide changes from the gate.
         let wanted = InitFlags::FUSE_PARALLEL_DIROPS
             | InitFlags::FUSE_CACHE_SYMLINKS
@@ -150,21 +153,13 @@ impl Filesystem for Calls {
         &self,
         request: &Request,
         node: INodeNo,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        size: Option<u64>,
-        atime: Option<TimeOrNow>,
-        mtime: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        changes: SetAttr,
         _: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
         clear_set_id: bool,
         reply: ReplyAttr,
     ) {
+        let SetAttr { mode, uid, gid, size, atime, mtime, .. } = changes;
+        let mode = mode.map(|mode| mode.bits().into());
         let [atime, mtime] = [atime, mtime].map(|time| match time? {
             TimeOrNow::SpecificTime(time) => Some(time.into()),
             TimeOrNow::Now => Some(Time::NOW),
@@ -190,13 +185,15 @@ impl Filesystem for Calls {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        kind: FileType,
+        mode: Mode,
+        umask: Mode,
         device: u32,
         owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        self.add(request, (parent, name), creation(mode, umask, owner, device, b""), reply);
+        self.add(request, (parent, name), creation(kind, mode, umask, owner, device, b""), reply);
     }
 
     fn mkdir(
@@ -204,13 +201,13 @@ impl Filesystem for Calls {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
+        mode: Mode,
+        umask: Mode,
         owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        let mode = FileType::Directory.as_raw_mode() | mode;
-        self.add(request, (parent, name), creation(mode, umask, owner, 0, b""), reply);
+        self.add(request, (parent, name), creation(FileType::Directory, mode, umask, owner, 0, b""), reply);
     }
 
     fn symlink(
@@ -220,10 +217,12 @@ impl Filesystem for Calls {
         name: &OsStr,
         target: &Path,
         owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        let mode = FileType::Symlink.as_raw_mode() | 0o777;
-        self.add(request, (parent, name), creation(mode, 0, owner, 0, target.as_os_str().as_bytes()), reply);
+        let mode = Mode::S_IRWXU | Mode::S_IRWXG | Mode::S_IRWXO;
+        let link = creation(FileType::Symlink, mode, Mode::empty(), owner, 0, target.as_os_str().as_bytes());
+        self.add(request, (parent, name), link, reply);
     }
 
     fn link(&self, request: &Request, node: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
@@ -329,12 +328,12 @@ impl Filesystem for Calls {
         _: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
-        let mode = mode.cast_unsigned();
+        let mode = mode.bits().cast_unsigned();
         // A standby's file system may lack the other modes.
-        if mode & !(FallocateFlags::KEEP_SIZE | FallocateFlags::PUNCH_HOLE).bits() != 0 {
+        if mode & !(fs::FallocateFlags::KEEP_SIZE | fs::FallocateFlags::PUNCH_HOLE).bits() != 0 {
             return reply.error(Errno::EOPNOTSUPP);
         }
         self.changed(
@@ -399,12 +398,14 @@ impl Filesystem for Calls {
         node: INodeNo,
         name: &OsStr,
         value: &[u8],
-        flags: i32,
+        flags: XattrFlags,
         _: u32,
+        _: bool,
         reply: ReplyEmpty,
     ) {
         let caller = Caller::of(request);
-        let result = self.passthrough.set_xattr(node, name.as_bytes(), value, flags.cast_unsigned(), caller);
+        let result =
+            self.passthrough.set_xattr(node, name.as_bytes(), value, flags.bits().cast_unsigned(), caller);
         self.changed(caller, result, reply);
     }
 
@@ -432,6 +433,25 @@ impl Filesystem for Calls {
     }
 }
 
-fn creation(mode: u32, umask: u32, owner: Owner, device: u32, target: &[u8]) -> Operation<'_> {
+fn creation(
+    kind: FileType,
+    mode: Mode,
+    umask: Mode,
+    owner: Owner,
+    device: u32,
+    target: &[u8],
+) -> Operation<'_> {
+    let kind = match kind {
+        FileType::RegularFile => fs::FileType::RegularFile,
+        FileType::Directory => fs::FileType::Directory,
+        FileType::Symlink => fs::FileType::Symlink,
+        FileType::NamedPipe => fs::FileType::Fifo,
+        FileType::Socket => fs::FileType::Socket,
+        FileType::CharDevice => fs::FileType::CharacterDevice,
+        FileType::BlockDevice => fs::FileType::BlockDevice,
+    };
+    let mode = kind.as_raw_mode() | u32::from(mode.bits());
+    let umask = umask.bits().into();
+
     Operation::Create { mode, umask, uid: owner.uid, gid: owner.gid, device: device.into(), target }
 }

@@ -49,7 +49,7 @@ impl Series {
 
 /// Appends a record: its length, its CRC-32C, and its content in postcard's encoding.
 pub(super) fn put(bytes: &mut Vec<u8>, record: &impl Serialize) {
-    let content = postcard::to_stdvec(record).expect("numbers and paths can be encoded");
+    let content = postcard::to_vec(record).expect("numbers and paths can be encoded");
     bytes.extend((content.len() as u32).to_le_bytes());
     bytes.extend(crc32c::crc32c(&content).to_le_bytes());
     bytes.extend(content);

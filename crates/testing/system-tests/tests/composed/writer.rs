@@ -45,7 +45,7 @@ impl Drop for Writer {
 }
 
 async fn write(proxy: SocketAddr, acknowledged: Arc<Mutex<Vec<String>>>) {
-    for number in 0_u64.. {
+    for number in 0..u64::MAX {
         let key = format!("written-{number}");
         let response = ask("PUT", &format!("/kv/{key}")).body("value").try_of(proxy).await;
 

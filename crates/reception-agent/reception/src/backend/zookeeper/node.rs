@@ -41,7 +41,7 @@ fn numbered(text: &str) -> Option<(&str, i64)> {
         let (id, number) = text.split_at_checked(text.len().checked_sub(digits)?)?;
         let sound =
             number.bytes().enumerate().all(|(at, byte)| byte.is_ascii_digit() || at == 0 && byte == b'-');
-        Some((id.strip_suffix('-')?, number.parse::<i64>().ok()?)).filter(|_| sound)
+        sound.then_some((id.strip_suffix('-')?, number.parse::<i64>().ok()?))
     };
     let (least, long) = SEQUENCE;
     if let Some(found) = split(long).filter(|(_, number)| *number > LARGEST) {
