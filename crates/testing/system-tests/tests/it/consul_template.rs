@@ -278,6 +278,7 @@ fn the_drop_ins_run_the_commands_of_the_page() {
         let own = run
             .replace("%t/", "/run/")
             .replace("%S/", "/var/lib/")
+            .replace(&format!("/etc/{name}/{name}.toml "), &format!("deploy/etc/{name}.toml "))
             .replace(&format!("/etc/{name}/"), "deploy/");
         assert!(words(&command).ends_with(&own), "{name}: {own}");
         let unit = known_to_any_systemd(name);
