@@ -28,8 +28,9 @@ pub(crate) fn arguments(data: &[u8]) {
     match arguments::parse(&uri, &form, body, true) {
         Ok(found) => {
             // Re-encoded as a plain query, it must parse to the same arguments.
-            let key: String = found.key.iter().map(|byte| format!("%{byte:02x}")).collect();
-            let plain = format!("/s?max={}&key={key}&min={}", found.max, found.min);
+            let encode = |key: &[u8]| key.iter().map(|byte| format!("%{byte:02x}")).collect::<String>();
+            let key = found.key.as_deref().map(|key| format!("&key={}", encode(key))).unwrap_or_default();
+            let plain = format!("/s?max={}{key}&min={}", found.max, found.min);
             let plain: Uri = plain.parse().expect("an encoded key makes a URI");
             assert_eq!(arguments::parse(&plain, &Form::Query, &[], true).as_ref(), Ok(&found));
         }

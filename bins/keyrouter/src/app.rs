@@ -63,9 +63,7 @@ fn serve(start: &Start<Config>) -> anyhow::Result<()> {
     lock(&services_file).read();
     let threads = listen(listeners, config, &lifecycle, &shared, tls.as_ref())?;
     control.block_on(async {
-        if config.watch || !lock(&services_file).reloader().status().is_loaded() {
-            tokio::spawn(follow(services_file.clone(), config.watch));
-        }
+        tokio::spawn(follow(services_file.clone()));
         let apply = |new: Config, _: &Values| apply(&new, &shared, tls.as_ref(), &services_file);
         // Reload the services file even if the new configuration is invalid.
         lifecycle.run_and(apply, || lock(&services_file).read()).await;
@@ -79,28 +77,16 @@ fn serve(start: &Start<Config>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Reloads the services file whenever its content changes. Unless `always`, stops after the first successful
-/// load.
-async fn follow(services_file: Arc<Mutex<ServicesFile>>, always: bool) {
-    let (path, last_read) = {
+/// Reloads the services file when its content changes, for as long as that is wanted.
+async fn follow(services_file: Arc<Mutex<ServicesFile>>) {
+    let (source, last_read) = {
         let services_file = lock(&services_file);
-        (services_file.reloader().path().to_owned(), services_file.reloader().last_read())
+        (services_file.reloader().source().clone(), services_file.reloader().last_read())
     };
-    let max_size = {
-        let services_file = services_file.clone();
-        move || lock(&services_file).max_size()
-    };
-    watch(path, last_read, max_size, POLL_INTERVAL, move |read| {
-        tokio::task::block_in_place(|| {
-            let mut services_file = lock(&services_file);
-            // A SIGHUP may have loaded the services meanwhile.
-            if always || !services_file.reloader().status().is_loaded() {
-                services_file.take(read);
-            }
-            always || !services_file.reloader().status().is_loaded()
-        })
-    })
-    .await;
+    let interest = || lock(&services_file).interest();
+    let take = |change| tokio::task::block_in_place(|| lock(&services_file).take(change));
+
+    watch(source, last_read, interest, POLL_INTERVAL, take).await;
 }
 
 /// Applies a reloaded configuration. Fallible steps come first, so that a failure changes nothing.

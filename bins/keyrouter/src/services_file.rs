@@ -15,13 +15,15 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 
 use crate::config::Config;
-use crate::services::watch::Change;
+use crate::services::watch::{Change, Interest};
 use crate::services::{Catalog, LoadOptions, ReloadOutcome, ServicesReloader};
 
 /// Reloads the services file; sets readiness and metrics.
 pub struct ServicesFile {
     reloader: ServicesReloader,
     options: LoadOptions,
+    /// `--watch`.
+    loads_every_change: bool,
     /// Whether any catalog is loaded. Until then, traffic should go to another instance.
     services: ConditionHandle,
     /// Whether the latest version of the file is fully applied.
@@ -70,6 +72,7 @@ impl ServicesFile {
         Self {
             reloader: ServicesReloader::new(&config.services),
             options: config.reading,
+            loads_every_change: config.watch,
             services: lifecycle.readiness.condition("services", true),
             file: lifecycle.readiness.condition("services-file", false),
             metrics,
@@ -86,9 +89,14 @@ impl ServicesFile {
         self.reloader.published()
     }
 
-    /// Maximum file size, in bytes.
-    pub fn max_size(&self) -> u64 {
-        self.options.max_size
+    /// Even without `--watch`, changes are loaded while the start or a reload is still waiting for its file.
+    pub fn interest(&self) -> Interest {
+        let status = self.reloader.status();
+        if self.loads_every_change || !status.is_loaded() || status.awaits_writer {
+            Interest::Changes { max_size: self.options.max_size }
+        } else {
+            Interest::None
+        }
     }
 
     /// Sets the options for future reloads.
@@ -113,7 +121,7 @@ impl ServicesFile {
         Some(outcome)
     }
 
-    /// Applies a change that the watcher has read, unless it is stale or the file may be half written.
+    /// Applies a change that the watcher has read, unless it is stale.
     pub fn take(&mut self, change: Change) {
         let begun = Instant::now();
         let Some(outcome) = self.reloader.take(change, &self.options, Timestamp::now()) else { return };
@@ -134,7 +142,7 @@ impl ServicesFile {
         self.metrics.ok.set(i64::from(missing.is_none()));
         self.metrics.load.set(i64::try_from(status.load).unwrap_or(i64::MAX));
         self.metrics.loaded_at.set(status.loaded_at.map_or(0.0, |at| at.as_millisecond() as f64 / 1000.0));
-        let path = self.reloader.path().display();
+        let path = self.reloader.source().path().display();
         match (&status.problem, missing) {
             (_, None) => self.file.set(true, format!("{path} is in effect")),
             (None, Some(held)) => self.file.set(false, format!("{path} is in effect, except: {held}")),

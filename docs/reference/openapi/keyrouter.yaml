@@ -60,7 +60,7 @@ paths:
             type: string
         - name: key
           in: query
-          description: The key, any bytes
+          description: The key, any bytes; required unless the header has it, or the algorithm is keyrouter-0.2
           schema:
             type: string
         - name: Keyrouter-Key

@@ -53,7 +53,7 @@ impl<'a> Fields<'a> {
         }
         let min = integer("min", self.min.as_deref())?;
         let max = integer("max", self.max.as_deref())?;
-        Ok(Arguments { key: self.key.unwrap_or_default(), min, max })
+        Ok(Arguments { key: self.key, min, max })
     }
 }
 
@@ -106,7 +106,7 @@ mod tests {
         fields.take(text.as_bytes());
         fields
             .finish(true)
-            .map(|found| (found.key.into_owned(), found.min, found.max))
+            .map(|found| (found.key.unwrap_or_default().into_owned(), found.min, found.max))
             .map_err(|e| e.to_string())
     }
 
@@ -141,7 +141,10 @@ mod tests {
         let strict = |text: &'static str| {
             let mut fields = Fields::default();
             fields.take(text.as_bytes());
-            fields.finish(false).map(|found| found.key.into_owned()).map_err(|error| error.to_string())
+            fields
+                .finish(false)
+                .map(|found| found.key.unwrap_or_default().into_owned())
+                .map_err(|error| error.to_string())
         };
         for text in ["key=50%-off&min=1&max=1", "key=a;b&min=1&max=1", "key=%4&key=a&min=1&max=1"] {
             assert!(

@@ -12,12 +12,12 @@ use super::{ArgumentError, Arguments};
 pub(super) fn parse(body: &[u8]) -> Result<Arguments<'static>, ArgumentError> {
     let mut fields = LookupFields::default();
     read(body, &mut fields)?;
-    Ok(Arguments { key: Cow::Owned(fields.key), min: fields.min, max: fields.max })
+    Ok(Arguments { key: fields.key.map(Cow::Owned), min: fields.min, max: fields.max })
 }
 
 #[derive(Default)]
 struct LookupFields {
-    key: Vec<u8>,
+    key: Option<Vec<u8>>,
     min: i64,
     max: i64,
 }
@@ -25,12 +25,7 @@ struct LookupFields {
 impl Fields for LookupFields {
     fn take<'de, A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<bool, A::Error> {
         match name {
-            "key" => {
-                self.key = match map.next_value_seed(Text("key"))? {
-                    Some(key) => key,
-                    None => std::mem::take(&mut self.key),
-                }
-            }
+            "key" => self.key = map.next_value_seed(Text("key"))?.or(self.key.take()),
             "min" => self.min = map.next_value_seed(Integer("min"))?.unwrap_or(self.min),
             "max" => self.max = map.next_value_seed(Integer("max"))?.unwrap_or(self.max),
             _ => return Ok(false),
@@ -194,7 +189,7 @@ mod tests {
 
     fn parsed(body: impl AsRef<[u8]>) -> Result<(Vec<u8>, i64, i64), String> {
         let found = parse(body.as_ref()).map_err(|error| error.to_string())?;
-        Ok((found.key.into_owned(), found.min, found.max))
+        Ok((found.key.unwrap_or_default().into_owned(), found.min, found.max))
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Parses the request arguments `key`, `min` and `max`, in every encoding that keyrouter 0.2 accepted.
 //!
 //! A non-empty JSON body replaces the query entirely. Otherwise the first value of each name wins, in this
-//! order: URL-encoded body (POST only), query, multipart body. A missing key is the empty key.
+//! order: URL-encoded body (POST only), query, multipart body.
 
 pub mod batch;
 mod form;
@@ -16,8 +16,8 @@ use http::{Method, Uri};
 /// The arguments of a lookup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Arguments<'a> {
-    /// Any bytes.
-    pub key: Cow<'a, [u8]>,
+    /// Any bytes. `None` if the request has no such argument.
+    pub key: Option<Cow<'a, [u8]>>,
     /// The lookup fails if the service has fewer nodes. With 0 or less, an empty result is fine.
     pub min: i64,
     /// Maximum number of nodes to return.

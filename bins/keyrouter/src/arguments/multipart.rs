@@ -59,7 +59,13 @@ mod tests {
     fn parse(boundary: Option<&str>, body: &str) -> (Result<(), String>, Found) {
         let mut fields = Fields::default();
         let read = take(boundary, body.as_bytes(), &mut fields);
-        (read, fields.finish(false).ok().map(|found| (found.key.into_owned(), found.min, found.max)))
+        (
+            read,
+            fields
+                .finish(false)
+                .ok()
+                .map(|found| (found.key.unwrap_or_default().into_owned(), found.min, found.max)),
+        )
     }
 
     fn part(name: &str, value: &str) -> String {

@@ -40,6 +40,9 @@ use route::{Route, route};
 /// Smaller responses are not charged to `max-buffer`: a request head takes as much memory.
 const SMALL: usize = 1024;
 
+/// Taking the empty key instead would send all of a client's keys to one node.
+const NO_KEY: &str = "key is missing: give the argument key, or the header Keyrouter-Key";
+
 /// State shared by all worker threads.
 pub struct Shared {
     /// The services; `None` until a valid file has been loaded.
@@ -273,15 +276,18 @@ impl Worker {
         }
         // The header wins: a proxy sets it, and may pass on its client's query, whatever key that has.
         let key = head.headers.get(KEY).map(HeaderValue::as_bytes);
-        let lenient = key.is_some() || service.algorithm == Algorithm::Keyrouter02;
-        let requested =
-            arguments::parse(&head.uri, &form, &received, lenient).map_err(|error| match unread {
-                true => Refusal::bad(format!("{error}; {}", arguments::JSON_TYPE)),
-                false => Refusal::bad(error.to_string()),
-            })?;
+        let default_key = (service.algorithm == Algorithm::Keyrouter02).then_some(&b""[..]);
+        let lenient = key.or(default_key).is_some();
+        let bad_arguments = |error: &str| match unread {
+            true => Refusal::bad(format!("{error}; {}", arguments::JSON_TYPE)),
+            false => Refusal::bad(error),
+        };
+        let requested = arguments::parse(&head.uri, &form, &received, lenient)
+            .map_err(|error| bad_arguments(&error.to_string()))?;
+        let key = key.or(requested.key.as_deref()).or(default_key).ok_or_else(|| bad_arguments(NO_KEY))?;
+
         let mut ranking = self.ranking.borrow_mut();
-        select(&service, key.unwrap_or(&requested.key), requested.min, requested.max, &mut ranking)
-            .map_err(too_few)?;
+        select(&service, key, requested.min, requested.max, &mut ranking).map_err(too_few)?;
         let mut nodes = Vec::new();
         service.write_nodes(ranking.nodes(), &mut nodes);
         nodes.push(b'\n');

@@ -23,6 +23,20 @@ pub enum Error {
         /// The limit, in bytes.
         max: u64,
     },
+    /// Only a part of the file may have been written.
+    #[error("is still being written: it is loaded as soon as its writer has closed it")]
+    BeingWritten,
+    /// The kernel cannot say whether the file is being written.
+    #[error("cannot be watched for writers: {0}; raise fs.inotify.max_user_instances and max_user_watches")]
+    Watch(io::Error),
+    /// The file is empty, or has only comments and defaults.
+    #[error("lists no services, so it may have been cut off: if there really are none, write Services = []")]
+    NoServices,
+    /// The last service has nodes now, and no list of them in the file.
+    #[error(
+        "ends before the nodes of {0:?}, so it may have been cut off: if there really are none, write Nodes = []"
+    )]
+    EndsBeforeNodes(Box<str>),
     /// A ring cannot be built from a service's nodes.
     #[error("service {service:?}: {source}")]
     Roster {

@@ -3,13 +3,15 @@
 use std::fs::{File, Metadata, OpenOptions};
 use std::io::Read as _;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::SystemTime;
 
 use rustix::fs::OFlags;
 use twox_hash::XxHash3_128;
 
 use super::error::Error;
+use super::writers::Writers;
 
 /// The XXH3 hash of a file's content, as `xxh128sum` prints it.
 pub type Hash = u128;
@@ -25,6 +27,8 @@ pub fn short(hash: Hash) -> String {
 pub struct Stamp {
     device: u64,
     inode: u64,
+    /// Tells files apart that have had the same inode.
+    created: Option<SystemTime>,
     size: u64,
     /// The mtime, in seconds and nanoseconds.
     modified: (i64, i64),
@@ -40,13 +44,24 @@ impl Stamp {
     pub fn of(path: &Path) -> Result<Self, Error> {
         Ok(Self::from(&regular(std::fs::metadata(path)?)?))
     }
+
+    /// Whether both are stamps of one file, which may have been written in between.
+    #[must_use]
+    pub fn is_same_file(&self, other: &Self) -> bool {
+        (self.device, self.inode, self.created) == (other.device, other.inode, other.created)
+    }
 }
 
 #[cfg(test)]
 impl Stamp {
     /// A stamp that is distinct for each `number`.
     pub(crate) fn numbered(number: u64) -> Self {
-        Self { device: 1, inode: number, size: 1, modified: (0, 0), changed: (0, 0) }
+        Self { device: 1, inode: number, created: None, size: 1, modified: (0, 0), changed: (0, 0) }
+    }
+
+    /// A stamp of the same file when it has this size.
+    pub(crate) fn with_size(self, size: u64) -> Self {
+        Self { size, ..self }
     }
 }
 
@@ -55,6 +70,7 @@ impl From<&Metadata> for Stamp {
         Self {
             device: metadata.dev(),
             inode: metadata.ino(),
+            created: metadata.created().ok(),
             size: metadata.size(),
             modified: (metadata.mtime(), metadata.mtime_nsec()),
             changed: (metadata.ctime(), metadata.ctime_nsec()),
@@ -134,18 +150,75 @@ impl SharedLastRead {
     }
 }
 
+/// The daemon's services file, which is read only while nobody writes it.
+#[derive(Debug, Clone)]
+pub struct Source {
+    path: PathBuf,
+    /// `None` until the first read that could set it up.
+    writers: Arc<Mutex<Option<Writers>>>,
+}
+
+impl Source {
+    /// Does not touch the file.
+    #[must_use]
+    pub fn new(path: impl Into<PathBuf>) -> Self {
+        Self { path: path.into(), writers: Arc::default() }
+    }
+
+    /// Path of the file.
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Like [`read`], but refuses a file that is being written.
+    ///
+    /// # Errors
+    /// That, or those of [`read`].
+    pub fn read(&self, max: u64) -> Result<Content, Error> {
+        self.check_writers()?;
+        let (file, before) = open(&self.path)?;
+        let content = read_content(&file, &before, max)?;
+        self.check_writers()?;
+
+        // A writer may have come and gone between the two checks.
+        let after = file.metadata()?;
+        if (after.len(), after.modified()?) != (before.len(), before.modified()?) {
+            return Err(Error::BeingWritten);
+        }
+        Ok(content)
+    }
+
+    /// Checks that nobody is writing the file. Must be called regularly, so that no writer is missed.
+    ///
+    /// # Errors
+    /// Somebody is, or it cannot be known.
+    pub fn check_writers(&self) -> Result<(), Error> {
+        let mut slot = self.writers.lock().unwrap_or_else(PoisonError::into_inner);
+        let writers = slot.take().map_or_else(Writers::new, Ok).map_err(Error::Watch)?;
+        let is_writing = slot.insert(writers).is_writing(&self.path).map_err(Error::Watch)?;
+
+        if is_writing { Err(Error::BeingWritten) } else { Ok(()) }
+    }
+}
+
 /// Reads at most `max` bytes from the file at `path`, following symlinks.
 ///
 /// # Errors
 /// The file is missing, unreadable, not a regular file, or larger than `max` bytes.
 pub fn read(path: &Path, max: u64) -> Result<Content, Error> {
+    let (file, metadata) = open(path)?;
+    read_content(&file, &metadata, max)
+}
+
+pub(super) fn open(path: &Path) -> Result<(File, Metadata), Error> {
     // Check before opening: opening some devices has side effects.
     regular(std::fs::metadata(path)?)?;
     // Check again after opening, in case the file was replaced. NONBLOCK keeps a pipe from blocking the open.
     let flags = OFlags::NONBLOCK | OFlags::NOCTTY;
     let file = OpenOptions::new().read(true).custom_flags(flags.bits().cast_signed()).open(path)?;
     let metadata = regular(file.metadata()?)?;
-    read_content(&file, &metadata, max)
+    Ok((file, metadata))
 }
 
 /// Like `read`, but for subcommands, which may block: also reads pipes and devices, up to EOF or `max`.

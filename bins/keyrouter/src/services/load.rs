@@ -9,6 +9,7 @@ use daemon::settings::{Place, Problems};
 
 use super::error::Error;
 use super::file::{self, Content};
+use super::reloader::check_is_whole;
 use super::spec::{Sections, Spec};
 
 const REPLACED: &str = "the file is a single-file bind mount and was replaced on the host, so the new \
@@ -25,10 +26,12 @@ pub struct LoadOptions {
     pub max_size: u64,
 }
 
-/// Reads and parses at most `max` bytes from `path`. On failure, adds every error to `problems` and returns
-/// `None`.
+/// Reads and parses at most `max` bytes from `path`, as a daemon does that starts. On failure, adds every error to
+/// `problems` and returns `None`.
 pub fn load(path: &Path, algorithm: Algorithm, max: u64, problems: &mut Problems) -> Option<Spec> {
-    interpret(path, &file::read(path, max), algorithm, &mut Sections::default(), problems)
+    let spec = interpret(path, &file::read(path, max), algorithm, &mut Sections::default(), problems)?;
+    check_is_whole(&spec, None).inspect_err(|error| report(path, error, problems)).ok()?;
+    Some(spec)
 }
 
 /// Reads and parses the file at `path` for a subcommand. The file may be a pipe.
@@ -66,10 +69,15 @@ pub(super) fn interpret(
             Spec::parse_again(&name, &content.bytes, algorithm, sections, problems)
         }
         Err(error) => {
-            problems.at(&Place::line_of(&name, 0), error.to_string());
+            report(path, error, problems);
             None
         }
     }
+}
+
+/// Adds a problem that concerns the file as a whole.
+pub(super) fn report(path: &Path, error: &Error, problems: &mut Problems) {
+    problems.at(&Place::line_of(&path.display().to_string(), 0), error.to_string());
 }
 
 #[cfg(test)]
@@ -81,7 +89,7 @@ mod tests {
     fn a_file_that_was_replaced_behind_its_mount_is_named_as_that() {
         use std::os::fd::AsRawFd as _;
         let dir = TempDir::new();
-        let path = dir.write("f", "");
+        let path = dir.write("f", "Services = []");
         let mounted = std::fs::File::open(&path).unwrap();
         std::fs::remove_file(&path).unwrap();
         let (path, mut problems) = (format!("/proc/self/fd/{}", mounted.as_raw_fd()), Problems::default());

@@ -10,6 +10,7 @@
 //! | [`load()`] | reads and parses the file |
 //! | [`reloader`] | reloads the file and keeps the last good catalog published |
 //! | [`watch`] | detects content changes |
+//! | `writers` | knows whether the file is being written |
 //! | `quote` | quotes untrusted text in messages |
 //! | [`json`] | JSON escaping compatible with keyrouter 0.2 |
 
@@ -24,6 +25,7 @@ pub mod reloader;
 pub mod select;
 pub mod spec;
 pub mod watch;
+mod writers;
 
 pub use catalog::{Catalog, Service};
 pub use error::Error;

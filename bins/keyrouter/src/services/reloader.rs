@@ -1,24 +1,26 @@
 //! Reloads the services file and publishes the current catalog.
 
+mod cut;
 mod hold_empty;
 mod outcome;
 #[cfg(test)]
 mod tests;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
-use daemon::settings::{Place, Problem, Problems};
+use daemon::settings::{Problem, Problems};
 use jiff::Timestamp;
 
+pub(crate) use cut::check_is_whole;
 pub use outcome::{Applied, ReloadOutcome, ServicesStatus};
 
 use super::catalog::Catalog;
 use super::changes::Changes;
 use super::error::Error;
-use super::file::{self, Content, Observed, SharedLastRead};
-use super::load::{LoadOptions, interpret};
+use super::file::{self, Content, Observed, SharedLastRead, Source};
+use super::load::{LoadOptions, interpret, report};
 use super::spec::{Sections, Spec};
 use super::watch::Change;
 
@@ -28,7 +30,7 @@ use super::watch::Change;
 /// worker thread. Lookups use the previous catalog meanwhile.
 #[derive(Debug)]
 pub struct ServicesReloader {
-    path: PathBuf,
+    source: Source,
     published: Arc<ArcSwapOption<Catalog>>,
     last_read: SharedLastRead,
     sections: Sections,
@@ -48,7 +50,7 @@ impl ServicesReloader {
     #[must_use]
     pub fn new(path: impl Into<PathBuf>) -> Self {
         Self {
-            path: path.into(),
+            source: Source::new(path),
             published: Arc::default(),
             last_read: SharedLastRead::default(),
             sections: Sections::default(),
@@ -68,10 +70,10 @@ impl ServicesReloader {
         self.last_read.clone()
     }
 
-    /// Path of the services file.
+    /// The services file.
     #[must_use]
-    pub fn path(&self) -> &Path {
-        &self.path
+    pub fn source(&self) -> &Source {
+        &self.source
     }
 
     /// Status of the services.
@@ -93,24 +95,35 @@ impl ServicesReloader {
     }
 
     fn read(&mut self, confirmed: Option<&str>, options: &LoadOptions, now: Timestamp) -> ReloadOutcome {
-        let parsed = self.parse(file::read(&self.path, options.max_size), options);
+        let parsed = self.parse(self.source.read(options.max_size), options);
         self.apply_parsed(parsed, confirmed, options, now)
     }
 
-    /// Applies a change read by [`watch`](super::watch::watch). Returns `None`, and the watcher must check
-    /// again, if the change is stale or the file may be half written.
+    /// Applies a change read by [`watch`](super::watch::watch). Returns `None` if the change is stale.
     pub fn take(&mut self, change: Change, options: &LoadOptions, now: Timestamp) -> Option<ReloadOutcome> {
         if change.after != self.last_read.get().number {
             return None;
         }
         let parsed = self.parse(change.read, options);
-        let whole = change.stable || parsed.spec.as_ref().is_some_and(|spec| !self.empties(spec));
-        whole.then(|| self.apply_parsed(parsed, None, options, now))
+        Some(self.apply_parsed(parsed, None, options, now))
     }
 
     fn parse(&mut self, read: Result<Content, Error>, options: &LoadOptions) -> Parsed {
         let mut problems = Problems::default();
-        let spec = interpret(&self.path, &read, options.algorithm, &mut self.sections, &mut problems);
+        let mut spec =
+            interpret(self.source.path(), &read, options.algorithm, &mut self.sections, &mut problems);
+
+        let in_force = self.published.load();
+        // That keeps whatever such a file lacks, and lets an operator confirm that it is gone.
+        let is_holding = options.hold_empty && in_force.is_some();
+        if !is_holding
+            && let Some(Err(error)) = spec.as_ref().map(|spec| check_is_whole(spec, in_force.as_deref()))
+        {
+            report(self.source.path(), &error, &mut problems);
+            spec = None;
+        }
+
+        self.status.awaits_writer = matches!(read, Err(Error::BeingWritten));
         Parsed { observed: Observed::of(&read), spec, problems }
     }
 
@@ -136,11 +149,6 @@ impl ServicesReloader {
         outcome
     }
 
-    /// Whether applying `spec` would remove every current node.
-    fn empties(&self, spec: &Spec) -> bool {
-        spec.node_count() == 0 && self.status.nodes > 0
-    }
-
     fn apply(
         &mut self,
         spec: &Spec,
@@ -153,7 +161,7 @@ impl ServicesReloader {
         let catalog = match Catalog::build(spec, options.algorithm, before.as_deref(), now) {
             Ok(catalog) => catalog,
             Err(error) => {
-                problems.at(&Place::line_of(&self.path.display().to_string(), 0), error.to_string());
+                report(self.source.path(), &error, &mut problems);
                 return ReloadOutcome::Failed(problems);
             }
         };
@@ -192,7 +200,7 @@ impl ServicesReloader {
 
     /// Logs the outcome of a reload.
     pub fn log(&self, outcome: &ReloadOutcome) {
-        let path = self.path.display();
+        let path = self.source.path().display();
         let kept = if self.status.is_loaded() {
             "keeping the current services"
         } else {

@@ -3,11 +3,10 @@
 #[cfg(test)]
 mod tests;
 
-use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use super::error::Error;
-use super::file::{self, Content, LastRead, Observed, SharedLastRead, Stamp};
+use super::file::{Content, LastRead, Observed, SharedLastRead, Source, Stamp};
 
 /// Polling interval: allows two checks within two seconds, with a margin for a slow system.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -15,10 +14,6 @@ pub const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long after a stamp is first seen the file can change without changing it: some file systems have a
 /// timestamp resolution of one or two seconds.
 const STAMP_AMBIGUOUS_FOR: Duration = Duration::from_secs(2);
-
-/// After this many consecutive checks with different content, report it anyway, so that a constantly changing
-/// file is still picked up within 2 s.
-const UNSTABLE_CHECKS: u32 = 3;
 
 /// Result of one check of the file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,15 +24,6 @@ pub enum CheckResult {
     Read(Observed, Option<Stamp>),
 }
 
-/// A change to reload.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct DetectedChange {
-    /// What the check found.
-    pub observed: Observed,
-    /// Whether the previous check found the same version.
-    pub stable: bool,
-}
-
 /// A version of the file that differs from the last one read.
 #[derive(Debug)]
 pub struct Change {
@@ -45,22 +31,18 @@ pub struct Change {
     pub read: Result<Content, Error>,
     /// Number of the last read before this check. A later read makes this change stale.
     pub after: u64,
-    /// Whether two checks in a row found this version. If not, the file may be half written.
-    pub stable: bool,
 }
 
 /// Decides when to read the file and when to report a change.
 ///
-/// A change is reported once two consecutive checks find the same version, so that a half-written file is not
-/// loaded. A file that differs at every check is reported as unstable from the third check on.
+/// A change is reported once two consecutive checks find the same version, because a script may write the file in
+/// several steps and close it after each. If they find two different files, each was put there whole.
 #[derive(Debug, Clone, Default)]
 pub struct Watcher {
     /// The watcher's most recent read.
     read: Option<Reading>,
     /// The version found by the last check, if it awaits confirmation.
     candidate: Option<Candidate>,
-    /// Number of consecutive checks that found a new version, and the read number at that time.
-    unstable: (u32, u64),
     /// The last version reported, and the read number at that time. It is not reported again until that
     /// number changes.
     reported: Option<(Observed, u64)>,
@@ -68,6 +50,12 @@ pub struct Watcher {
 
 /// A version awaiting confirmation: the next check must find the same content and stamp.
 type Candidate = (Observed, Option<Stamp>);
+
+/// Whether a version can be taken for complete, given the one that the check before has found.
+fn is_complete(previous: Candidate, found: Candidate) -> bool {
+    let was_replaced = previous.1.zip(found.1).is_some_and(|(before, now)| !before.is_same_file(&now));
+    previous == found || was_replaced
+}
 
 /// One read of the file.
 #[derive(Debug, Clone, Copy)]
@@ -95,7 +83,7 @@ impl Watcher {
     /// Processes the result of a check made at `now`. Returns a change to reload, if there is one.
     ///
     /// `known` is the reloader's most recent read, whatever triggered it.
-    pub fn check(&mut self, result: CheckResult, known: LastRead, now: Instant) -> Option<DetectedChange> {
+    pub fn check(&mut self, result: CheckResult, known: LastRead, now: Instant) -> Option<Observed> {
         let CheckResult::Read(observed, stamp) = result else { return self.reset() };
         self.read = stamp.map(|stamp| {
             let since = self.read.filter(|read| read.stamp == stamp).map_or(now, |read| read.since);
@@ -105,70 +93,85 @@ impl Watcher {
             return self.reset();
         }
         self.reported = None;
-        if self.candidate == Some((observed, stamp)) {
-            self.reset();
-            self.reported = Some((observed, known.number));
-            return Some(DetectedChange { observed, stable: true });
+
+        let found = (observed, stamp);
+        if !self.candidate.replace(found).is_some_and(|previous| is_complete(previous, found)) {
+            return None;
         }
-        self.candidate = Some((observed, stamp));
-        let looks = if self.unstable.1 == known.number { self.unstable.0 + 1 } else { 1 };
-        self.unstable = (looks.min(UNSTABLE_CHECKS), known.number);
-        // Do not report a file that is only briefly missing.
-        (looks >= UNSTABLE_CHECKS && observed != Observed::Unreadable)
-            .then_some(DetectedChange { observed, stable: false })
+        self.reset();
+        self.reported = Some((observed, known.number));
+        Some(observed)
     }
 
     /// Discards the candidate.
-    fn reset(&mut self) -> Option<DetectedChange> {
+    fn reset(&mut self) -> Option<Observed> {
         self.candidate = None;
-        self.unstable = (0, 0);
         None
     }
 
-    /// Checks the file at `path` and returns the change to reload, if there is one.
+    /// Checks the file and returns the change to reload, if there is one.
     ///
     /// Blocks on disk I/O.
-    pub fn check_file(&mut self, path: &Path, max: u64, known: LastRead, now: Instant) -> Option<Change> {
-        let read = match Stamp::of(path) {
+    pub fn check_file(&mut self, source: &Source, max: u64, known: LastRead, now: Instant) -> Option<Change> {
+        let read = match Stamp::of(source.path()) {
             Ok(stamp) if !self.must_read(&stamp, known) => {
                 self.check(CheckResult::SameStamp, known, now);
                 return None;
             }
-            Ok(_) => file::read(path, max),
+            Ok(_) => source.read(max),
             Err(error) => Err(error),
         };
         let stamp = read.as_ref().ok().map(|content| content.stamp);
         let result = CheckResult::Read(Observed::of(&read), stamp);
-        let DetectedChange { stable, .. } = self.check(result, known, now)?;
-        Some(Change { read, after: known.number, stable })
+        self.check(result, known, now)?;
+        Some(Change { read, after: known.number })
     }
 }
 
-/// Polls the file at `path` until this future is dropped. Whenever the content or read error differs from
-/// `last_read`, passes it to `on_change`. A change that is not applied is offered again after further checks.
+/// What [`watch`] should do at its next check.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Interest {
+    /// Look for a change, in a file of up to this many bytes.
+    Changes {
+        /// The size limit.
+        max_size: u64,
+    },
+    /// Nothing: the next load is up to SIGHUP.
+    None,
+}
+
+/// Polls the file until this future is dropped. Whenever the content or read error differs from `last_read`, passes
+/// it to `on_change`.
 ///
-/// `max` is called at each check and returns the size limit in bytes. Checks run on the runtime's blocking
-/// threads, one at a time. `on_change` returns false to stop watching.
+/// Checks run on the runtime's blocking threads, one at a time.
 pub async fn watch(
-    path: PathBuf,
+    source: Source,
     last_read: SharedLastRead,
-    max: impl Fn() -> u64,
+    interest: impl Fn() -> Interest,
     every: Duration,
-    mut on_change: impl FnMut(Change) -> bool,
+    mut on_change: impl FnMut(Change),
 ) {
     let mut watcher = Watcher::default();
     loop {
         tokio::time::sleep(every).await;
-        let (path, known, max) = (path.clone(), last_read.get(), max());
+        let (source, known, interest) = (source.clone(), last_read.get(), interest());
         let check = tokio::task::spawn_blocking(move || {
-            let change = watcher.check_file(&path, max, known, Instant::now());
+            // Only a read has a use for the result.
+            let _ = source.check_writers();
+            let change = match interest {
+                Interest::Changes { max_size } => {
+                    watcher.check_file(&source, max_size, known, Instant::now())
+                }
+                Interest::None => None,
+            };
             (watcher, change)
         });
+
         // This fails only when the runtime shuts down.
         let Ok((back, change)) = check.await else { return };
         watcher = back;
-        if change.is_some_and(|change| !on_change(change)) {
-            return;
+        if let Some(change) = change {
+            on_change(change);
         }
     }
 }

@@ -250,3 +250,18 @@ async fn nodes_are_listed_with_weights_and_since_when() {
     assert_eq!((head.status, head.header("keyrouter-generation")), (200, Some(&*generation)));
     assert_eq!(router.get("/nodes/x").await.status, 404);
 }
+
+#[tokio::test]
+async fn lookup_without_a_key_is_refused() {
+    let router = Router::start(&service("s", &BAR), &[]).await;
+
+    for answer in [
+        router.get("/service/s?id=7&min=1&max=1").await,
+        router.get("/service/s?Key=7&min=1&max=1").await,
+        router.post_json("/service/s", r#"{"hash_key":"7","max":1}"#).await,
+        router.post_json("/service/s", r#"{"key":null,"max":1}"#).await,
+    ] {
+        assert!(answer.status == 400 && error(&answer).starts_with("key is missing"), "{}", answer.text());
+    }
+    assert_eq!(router.get("/service/s?key=&min=1&max=1").await.status, 200, "an empty key is a key");
+}

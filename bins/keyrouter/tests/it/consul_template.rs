@@ -113,6 +113,12 @@ fn assert_good(router: &Router) {
 /// Writes, checks and reloads `text`, then compares all services and nodes with `expected`.
 async fn assert_served(router: &Router, text: &str, expected: &BTreeMap<String, Vec<String>>) {
     router.write(text);
+    if expected.is_empty() {
+        // An empty catalog is no list: the router keeps what it has.
+        router.hup_and_loaded().await;
+        let (_, _, why) = router.condition("services-file").await;
+        return assert!(why.contains("lists no services"), "{why}");
+    }
     assert_good(router);
     router.hup_and_loaded().await;
     let names: Vec<String> = serde_json::from_value(router.get("/service").await.json()).unwrap();

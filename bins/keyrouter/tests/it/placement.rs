@@ -84,7 +84,7 @@ async fn a_moved_shard_takes_only_its_own_keys_and_diff_lists_them() {
     assert_eq!(router.info("s").await["nodes"][4], json!({ "shard": "s4", "address": "h0:1", "weight": 1 }));
     let before = batch(&router, &keys(), 9).await;
     assert!(before.values().all(|hosts| hosts.len() == 4 && hosts.iter().collect::<HashSet<_>>().len() == 4));
-    assert!(error(&router.get("/service/s?min=5&max=5").await).contains("the service has 4"));
+    assert!(error(&router.get("/service/s?key=k&min=5&max=5").await).contains("the service has 4"));
     let mut of_s4 = String::new();
     for key in keys() {
         if router.get(&format!("/service/s?key={key}&min=1&max=1")).await.header("keyrouter-shard")

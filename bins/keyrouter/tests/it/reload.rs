@@ -178,9 +178,13 @@ async fn a_file_that_comes_after_the_start_is_found() {
 }
 
 #[tokio::test]
-async fn without_the_flag_an_empty_file_is_taken_at_once() {
+async fn without_the_flag_an_empty_list_is_taken_at_once_but_no_empty_file() {
     let router = Router::spawn(&service("s", &["a:1"]), &[]).await;
     router.write("");
+    router.hup_and_loaded().await;
+    assert_eq!(router.nodes("s", "k", 1).await, ["a:1"]);
+
+    router.write("Services = []");
     router.hup_and_loaded().await;
     assert_eq!(router.get("/service").await.text(), "[]\n");
     assert_eq!(router.get("/readyz").await.status, 200);
@@ -259,7 +263,7 @@ async fn slow_request_gets_the_nodes_current_when_it_completes() {
     let router = Router::spawn(&service("s", &["a:1"]), &[]).await;
     let mut raw = testkit::Raw::connect(router.addr).await;
     let head =
-        "POST /service/s HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\nContent-Length: 19\r\n\r\n";
+        "POST /service/s HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\nContent-Length: 27\r\n\r\n";
     raw.send(format!("{head}{{\"min\":1,")).await;
     eventually("the request to be under way", SOON, async || {
         (router.metric("keyrouter_buffer_bytes").await > 0.0).then_some(())
@@ -267,6 +271,6 @@ async fn slow_request_gets_the_nodes_current_when_it_completes() {
     .await;
     router.write(&service("s", &["b:1"]));
     router.hup_and_loaded().await;
-    raw.send("\"max\":  1}").await;
+    raw.send("\"max\":1,\"key\":\"k\"}").await;
     assert_eq!(raw.answer().await.unwrap().text(), "[\"b:1\"]\n");
 }

@@ -1,8 +1,10 @@
 //! `--watch`: the file is reloaded when its content changes, however it is modified.
 
+use std::io::Write as _;
 use std::os::unix::fs::{FileExt, symlink};
 use std::time::Duration;
 
+use keyrouter::services::watch::POLL_INTERVAL;
 use testkit::{TempDir, eventually};
 
 use crate::harness::{Router, SOON, service};
@@ -124,4 +126,35 @@ async fn a_file_that_appears_late_is_noticed() {
     eventually("it to be ready", SOON, async || (router.get("/readyz").await.status == 200).then_some(()))
         .await;
     has(&router, "a:1").await;
+}
+
+#[tokio::test]
+async fn file_is_loaded_only_when_its_writer_has_closed_it() {
+    for flags in [&["--watch"][..], &[]] {
+        let router = Router::spawn(&service("s", &["a:1"]), flags).await;
+        let mut writer = std::fs::File::create(&router.file).unwrap();
+        writer.write_all(service("s", &["b:1"]).as_bytes()).unwrap();
+
+        router.hup_and_loaded().await;
+        tokio::time::sleep(POLL_INTERVAL * 3).await;
+        let (status, is_in_effect, why) = router.condition("services-file").await;
+        assert!(status == 200 && !is_in_effect && why.contains("is still being written"), "{why}");
+        assert_eq!(router.nodes("s", "k", 9).await, ["a:1"]);
+
+        writer.write_all(service("t", &["c:1"]).as_bytes()).unwrap();
+        drop(writer);
+        has(&router, "b:1").await;
+        assert_eq!(router.nodes("t", "k", 9).await, ["c:1"]);
+    }
+}
+
+#[tokio::test]
+async fn router_that_starts_on_an_empty_file_sends_clients_elsewhere() {
+    let router = Router::start("# Generated\n", &[]).await;
+    assert_eq!(router.get("/readyz").await.status, 503);
+    assert_eq!(router.get("/service/s?key=k&min=1&max=1").await.status, 503);
+
+    router.write(&service("s", &["a:1"]));
+    eventually("it to be ready", SOON, async || (router.get("/readyz").await.status == 200).then_some(()))
+        .await;
 }

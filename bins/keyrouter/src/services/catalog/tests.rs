@@ -26,7 +26,7 @@ fn services(lines: &[&str]) -> Spec {
         let nodes = words.map(node).collect();
         Arc::new(ServiceSpec { name: name.into(), nodes, ..ServiceSpec::default() })
     };
-    Spec { algorithm: None, services: lines.iter().map(service).collect() }
+    Spec { services: lines.iter().map(service).collect(), ..Spec::default() }
 }
 
 fn build(spec: &Spec, previous: Option<&Catalog>, load: u64) -> Catalog {

@@ -77,6 +77,8 @@ impl ReloadOutcome {
 pub struct ServicesStatus {
     /// Why the last reload failed. `None` if it was applied, except for the services in `held`.
     pub problem: Option<String>,
+    /// The last read met a file that was being written, so that reload is still due.
+    pub awaits_writer: bool,
     /// Services that keep their previous nodes although the file has none for them.
     pub held: Vec<Box<str>>,
     /// Sequence number of the current load; 0 before the first.

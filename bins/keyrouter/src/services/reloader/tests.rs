@@ -1,6 +1,6 @@
-use std::fs;
 use std::os::unix::fs::symlink;
 use std::time::{Duration, Instant};
+use std::{assert_matches, fs};
 
 use common::ring::Algorithm;
 use testkit::TempDir;
@@ -12,7 +12,7 @@ const OPTIONS: LoadOptions = LoadOptions { algorithm: Algorithm::Ring, hold_empt
 const HOLDING: LoadOptions = LoadOptions { hold_empty: true, ..OPTIONS };
 const ONE: &str = "[[Services]]\nName = 'one'\nNodes = ['a:1', 'b:1']\n";
 const TWO: &str = "[[Services]]\nName = 'two'\nNodes = ['c:1']\n";
-const EMPTY: &str = "[[Services]]\nName = 'one'\n";
+const EMPTY: &str = "[[Services]]\nName = 'one'\nNodes = []\n";
 
 fn now() -> Timestamp {
     Timestamp::from_second(1_700_000_000).unwrap()
@@ -148,8 +148,8 @@ fn nodes_are_held_until_others_come_or_confirm_empty() {
 }
 
 /// The change that the watcher would report for the file now.
-fn change(reloader: &ServicesReloader, path: &Path, stable: bool) -> Change {
-    Change { read: file::read(path, 1 << 20), after: reloader.last_read().get().number, stable }
+fn change(reloader: &ServicesReloader) -> Change {
+    Change { read: reloader.source().read(1 << 20), after: reloader.last_read().get().number }
 }
 
 #[test]
@@ -159,7 +159,7 @@ fn stale_change_does_not_replace_a_newer_reload() {
     let mut reloader = ServicesReloader::new(&path);
     reloader.reload(&OPTIONS, now());
     fs::write(&path, ONE.replace("a:1", "old:1")).unwrap();
-    let stale = change(&reloader, &path, true);
+    let stale = change(&reloader);
     fs::write(&path, TWO).unwrap();
     reloader.reload(&OPTIONS, now());
     let before = (reloader.status().clone(), reloader.last_read().get());
@@ -168,31 +168,36 @@ fn stale_change_does_not_replace_a_newer_reload() {
     assert_eq!(names(&reloader), "two");
     // And the watcher finds nothing more to report.
     let (mut watcher, known) = (Watcher::default(), reloader.last_read().get());
-    assert!((0..5).all(|_| watcher.check_file(&path, 1 << 20, known, Instant::now()).is_none()));
+    assert!((0..5).all(|_| watcher.check_file(reloader.source(), 1 << 20, known, Instant::now()).is_none()));
     fs::write(&path, ONE).unwrap();
-    let fresh = change(&reloader, &path, true);
+    let fresh = change(&reloader);
     assert!(matches!(reloader.take(fresh, &OPTIONS, now()), Some(ReloadOutcome::Applied(_))));
 }
 
 #[test]
-fn a_file_that_may_be_half_written_counts_only_when_it_is_good() {
+fn file_that_stops_early_is_refused_unless_it_says_that_there_is_nothing() {
     let dir = TempDir::new();
-    let path = dir.write("f", ONE);
+    let path = dir.write("f", format!("{ONE}{TWO}"));
     let mut reloader = ServicesReloader::new(&path);
     reloader.reload(&OPTIONS, now());
-    for half in ["[[Services]]\nName = 'tw", "", EMPTY] {
-        fs::write(&path, half).unwrap();
-        let before = (reloader.status().clone(), reloader.last_read().get());
-        let unsettled = change(&reloader, &path, false);
-        assert!(reloader.take(unsettled, &OPTIONS, now()).is_none(), "{half}");
-        assert_eq!((reloader.status().clone(), reloader.last_read().get()), before, "{half}");
+
+    for (cut, expected) in [
+        ("", "lists no services"),
+        ("\u{feff}\r\n", "lists no services"),
+        ("# Generated\nAlgorithm = 'ring'\n", "lists no services"),
+        ("[[Services]]\nName = 'one'", "ends before the nodes of \"one\""),
+    ] {
+        fs::write(&path, cut).unwrap();
+        assert!(failure(&reloader.reload(&OPTIONS, now())).contains(expected), "{cut}");
+        assert_eq!(names(&reloader), "one two");
     }
-    fs::write(&path, TWO).unwrap();
-    let unsettled = change(&reloader, &path, false);
-    assert!(matches!(reloader.take(unsettled, &OPTIONS, now()), Some(ReloadOutcome::Applied(_))));
-    fs::write(&path, "[[Services]]\nName = 'tw").unwrap();
-    let stable = change(&reloader, &path, true);
-    assert!(matches!(reloader.take(stable, &OPTIONS, now()), Some(ReloadOutcome::Failed(_))));
+
+    let with_new_service = format!("{ONE}[[Services]]\nName = 'new'\n");
+    for (whole, expected) in [(&*with_new_service, "one new"), (EMPTY, "one"), ("Services = []", "")] {
+        fs::write(&path, whole).unwrap();
+        assert_matches!(reloader.reload(&OPTIONS, now()), ReloadOutcome::Applied(_), "{whole}");
+        assert_eq!(names(&reloader), expected);
+    }
 }
 
 #[test]

@@ -40,8 +40,9 @@ impl Reader<'_, '_> {
         // `None` if the algorithm is invalid; checks that depend on it are then skipped.
         let top = algorithm.map(|field| self.algorithm(field));
         let default = top.unwrap_or(Some(default));
+        let omits_services = services.is_none();
         let services = services.map(|field| self.services(field, default)).unwrap_or_default();
-        Some(Spec { algorithm: top.flatten(), services })
+        Some(Spec { algorithm: top.flatten(), services, omits_services })
     }
 
     fn algorithm(&mut self, field: Field<'_>) -> Option<Algorithm> {
@@ -127,6 +128,7 @@ impl Reader<'_, '_> {
                 name: name.into(),
                 algorithm: own.flatten(),
                 hash_tag,
+                omits_nodes: nodes.is_none(),
                 ..nodes.unwrap_or_default()
             },
         ))

@@ -85,6 +85,7 @@ fn service_of(nodes: &[Node<'_>]) -> ServiceSpec {
             .filter_map(|node| node.zone.map(|zone| (node.key().into(), zone.into())))
             .collect(),
         shards: nodes.iter().filter(|node| node.is_shard).map(|node| node.key().into()).collect(),
+        omits_nodes: false,
         ..ServiceSpec::default()
     }
 }

@@ -56,7 +56,7 @@ impl Sections {
             return None;
         }
         self.known = read;
-        Some(Spec { algorithm: top.algorithm, services })
+        Some(Spec { algorithm: top.algorithm, services, omits_services: false })
     }
 }
 

@@ -57,7 +57,7 @@ fn a_whole_file_is_read() {
     let expected = [
         service("foo", None, &[("a:1", 1.0), ("b:1", 2.0), ("c:1", 1.0), ("d\"1", 0.5)]),
         service("", Some(Algorithm::Keyrouter02), &[("x", 1.0), ("y ", 1.0)]),
-        service("no nodes", None, &[]),
+        ServiceSpec { omits_nodes: true, ..service("no nodes", None, &[]) },
         service("empty", None, &[]),
     ];
     assert_eq!(spec.services, expected.map(Arc::new));
@@ -112,7 +112,7 @@ fn equivalent_toml_forms_give_the_same_spec() {
     assert_eq!(good(lower.replace("Address", "address").replace("Weight", "weight")).0, spec);
     let inline = good("services = [{Name = 'a', Nodes = ['b']},\n {Name = 'c'}]").0;
     assert_eq!(inline.services.iter().map(|service| &*service.name).collect::<Vec<_>>(), ["a", "c"]);
-    assert_eq!(good("").0, Spec::default());
+    assert_eq!(good("").0, Spec { omits_services: true, ..Spec::default() });
     assert_eq!(good("Services = []").0, Spec::default());
 }
 

@@ -19,6 +19,8 @@ pub struct Spec {
     pub algorithm: Option<Algorithm>,
     /// In file order; names are unique.
     pub services: Vec<Arc<ServiceSpec>>,
+    /// The file has no list of services, not even an empty one.
+    pub omits_services: bool,
 }
 
 /// One service as defined in the file.
@@ -38,6 +40,8 @@ pub struct ServiceSpec {
     pub zones: HashMap<Box<str>, Box<str>>,
     /// The names that the file gives as `Shard`.
     pub shards: HashSet<Box<str>>,
+    /// The service has no list of nodes, not even an empty one.
+    pub omits_nodes: bool,
 }
 
 impl ServiceSpec {

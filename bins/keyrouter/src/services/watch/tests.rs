@@ -22,28 +22,26 @@ fn known(observed: Observed) -> LastRead {
     LastRead::default().then(observed)
 }
 
-fn stable(number: u8) -> Option<DetectedChange> {
-    Some(DetectedChange { observed: content(number), stable: true })
+/// The result of a check that found this content after it was written into the one file.
+fn written(number: u8) -> CheckResult {
+    CheckResult::Read(content(number), Some(Stamp::numbered(0).with_size(number.into())))
 }
 
-/// Simulates checks half a second apart. Each digit is a content with its own stamp; `x` is an unreadable
-/// file. A reported change is applied at once if it is stable or `taken` is set. Returns each report with its
-/// check's index, marked `?` if unstable.
-fn play(known: LastRead, looks: &str, taken: bool) -> Vec<(usize, String)> {
+/// Simulates checks half a second apart. Each digit is a content, which `found` turns into a check's result; `x` is an
+/// unreadable file. A reported change is applied at once. Returns each report with its check's index.
+fn play(known: LastRead, looks: &str, found: fn(u8) -> CheckResult) -> Vec<(usize, String)> {
     let (mut watcher, mut known, start) = (Watcher::default(), known, Instant::now());
     let mut told = Vec::new();
     for (index, what) in looks.chars().enumerate() {
         let result = match what.to_digit(10) {
-            Some(digit) => read(digit.into(), u8::try_from(digit).unwrap()),
+            Some(digit) => found(u8::try_from(digit).unwrap()),
             None => CheckResult::Read(Observed::Unreadable, None),
         };
         let now = start + POLL_INTERVAL * index as u32;
-        if let Some(DetectedChange { observed, stable }) = watcher.check(result, known, now) {
+        if let Some(observed) = watcher.check(result, known, now) {
             assert_eq!(observed == Observed::Unreadable, what == 'x');
-            if stable || taken {
-                known = known.then(observed);
-            }
-            told.push((index, if stable { what.to_string() } else { format!("{what}?") }));
+            known = known.then(observed);
+            told.push((index, what.to_string()));
         }
     }
     told
@@ -57,6 +55,7 @@ fn change_is_reported_once_stable_for_two_checks() {
         ("11222222", &[(3, "2")]),
         ("121", &[]),
         ("12121", &[]),
+        ("123456789", &[]),
         ("1233", &[(3, "3")]),
         ("123133", &[(5, "3")]),
         ("1x1", &[]),
@@ -68,57 +67,38 @@ fn change_is_reported_once_stable_for_two_checks() {
     ];
     for (looks, expected) in table {
         let expected: Vec<_> = expected.iter().map(|(index, what)| (*index, (*what).to_owned())).collect();
-        assert_eq!(play(known(content(1)), looks, true), expected, "{looks}");
+        assert_eq!(play(known(content(1)), looks, written), expected, "{looks}");
     }
     assert_eq!(
-        play(LastRead::default(), "11", true),
+        play(LastRead::default(), "11", written),
         [(1, "1".to_owned())],
         "what nobody has read is a change"
     );
-    assert_eq!(play(known(Observed::Unreadable), "xxxx", true), [], "known to be missing already");
+    assert_eq!(play(known(Observed::Unreadable), "xxxx", written), [], "known to be missing already");
 }
 
 #[test]
-fn file_that_changes_all_the_time_is_reported_at_the_third_check() {
-    let table = [
-        ("1234", true, "3:4?"),
-        ("123456789", true, "3:4? 6:7?"),
-        ("12343434", true, "3:4?"),
-        ("1234353", true, "3:4? 6:3?"),
-        ("1231456", true, "6:6?"),
-        ("123444", true, "3:4?"),
-        ("12x34", true, "3:3?"),
-        ("12x2xx", true, "3:2? 5:x"),
-        // A change skipped as half written is reported again: at once if it differs, else once it is stable.
-        ("1234567", false, "3:4? 4:5? 5:6? 6:7?"),
-        ("12344444", false, "3:4? 4:4"),
-        ("1234155", false, "3:4? 6:5"),
-    ];
-    for (looks, taken, expected) in table {
-        let told = play(known(content(1)), looks, taken);
+fn file_that_is_replaced_all_the_time_is_reported_at_every_second_check() {
+    let replaced = |number: u8| read(number.into(), number);
+    for (looks, expected) in [("123", "2:3"), ("1234567", "2:3 4:5 6:7"), ("12x34", "4:4"), ("12131", "")] {
+        let told = play(known(content(1)), looks, replaced);
         let told: Vec<String> = told.iter().map(|(check, what)| format!("{check}:{what}")).collect();
-        assert_eq!(told.join(" "), expected, "{looks}, taken: {taken}");
+        assert_eq!(told.join(" "), expected, "{looks}");
     }
-}
-
-#[test]
-fn repeated_writes_of_the_same_content_are_not_stable() {
-    let (mut watcher, known, start) = (Watcher::default(), known(content(1)), Instant::now());
-    let mut check =
-        |stamp: u64, index: u32| watcher.check(read(stamp, 2), known, start + POLL_INTERVAL * index);
-    let unstable = Some(DetectedChange { observed: content(2), stable: false });
-    assert_eq!([check(1, 0), check(2, 1), check(3, 2), check(4, 3)], [None, None, unstable, unstable]);
-    assert_eq!(check(4, 4), stable(2));
 }
 
 #[test]
 fn change_is_reported_once_while_it_is_being_applied() {
     let (mut watcher, known, now) = (Watcher::default(), known(content(1)), Instant::now());
     let mut check = |number: u8, known| watcher.check(read(number.into(), number), known, now);
-    assert_eq!([check(2, known), check(2, known)], [None, stable(2)]);
+    assert_eq!([check(2, known), check(2, known)], [None, Some(content(2))]);
     assert_eq!([check(2, known), check(2, known)], [None, None], "somebody is at it");
     let again = known.then(content(1));
-    assert_eq!([check(2, again), check(2, again)], [None, stable(2)], "what was read was something else");
+    assert_eq!(
+        [check(2, again), check(2, again)],
+        [None, Some(content(2))],
+        "what was read was something else"
+    );
 }
 
 #[test]
@@ -143,8 +123,8 @@ fn a_file_that_is_replaced_behind_its_mount_is_a_change() {
     let path = dir.write("f", "1");
     let mounted = fs::File::open(&path).unwrap();
     let seen = format!("/proc/self/fd/{}", mounted.as_raw_fd());
-    let (seen, mut watcher, now) = (Path::new(&seen), Watcher::default(), Instant::now());
-    let mut known = known(Observed::of(&file::read(seen, 1)));
+    let (seen, mut watcher, now) = (&Source::new(seen), Watcher::default(), Instant::now());
+    let mut known = known(Observed::of(&seen.read(1)));
     let mut changes = |known| (0..4).filter_map(|_| watcher.check_file(seen, 1, known, now)).next();
     assert!(changes(known).is_none());
     fs::remove_file(&path).unwrap();
@@ -186,8 +166,6 @@ proptest! {
         // The tick at which the applied content was read.
         let mut known_at = 0;
         let mut queue = VecDeque::new();
-        // The last three checks, whether or not they read the file.
-        let mut before = [None; 3];
         let quiet = std::iter::repeat_n(Event::Take, 40);
         for (tick, event) in events.into_iter().chain(quiet).enumerate() {
             match event {
@@ -212,13 +190,9 @@ proptest! {
                 _ if !watcher.must_read(&numbered, known) => CheckResult::SameStamp,
                 _ => CheckResult::Read(current, Some(numbered)),
             };
-            let version = if current == Observed::Unreadable { 0 } else { stamp };
-            before = [before[1], before[2], Some((current, version))];
-            if let Some(DetectedChange { observed, stable }) = watcher.check(result, known, now) {
+            if let Some(observed) = watcher.check(result, known, now) {
                 prop_assert_eq!(current, observed);
                 prop_assert_ne!(known.observed, Some(observed));
-                prop_assert_eq!(before[1] == before[2], stable);
-                prop_assert!(stable || (observed != Observed::Unreadable && before[0].is_some()));
                 queue.push_back((observed, known.number, tick));
             }
         }
@@ -232,21 +206,21 @@ async fn real_changes_are_handed_over_once_each() {
     let dir = TempDir::new();
     let path = dir.write("f", "one");
     let last_read = SharedLastRead::default();
-    last_read.set(Observed::of(&file::read(&path, 100)));
+    let source = Source::new(&path);
+    last_read.set(Observed::of(&source.read(100)));
     let (sender, receiver) = mpsc::channel();
     let mut observed = Vec::new();
     let shared = last_read.clone();
     let watching = watch(
-        path.clone(),
+        source,
         last_read,
-        || 100,
+        || Interest::Changes { max_size: 100 },
         Duration::from_millis(20),
         move |change| {
             assert_eq!(change.after, shared.get().number);
             shared.set(Observed::of(&change.read));
             let text = change.read.map(|content| String::from_utf8(content.bytes).unwrap());
             sender.send(text.unwrap_or_else(|error| error.to_string())).unwrap();
-            true
         },
     );
     let watching = tokio::spawn(watching);
@@ -265,7 +239,7 @@ async fn real_changes_are_handed_over_once_each() {
                 // Mimic an editor that preserves the mtime and size.
                 let time = fs::metadata(&path).unwrap().modified().unwrap();
                 fs::write(&path, "there").unwrap();
-                fs::File::open(&path).unwrap().set_modified(time).unwrap();
+                fs::File::options().write(true).open(&path).unwrap().set_modified(time).unwrap();
             },
             "there",
         ),
