@@ -11,7 +11,7 @@ use http_body::Body;
 use hyper::body::Incoming;
 use hyper::rt::bounds::Http2ServerConnExec;
 use hyper::server::conn::{http1, http2};
-use hyper::service::Service;
+use hyper::service::{Service, service_fn};
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::CertificateDer;
 use tokio::net::TcpStream;
@@ -156,8 +156,14 @@ where
     if limits.max_headers != PARSED_IN_PLACE {
         builder.max_headers(limits.max_headers);
     }
+
+    let timer = HeadTimer::new(progress.clone());
+    let service = service_fn(move |request| {
+        progress.end_head();
+        service.call(request)
+    });
     let connection = builder
-        .timer(HeadTimer::new(progress))
+        .timer(timer)
         .header_read_timeout(limits.header_timeout)
         .max_header_size(limits.max_head_bytes)
         .serve_connection(io, service)

@@ -2,8 +2,8 @@
 //! connections that have timed out. So requests, reads and writes need no timers, and only update a few
 //! counters.
 //!
-//! hyper reveals when a request head begins and ends: it asks its timer for a sleep when it starts waiting
-//! for a head, and drops the sleep when the head is complete. The socket reports the bytes sent, and the
+//! hyper reveals when a request head begins and ends: it sets its timer when it starts waiting for a head, and
+//! calls the service when the head is complete. The socket reports the bytes sent, and the
 //! HTTP/2 service reports its streams.
 use std::future::Future;
 use std::pin::Pin;
@@ -196,7 +196,7 @@ impl HeadTimer {
 impl Timer for HeadTimer {
     fn sleep(&self, _: Duration) -> Pin<Box<dyn Sleep>> {
         self.progress.wait();
-        Box::pin(Wait(self.progress.clone()))
+        Box::pin(Wait)
     }
 
     fn sleep_until(&self, _: Instant) -> Pin<Box<dyn Sleep>> {
@@ -212,8 +212,8 @@ impl Timer for HeadTimer {
     }
 }
 
-/// Exists while hyper waits for a head. It never resolves, because the accept loop handles timeouts.
-struct Wait(Arc<Progress>);
+/// A sleep that never resolves, because the accept loop handles timeouts.
+struct Wait;
 
 impl Sleep for Wait {}
 
@@ -222,12 +222,6 @@ impl Future for Wait {
 
     fn poll(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<()> {
         Poll::Pending
-    }
-}
-
-impl Drop for Wait {
-    fn drop(&mut self) {
-        self.0.end_head();
     }
 }
 

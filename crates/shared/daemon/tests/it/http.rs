@@ -368,3 +368,21 @@ fn tls_file_errors_name_the_file() {
     files.certificate = "/nonexistent/cert".into();
     assert_eq!(error(files), "/nonexistent/cert: cannot be read: No such file or directory");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn response_through_hyper_may_take_longer_than_a_head() {
+    let mut limits = Limits::new(64);
+    limits.header_timeout = Duration::from_millis(500);
+    limits.idle_timeout = limits.header_timeout;
+    let listener = bind(&"127.0.0.1:0".parse().unwrap()).unwrap();
+    let addr = listener.addr();
+
+    let slow = async |_: Request<Incoming>| {
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        Ok::<_, Infallible>(Response::new(Full::new(Bytes::from_static(b"hello"))))
+    };
+    let serving = tokio::spawn(Server::new(listener, limits, Drain::new()).serve(move |_| service_fn(slow)));
+
+    assert_eq!(testkit::http::get(addr, "/").await.text(), "hello");
+    serving.abort();
+}
