@@ -21,11 +21,11 @@ pub fn binary(package: &str, name: &str) -> PathBuf {
     path
 }
 
-/// `target/debug` or `target/release`: the folder above the test's own `deps`.
-fn profile_folder() -> PathBuf {
+/// `target/debug` or `target/release`, whichever the running test or program lies in or below.
+pub fn profile_folder() -> PathBuf {
     let own = std::env::current_exe().expect("a process knows its executable");
-    let above = own.ancestors().nth(2).expect("a test executable lies in target/PROFILE/deps");
-    above.to_path_buf()
+    let folder = own.ancestors().find(|folder| folder.ends_with("debug") || folder.ends_with("release"));
+    folder.expect("cargo builds below target/PROFILE").to_path_buf()
 }
 
 fn sources(package: &str) -> PathBuf {

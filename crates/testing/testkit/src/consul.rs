@@ -122,11 +122,9 @@ fn start_agent(
 fn program() -> PathBuf {
     crate::needs::extra("Consul");
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let own = std::env::current_exe().unwrap_or_default();
-    // Programs are in target/PROFILE, tests in target/PROFILE/deps.
-    let fetched = own.ancestors().skip(2).take(2).map(|target| target.join("tools"));
+    let fetched = crate::profile_folder().with_file_name("tools");
     let found = std::env::split_paths(&path)
-        .chain(fetched)
+        .chain([fetched])
         .map(|folder| folder.join("consul"))
         .find(|program| program.is_file());
     found.expect("there is no consul here; scripts/test --all fetches it")

@@ -9,8 +9,7 @@ use testkit::{Process, Program, eventually};
 use crate::harness::{LIMIT, SECRET, builder, listening, next, quick, wait_for};
 
 fn program() -> PathBuf {
-    let own = std::env::current_exe().unwrap();
-    own.ancestors().nth(2).unwrap().join("examples/cluster-member")
+    testkit::profile_folder().join("examples/cluster-member")
 }
 
 /// At one message per 10 ms, this window fills when a receiver is suspended for 3 s, but not when it briefly

@@ -81,9 +81,9 @@ const SCRIPT: &str = r#"set -euo pipefail
 rm -rf "$CARGO_TARGET_DIR"
 mkdir "$CARGO_TARGET_DIR"
 cp -r --link "$BUILT" "$CARGO_TARGET_DIR/debug"
-rm -rf "$CARGO_TARGET_DIR"/debug/{.cargo-lock,incremental}
+rm -rf "$CARGO_TARGET_DIR"/debug/{.cargo-*lock,incremental}
 for part in "$ROOT"/{bins,crates/*}/*; do
-    rm -rf "$CARGO_TARGET_DIR/debug/.fingerprint/${part##*/}"-*
+    rm -rf "$CARGO_TARGET_DIR/debug/build/${part##*/}"
 done
 cargo() { command cargo "$1" --quiet --config profile.dev.package.tokio.opt-level=0 "${@:2}"; }
 cargo install --locked --debug --git "$URL" --root installed $INSTALL
