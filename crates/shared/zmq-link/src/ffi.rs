@@ -10,6 +10,8 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use zeroize::Zeroizing;
 
+use crate::message::TcpEnds;
+
 pub(crate) use zmq_sys::{
     ZMQ_EVENT_ACCEPT_FAILED, ZMQ_EVENT_ACCEPTED, ZMQ_EVENT_CONNECT_RETRIED, ZMQ_EVENT_CONNECTED,
     ZMQ_EVENT_DISCONNECTED, ZMQ_EVENT_HANDSHAKE_FAILED_AUTH, ZMQ_EVENT_HANDSHAKE_FAILED_NO_DETAIL,
@@ -43,6 +45,20 @@ pub(crate) fn watch(socket: &zmq::Socket) -> io::Result<AsyncFd<OwnedFd>> {
     let copy = unsafe { BorrowedFd::borrow_raw(raw) }.try_clone_to_owned()?;
     // SAFETY: an `OwnedFd` keeps its descriptor open and always returns the same one.
     Ok(unsafe { AsyncFd::register_with_interest(copy, Interest::READABLE) }?)
+}
+
+/// The TCP connection over which a frame has arrived; `None` for another transport, or if it is closed.
+pub(crate) fn tcp_ends(frame: &mut zmq::Message) -> Option<TcpEnds> {
+    // This is the property behind `ZMQ_SRCFD`, which the binding lacks.
+    let raw = frame.gets("__fd")?.parse().ok().filter(|raw| *raw >= 0)?;
+    // SAFETY: libzmq may have closed it meanwhile, but it is only asked for its addresses, which then fails.
+    let socket = unsafe { BorrowedFd::borrow_raw(raw) };
+
+    Some(TcpEnds {
+        own: rustix::net::getsockname(socket).ok()?.try_into().ok()?,
+        other: rustix::net::getpeername(socket).ok()??.try_into().ok()?,
+        cookie: rustix::net::sockopt::socket_cookie(socket).ok()?,
+    })
 }
 
 /// Binds the socket. The binding's version panics on errors that it does not know, such as a read-only file

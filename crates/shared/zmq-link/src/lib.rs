@@ -55,7 +55,7 @@ pub use event::{Discard, Event, EventKind, HandshakeFailure};
 pub use handle::Refused;
 pub use key::{KeyId, KeyPair, PublicKey, require_curve};
 pub use link::Link;
-pub use message::{Incoming, Multipart, Peer, PeerId};
+pub use message::{Incoming, Multipart, Peer, PeerId, TcpEnds};
 pub use options::{DealerOptions, Limits, RouterOptions, Security, ServerSecurity, SocketOptions};
 pub use owner::CloseReport;
 pub use request::{Request, Requester, Responder};

@@ -129,6 +129,19 @@ pub struct Peer {
     pub key: Option<PublicKey>,
     /// Its IP address; over `ipc://`, libzmq's `localhost:UID:GID:PID` of its process.
     pub address: Option<Arc<str>>,
+    /// Its connection, if that is plain TCP and still open.
+    pub tcp: Option<TcpEnds>,
+}
+
+/// Identifies a TCP connection, for asking the kernel about it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TcpEnds {
+    /// Our address.
+    pub own: std::net::SocketAddr,
+    /// The peer's address.
+    pub other: std::net::SocketAddr,
+    /// The kernel's unique number of our socket.
+    pub cookie: u64,
 }
 
 /// An inbound message.

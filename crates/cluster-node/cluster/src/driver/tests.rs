@@ -40,7 +40,13 @@ fn hello(driver: &mut Driver, name: &str, incarnation: u64, key: Option<PublicKe
         window_messages: 100,
         progress: None,
     };
-    let from = Arc::new(Peer { id: PeerId::new(b"the same"), name: Some(name.into()), key, address: None });
+    let from = Arc::new(Peer {
+        id: PeerId::new(b"the same"),
+        name: Some(name.into()),
+        key,
+        address: None,
+        tcp: None,
+    });
     let message = Multipart::single(Frame::Hello(handshake).encode());
     driver.on_frames(vec![Incoming { from, message }], Time::ZERO);
 }

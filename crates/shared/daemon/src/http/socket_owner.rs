@@ -36,6 +36,11 @@ impl ConnectionId {
         Self { client, server: address.zip(cookie) }
     }
 
+    /// A connection that another library has accepted. `cookie` is the `SO_COOKIE` of our end.
+    pub const fn between(client: SocketAddr, server: SocketAddr, cookie: u64) -> Self {
+        Self { client, server: Some((server, cookie)) }
+    }
+
     /// A connection whose user cannot be looked up.
     pub const fn unknown(client: SocketAddr) -> Self {
         Self { client, server: None }

@@ -338,7 +338,7 @@ impl Owner {
             endpoint: opened.endpoint.clone(),
             is_up: matches!(side, Side::Listens(_)),
             side,
-            server: Arc::new(Peer { id: PeerId::default(), name: None, key: None, address }),
+            server: Arc::new(Peer { id: PeerId::default(), name: None, key: None, address, tcp: None }),
             waiting: HashMap::new(),
             held: Held::default(),
             closing: None,

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use zmq::Message;
 
 use crate::auth::Authenticator;
+use crate::ffi;
 use crate::message::{Peer, PeerId};
 use crate::zap::parse_user_id;
 
@@ -72,6 +73,7 @@ impl SenderAuth {
             name: claimed.map(|(_, name)| name.into()),
             key: claimed.map(|(key, _)| key),
             address: address(frame),
+            tcp: None,
         });
         let known =
             KnownSender { peer: Arc::clone(&peer), user_id, checked: generation, allowed: is_allowed };
@@ -84,14 +86,22 @@ impl SenderAuth {
         if let Some(known) = self.known.get_mut(&id) {
             if known.checked != batch {
                 known.checked = batch;
+                let tcp = ffi::tcp_ends(frame);
                 let now = frame.gets("Peer-Address").filter(|text| !text.is_empty());
-                if now != known.peer.address.as_deref() {
-                    known.peer = Arc::new(Peer { address: now.map(Into::into), ..(*known.peer).clone() });
+                if (now, tcp) != (known.peer.address.as_deref(), known.peer.tcp) {
+                    known.peer =
+                        Arc::new(Peer { address: now.map(Into::into), tcp, ..(*known.peer).clone() });
                 }
             }
             return Arc::clone(&known.peer);
         }
-        let peer = Arc::new(Peer { id: id.clone(), name: None, key: None, address: address(frame) });
+        let peer = Arc::new(Peer {
+            id: id.clone(),
+            name: None,
+            key: None,
+            address: address(frame),
+            tcp: ffi::tcp_ends(frame),
+        });
         let known =
             KnownSender { peer: Arc::clone(&peer), user_id: String::new(), checked: batch, allowed: true };
         self.remember(id, known);
