@@ -89,7 +89,7 @@ impl Responder {
             Err(error) => return query.failed(format!("the on-query command could not be started: {error}")),
         };
 
-        let output = exchange(&mut child, &query.payload).await;
+        let output = exchange(&mut child, &as_input(&query.payload)).await;
         if output.len() > LARGEST_PAYLOAD {
             // It may have ended already.
             let _ = child.kill();
@@ -101,6 +101,13 @@ impl Responder {
         let error = failure.map(|how| format!("the on-query command {how}"));
         Reply { id: query.id.clone(), error, payload: output.into() }
     }
+}
+
+/// Text ends with a line break, without which a shell's `read` drops the last line. Other payloads stay as they are.
+fn as_input(payload: &[u8]) -> Vec<u8> {
+    let is_text = str::from_utf8(payload).is_ok_and(|text| !text.is_empty() && !text.contains('\0'));
+    let line_break = if is_text && !payload.ends_with(b"\n") { "\n" } else { "" };
+    [payload, line_break.as_bytes()].concat()
 }
 
 /// Feeds the child, and reads its output up to one byte beyond the limit.

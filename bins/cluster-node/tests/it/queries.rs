@@ -80,7 +80,7 @@ async fn payloads_stay_data_and_have_a_limit() {
     assert!(nodes.iter().all(|node| !node.process.log().concat().contains("forged")));
 
     assert_eq!(nodes[0].done("POST", to_db, [0xff]).await["replies"][0]["payload_base64"], "/w==");
-    let largest = "x".repeat(64 << 10);
+    let largest = "x".repeat((64 << 10) - 1) + "\n";
     assert_eq!(nodes[0].done("POST", to_db, largest.clone()).await["replies"][0]["payload"], largest);
     nodes[0].fails(413, "POST", to_db, largest + "x").await;
 
@@ -136,4 +136,16 @@ async fn without_a_command_an_application_replies_or_the_node_says_that_none_doe
 
     assert!(outcome["replies"][0]["error"].as_str().unwrap().contains("--on-query"), "{outcome}");
     assert_eq!(outcome["replies"][1], json!({ "node": "n2", "payload": "17" }));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn text_reaches_the_command_as_whole_lines_and_other_bytes_as_they_are() {
+    let nodes = Plan::of(1).flags(&["--on-query", "wc -c"]).spawn().await;
+
+    for (payload, bytes) in
+        [(&b"v42"[..], "4\n"), (b"v42\n", "4\n"), (b"", "0\n"), (b"\xff\x01", "2\n"), (b"a\0", "2\n")]
+    {
+        let result = nodes[0].done("POST", "/query/count", payload).await;
+        assert_eq!(result["replies"][0]["payload"], bytes, "{payload:?}");
+    }
 }
