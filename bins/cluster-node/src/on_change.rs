@@ -21,6 +21,10 @@ use crate::hook;
 /// Time between SIGTERM and SIGKILL for a command that takes too long.
 const GRACE: Duration = Duration::from_secs(1);
 
+/// The pause before a failed run is repeated. It doubles with each failure.
+const FIRST_RETRY: Duration = Duration::from_secs(1);
+const LONGEST_RETRY: Duration = Duration::from_secs(60);
+
 /// Interval between checks whether all peers have been tried.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -104,34 +108,46 @@ impl OnChange {
         let (mut joins, mut leaves, mut quorums) =
             (manager.node_join(), manager.node_leave(), manager.quorum_state());
         all_peers_tried(&manager).await;
-        let mut last = None;
+
+        let mut applied = None;
+        let mut retry_after = FIRST_RETRY;
         loop {
             let (guard, state) = (drain.guard(), State::of(&manager));
             // Checked after reading the state: a node that is stopping has no members.
             if drain.is_draining() {
                 return;
             }
-            if last.as_ref() != Some(&state) {
+
+            if applied.as_ref() != Some(&state) {
                 let (quorum, members) = (state.quorum, state.members.join(" "));
-                match self.run(&state, open_files).await {
-                    Ok(()) => tracing::info!(quorum, members, "the on-change command has run"),
+                // A run that fails may have done half of its work, so not even the earlier state still holds.
+                applied = match self.run(&state, open_files).await {
+                    Ok(()) => {
+                        tracing::info!(quorum, members, "the on-change command has run");
+                        retry_after = FIRST_RETRY;
+                        Some(state)
+                    }
                     Err(how) => {
                         tracing::warn!(
                             quorum,
                             members,
-                            "the on-change command {how}; it runs again at the next change"
+                            "the on-change command {how}; it runs again in {retry_after:?}"
                         );
                         counters.failures.inc();
+                        None
                     }
-                }
+                };
                 counters.runs.inc();
-                last = Some(state);
             }
             drop(guard);
+
             tokio::select! {
                 Some(_) = joins.next() => {}
                 Some(_) = leaves.next() => {}
                 Some(_) = quorums.next() => {}
+                () = tokio::time::sleep(retry_after), if applied.is_none() => {
+                    retry_after = LONGEST_RETRY.min(retry_after * 2);
+                }
                 else => return,
             }
         }
