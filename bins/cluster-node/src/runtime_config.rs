@@ -10,7 +10,6 @@ use tokio::task::block_in_place;
 use crate::config::NodeConfig;
 use crate::members::{Members, Store, put};
 use crate::tunables::Tunables;
-use crate::two_quorums::two_quorums;
 
 /// The configuration in effect, and the one that was last read.
 #[derive(Debug)]
@@ -34,12 +33,8 @@ struct RuntimeState {
 }
 
 impl RuntimeState {
-    /// Saves the members, and warns if they allow two quorums: the start, reloads and API changes all end
-    /// here. On failure, logs and returns the reason.
+    /// Saves the members. On failure, logs and returns the reason.
     fn save_members(&mut self, expect: Option<usize>) -> Result<(), String> {
-        if let Some(warning) = two_quorums(self.peers.len(), expect) {
-            tracing::warn!("{warning}");
-        }
         let configured = Members { peers: self.configured.clone(), expect: self.file.cluster.expect };
         let current = Members { peers: self.peers.clone(), expect };
         let saved = block_in_place(|| self.store.save(&configured, &current));

@@ -14,7 +14,6 @@ use serde_json::{Map, Value, json};
 use crate::event::time;
 use crate::ring::Ring;
 use crate::tunables::Tunables;
-use crate::two_quorums::two_quorums;
 
 /// The `data` of `GET /api/v1/cluster/NAME`, with the peers that have the `required` tags.
 pub fn cluster(manager: &Manager, required: &Tags) -> Value {
@@ -92,15 +91,13 @@ pub fn dump(manager: &Manager, tunables: &Tunables, ring: &Ring) -> Value {
 pub fn quorum_detail(manager: &Manager) -> String {
     let status = manager.status();
     let online = status.iter().filter(|node| node.status == Status::Online).count();
-    let of = manager.settings().expect.unwrap_or(status.len() + 1);
+    let of = manager.settings().expect.unwrap_or_default().max(status.len() + 1);
     let word = if manager.quorum() { "quorum" } else { "no quorum" };
     let offline: Vec<&str> =
         status.iter().filter(|node| node.status != Status::Online).map(|node| &*node.name).collect();
     let offline =
         if offline.is_empty() { String::new() } else { format!("; not online: {}", offline.join(", ")) };
-    let few = two_quorums(status.len(), manager.settings().expect);
-    let few = few.map(|warning| format!("; {warning}")).unwrap_or_default();
-    format!("{word}: {} of {of} nodes{offline}{few}", online + 1)
+    format!("{word}: {} of {of} nodes{offline}", online + 1)
 }
 
 /// The metrics of the cluster, read at each scrape.

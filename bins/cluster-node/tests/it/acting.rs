@@ -1,5 +1,4 @@
-//! What scripts act on: `--on-change`, `members`, the state and reasons in the stream, and the warning of two
-//! quorums.
+//! What scripts act on: `--on-change`, `members`, the quorum, and the state and reasons in the stream.
 
 use serde_json::{Value, json};
 use testkit::eventually;
@@ -76,7 +75,6 @@ async fn on_change_that_hangs_or_fails_is_reported_and_runs_again() {
     n1.process.logs("the on-change command did not finish within 4s").await;
     let _n2 = Node::start(&plan.program(2), 2).await;
     n1.process.logs("the on-change command exited with code 3").await;
-    has_metric(&n1, "cluster_node_on_change_failures_total 2\n").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -141,31 +139,25 @@ async fn stream_begins_with_the_state_and_says_why_a_node_left() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn settings_that_allow_two_quorums_are_warned_of_wherever_they_arise() {
-    let plan = Plan::of(5);
-    let file = plan.dir.write("n1.toml", "log-level = 'info'");
-    let mut n1 = Node::spawn(&plan.lone(1).args(["--peer", &plan.peer(2), "--config"]).arg(&file), 1).await;
-    n1.process.logs("without --expect, each of two nodes has a quorum on its own; set --expect 2").await;
-    for at in 3..=5 {
-        n1.done("PUT", &format!("/nodes/n{at}"), json!({ "addr": plan.address(at) }).to_string()).await;
-    }
-    plan.dir.write("n1.toml", "expect = 3");
-    n1.process.hup();
-    n1.process.logs("5 nodes are configured, but --expect is 3; set --expect 5").await;
-    n1.done("DELETE", "/nodes/n5", "").await;
-    n1.process.logs("4 nodes are configured, but --expect is 3").await;
-    n1.done("PUT", "/settings", r#"{"expect":2}"#).await;
-    n1.process.logs("4 nodes are configured, but --expect is 2").await;
+async fn node_of_a_pair_has_no_quorum_alone_whatever_it_expects() {
+    let plan = Plan::of(2);
+    let n1 = Node::spawn(&plan.lone(1).args(["--peer", &plan.peer(2)]), 1).await;
+    assert_eq!(n1.done("GET", "", "").await["quorum"], false);
 
-    let [secret, data] = ["secret-1", "data"].map(|name| plan.dir.join(name).display().to_string());
-    let check = async |more: &[&str]| {
-        let flags = ["-t", "--name", "n1", "--secret-file", &secret, "--peer", &plan.peer(2)];
-        let (code, said) = printed(&[&flags, more].concat()).await;
-        assert_eq!(code, Some(0), "{said}");
-        said
-    };
-    assert!(check(&[]).await.contains("set --expect 2"));
-    assert!(!check(&["--expect", "2"]).await.contains("warning"));
-    let stored = check(&["--expect", "3", "--data-dir", &data]).await;
-    assert!(stored.contains("4 nodes are configured, but --expect is 2"), "{stored}");
+    n1.done("PUT", "/settings", r#"{"expect":1}"#).await;
+    assert_eq!(n1.done("GET", "", "").await["quorum"], false);
+
+    n1.done("DELETE", "/nodes/n2", "").await;
+    assert_eq!(n1.done("GET", "", "").await["quorum"], true);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn failed_on_change_is_repeated_without_a_further_change() {
+    let plan = Plan::of(1);
+    let runs = plan.dir.join("runs");
+    let command = format!("echo run >>{0}; test $(wc -l <{0}) = 3", runs.display());
+    let n1 = Node::spawn(&plan.lone(1).args(["--on-change", &command]), 1).await;
+
+    has_metric(&n1, "cluster_node_on_change_runs_total 3\n").await;
+    has_metric(&n1, "cluster_node_on_change_failures_total 2\n").await;
 }

@@ -139,7 +139,7 @@ async fn clients_get_the_members_at_the_start_and_after_a_restart() {
     nodes[0].restart().await;
     assert_eq!(rust.next().await, Some(Event::Gap(0)));
     assert_eq!(rust.next().await, Some(Event::Leave("n2".into())));
-    reported(r#""members":[],"quorum":true"#).await;
+    reported(r#""members":[],"quorum":false"#).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -12,7 +12,7 @@ async fn reconnected_event_stream_misses_nothing() {
     let first = all.try_next().await.unwrap();
     assert_eq!(
         (first.kind.as_str(), &first.data["quorum"]),
-        ("quorum", &true.into()),
+        ("quorum", &false.into()),
         "the state at the start"
     );
     assert_eq!(all.next("join").await.data["node"], "n1");

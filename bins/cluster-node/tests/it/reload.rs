@@ -32,12 +32,6 @@ async fn peers_and_settings_follow_the_file() {
     nodes[0].process.logs("\"reloaded\"").await;
     let settings = nodes[0].done("GET", "/settings", "").await;
     assert_eq!((&settings["expect"], &settings["buffer"]), (&json!(3), &json!(77)), "the API's change stays");
-    nodes[0].done("PUT", "/settings", r#"{"expect":1}"#).await;
-    testkit::eventually("the mistake to be reported", SOON, async || {
-        testkit::http::get(nodes[0].api, "/readyz").await.text().contains("but --expect is").then_some(())
-    })
-    .await;
-    nodes[0].done("PUT", "/settings", r#"{"expect":3}"#).await;
 
     file(&plan, 1, &[2, 3], "expect = 0");
     nodes[0].process.hup();

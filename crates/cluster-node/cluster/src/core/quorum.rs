@@ -1,13 +1,10 @@
 //! The quorum rule.
 
-/// With `expect`, a quorum is more than half of that many nodes, including this one. Without it, mercury's
-/// rule applies: more than half of the `configured` peers plus this node, except that a cluster of one or two
-/// nodes always has a quorum, even on both sides of a partition.
+/// A quorum is more than half of the cluster, counting this node. The cluster has this node and its `configured`
+/// peers, or `expect` nodes if those are more. So two separate groups never both have one.
 pub fn has_quorum(configured: usize, joined: usize, expect: Option<usize>) -> bool {
-    match expect {
-        Some(expect) => 2 * (joined + 1) > expect,
-        None => configured <= 1 || configured + 1 < 2 * (joined + 1),
-    }
+    let nodes = (configured + 1).max(expect.unwrap_or_default());
+    2 * (joined + 1) > nodes
 }
 
 #[cfg(test)]
@@ -15,22 +12,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn without_expect_it_counts_as_mercury_did() {
-        assert!(has_quorum(0, 0, None));
-        assert!(has_quorum(1, 0, None), "one of two always has it");
+    fn quorum_is_a_majority() {
         // Cluster size, and the nodes needed for a quorum.
-        for (nodes, needed) in [(3, 2), (4, 3), (5, 3), (6, 4), (7, 4)] {
+        for (nodes, needed) in [(1, 1), (2, 2), (3, 2), (4, 3), (5, 3), (6, 4), (7, 4)] {
             for there in 1..=nodes {
                 assert_eq!(has_quorum(nodes - 1, there - 1, None), there >= needed, "{there} of {nodes}");
             }
         }
+        assert!(!has_quorum(1, 1, Some(4)), "more are expected than are configured");
     }
 
     #[test]
-    fn expected_nodes_have_no_exception_for_two() {
-        assert!(has_quorum(0, 0, Some(1)));
-        assert!(!has_quorum(1, 0, Some(2)));
-        assert!(has_quorum(1, 1, Some(2)));
-        assert!(!has_quorum(1, 1, Some(4)), "more are expected than are configured");
+    fn no_partition_has_two_quorums() {
+        for nodes in 1..10 {
+            for expect in (1..12).map(Some).chain([None]) {
+                let has = |group: usize| has_quorum(nodes - 1, group - 1, expect);
+                assert!(!(1..nodes).any(|group| has(group) && has(nodes - group)), "{nodes}, {expect:?}");
+            }
+        }
     }
 }

@@ -149,10 +149,12 @@ fn removing_a_node_does_not_flap_the_quorum() {
     let mut world = world(3);
     world.kill(2);
     world.run_until(ms(3000));
+    let dead = world.name(2);
     world.observed.clear();
+    world.act(0, |core, now| core.remove_node(&dead, now));
     let name = world.name(1);
     world.act(0, |core, now| core.remove_node(&name, now));
-    assert_eq!(events(&world, 0), [&Event::Leave(name)], "one configured node is left: the quorum stays");
+    assert_eq!(events(&world, 0), [&Event::Leave(name)], "it is the only node left: the quorum stays");
 }
 
 #[test]
