@@ -48,6 +48,7 @@ NEEDS_MORE = any_of(
     f"kind(test) & (package(mirror) | package(standby-runner)) - test(/^fuzz::/) - {FUSE}",
     tests_of("gone-runner", "children::as_pid_1"),
     tests_of("keyrouter", "access::another_local_user"),
+    tests_of("cluster-node", "access::another_local_user"),
     tests_of("reception-agent", "rights::as_root", "api::another_local_user"),
     tests_of("spawn-proxy", "api::local_users::"),
     tests_of("spawn-proxy", "machines::", "copies::real::"),

@@ -82,7 +82,10 @@ class App:
                 if self.taken * 2 >= self.credit or self.taken > 0 and now > granted + 0.05:
                     self.socket.send_multipart([b"credit", b"%d" % self.taken])
                     self.taken, granted = 0, now
-            self.hear()
+            self.hear(50 if self.taken > 0 else None)
+            if self.taken > 0 and not self.came:  # credit also tells the node that those events have arrived
+                self.socket.send_multipart([b"credit", b"%d" % self.taken])
+                self.taken = 0
 
     def send(self, payload, to="*"):
         """Sends to a node, or all; blocks while too many are unanswered."""

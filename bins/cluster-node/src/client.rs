@@ -48,7 +48,7 @@ impl<'a> Client<'a> {
 
     fn data(&self, call: ApiRequest<'_>) -> anyhow::Result<Value> {
         let mut answer = call_running(self.loaded, &call)?;
-        // Only now: over loopback anybody may read, also a user who may not read the secrets.
+        // Only now: a trusted local user may read without being allowed to read the secrets.
         if answer.status == "401" {
             let token = token(self.loaded.values(), self.command)?;
             answer = call_running(self.loaded, &ApiRequest { token: Some(&token), ..call })?;

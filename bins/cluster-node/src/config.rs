@@ -8,16 +8,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{Identity, KeyPair, Keyring, Node, Tags, check_name, key_file};
-use daemon::http::{Limits, Token};
+use daemon::http::{Limits, LocalUsers, Token};
 use daemon::settings::{Address, Config as DaemonConfig, Problems, Source, Values, key};
 use daemon::tls::{ClientAuth, ListenerTls, TlsKeys};
 use sha2::{Digest, Sha256};
 use zeroize::Zeroizing;
 
-use crate::members::{Members, Store};
+use crate::data_dir;
+use crate::members::Members;
 use crate::on_change::OnChange;
 use crate::tunables::Tunables;
-use crate::two_quorums::two_quorums;
 
 /// A shorter password could be guessed.
 const SHORTEST_PASSWORD: usize = 16;
@@ -80,6 +80,8 @@ pub struct AppConfig {
     pub stall_timeout: Duration,
     /// Maximum number of connected applications.
     pub most: usize,
+    /// Who may connect over TCP.
+    pub local_users: LocalUsers,
 }
 
 /// An address that only local programs can reach.
@@ -117,6 +119,8 @@ pub struct AccessConfig {
     pub token: Option<Token>,
     /// Disables authentication.
     pub insecure: bool,
+    /// Who may read over loopback without a login.
+    pub local_users: LocalUsers,
     /// The login password.
     pub password: Option<Zeroizing<String>>,
     /// The password is the API's own, not the cluster's secret.
@@ -166,25 +170,13 @@ impl DaemonConfig for Config {
             key: key?,
             nodes: nodes?,
             tags: tags?,
-            data_dir: values.opt_path(key!("data-dir"))?,
+            data_dir: data_dir::choose(values),
             tunables: tunables?,
             on_change: on_change(values),
             on_query: values.opt_text(key!("on-query")).filter(|line| !line.trim().is_empty()),
             app: app?,
             api: api?,
         })))
-    }
-
-    /// A running node gives this warning itself, whenever its members change.
-    fn check(values: &Values, problems: &mut Problems) {
-        let Some(name) = values.opt_text(key!("name")) else { return };
-        let Some(peers) = peers::read(values, &mut Problems::default(), Some(&name), None) else { return };
-        let configured = Members { peers, expect: values.opt_integer(key!("expect")) };
-        let store = values.opt_path(key!("data-dir")).and_then(|dir| Store::read(&dir, &name).ok());
-        let members = store.map(|store| store.members(&configured)).unwrap_or(configured);
-        if let Some(warning) = two_quorums(members.peers.len(), members.expect) {
-            problems.warn(values, key!("expect"), warning);
-        }
     }
 }
 
@@ -311,6 +303,7 @@ fn app(values: &Values, problems: &mut Problems) -> Option<Option<AppConfig>> {
         Ok(endpoint) => Some(Some(AppConfig {
             endpoint,
             stall_timeout: values.opt_duration(key!("app.patience"))?,
+            local_users: LocalUsers::from_values(values),
             most: values.opt_integer(key!("app.max"))?,
         })),
         Err(problem) => {
@@ -371,6 +364,7 @@ fn api(
     let access = AccessConfig {
         token: token.ok()?,
         insecure: values.switch(key!("api.insecure")),
+        local_users: LocalUsers::from_values(values),
         own_password: own.is_some(),
         password: own.or_else(|| cluster.cloned()),
     };

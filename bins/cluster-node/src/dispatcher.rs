@@ -11,6 +11,7 @@ use rustix::process::{Signal, getpid, kill_process};
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
+use crate::custody::Arrival;
 use crate::query::asker::Asker;
 use crate::query::responder::Responder;
 use crate::query::wire::{Query, Reply};
@@ -49,18 +50,21 @@ impl EventDispatcher {
         let mut checks = tokio::time::interval(CHECK_INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            let mut changed = false;
+            let (mut changed, mut is_from_cluster) = (false, true);
             let portion = self.portion.load(Relaxed).clamp(1, PORTION);
             tokio::select! {
                 count = events.next_many(&mut taken, portion) => if count == 0 { return self.ring.close() },
-                Some(event) = own.recv() => taken.push(event),
+                Some(event) = own.recv() => {
+                    is_from_cluster = false;
+                    taken.push(event);
+                }
                 _ = checks.tick() => changed = true,
             }
             let at = SystemTime::now();
-            taken.retain(|event| match event {
-                Event::Api(call) => !self.handle(call),
-                _ => true,
-            });
+            let arrivals = self.handle_calls(&mut taken);
+            if is_from_cluster && !arrivals.is_empty() {
+                self.ring.custody().add(&arrivals);
+            }
             changed |= taken
                 .iter()
                 .any(|event| matches!(event, Event::Join(_) | Event::Leave(_) | Event::Quorum(_)));
@@ -77,6 +81,22 @@ impl EventDispatcher {
                 let _ = apps.send(batch).await;
             }
         }
+    }
+
+    /// Removes the calls that this node handles itself. Returns what has become of each message and call.
+    fn handle_calls(&self, events: &mut Vec<Event>) -> Vec<Arrival> {
+        let mut arrivals = Vec::with_capacity(events.len());
+        let mut number = self.ring.next_number();
+
+        events.retain(|event| {
+            let is_handled = matches!(event, Event::Api(call) if self.handle(call));
+            if matches!(event, Event::Message(_) | Event::Api(_)) {
+                arrivals.push(Arrival { number, is_handled });
+            }
+            number += u64::from(!is_handled);
+            !is_handled
+        });
+        arrivals
     }
 
     /// Returns false for a call that is left to the applications.

@@ -5,7 +5,8 @@
 //! | [`settings`], [`config`] | the table of settings; the typed, validated configuration |
 //! | [`tunables`] | the settings that can change at run time, by flag name |
 //! | [`members`] | the members of the cluster, and the file that stores them |
-//! | [`two_quorums`] | the warning about settings that allow two quorums |
+//! | [`data_dir`] | where the members are stored |
+//! | [`custody`] | follows each message until a reader has it |
 //! | [`app`] | the subcommands; [`keygen`], [`doctor`], [`print_members`] and [`print_replies`] are the small ones |
 //! | [`client`] | how the last two ask the running node |
 //! | [`run`] | the daemon: start, reload, shutdown |
@@ -25,6 +26,8 @@ pub mod app;
 pub mod apps;
 pub mod client;
 pub mod config;
+pub mod custody;
+pub mod data_dir;
 pub mod dispatcher;
 pub mod doctor;
 pub mod event;
@@ -41,4 +44,3 @@ pub mod runtime_config;
 pub mod settings;
 pub mod status;
 pub mod tunables;
-pub mod two_quorums;

@@ -164,6 +164,11 @@ impl Record {
     }
 }
 
+/// Where a node's members are stored.
+pub fn directory(data_dir: &Path, node: &str) -> PathBuf {
+    data_dir.join(format!("node-{node}"))
+}
+
 fn failure(error: &StateDirError) -> Failure {
     Failure::code(error.exit_code(), error.to_string())
 }
@@ -184,7 +189,7 @@ impl Store {
     /// When the file is unreadable or from a later version: with the wrong members, a node could see a false
     /// quorum.
     pub fn read(data_dir: &Path, node: &str) -> Result<Self, Failure> {
-        let dir = data_dir.join(format!("node-{node}"));
+        let dir = directory(data_dir, node);
         daemon::private::restrict(&dir, |_| true);
         let path = dir.join(FILE);
         let stored = match std::fs::read(&path) {

@@ -8,6 +8,7 @@ use cluster::{Event, LeaveReason};
 use serde_json::Value;
 use tokio::sync::watch;
 
+use crate::custody::Custody;
 use crate::event::{cost, data};
 
 /// Minimum number of events kept, unless they exceed `BYTES`.
@@ -118,6 +119,15 @@ pub struct Resumed {
     pub next: u64,
 }
 
+/// Where a new reader begins.
+#[derive(Debug)]
+pub struct Start {
+    /// The number of its first event.
+    pub number: u64,
+    /// The members, and whether there is a quorum, before that event.
+    pub membership: (Vec<Arc<str>>, bool),
+}
+
 /// The newest events. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Ring {
@@ -125,6 +135,7 @@ pub struct Ring {
     progress: Arc<watch::Sender<RingProgress>>,
     run: Arc<str>,
     bounds: (usize, usize),
+    custody: Custody,
 }
 
 impl Ring {
@@ -142,11 +153,22 @@ impl Ring {
             progress: Arc::new(watch::channel(RingProgress::default()).0),
             run,
             bounds: (events, bytes),
+            custody: Custody::default(),
         }
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, RingState> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Follows the messages among the events until a reader has them.
+    pub fn custody(&self) -> &Custody {
+        &self.custody
+    }
+
+    /// The number that the next event will get.
+    pub fn next_number(&self) -> u64 {
+        self.lock().next
     }
 
     /// Adds one or more events, and wakes readers. At most one may be a leave, which has `leave_reason`.
@@ -170,6 +192,7 @@ impl Ring {
             {
                 kept.bytes -= oldest.bytes;
                 kept.batches.pop_front();
+                self.custody.evicted(oldest.first..oldest.end());
             }
             (batch, kept.next - 1)
         };
@@ -205,11 +228,30 @@ impl Ring {
         format!("{}-{number}", self.run)
     }
 
-    /// A reader that starts with the next event, and the members and quorum up to that event.
-    pub fn from_now(&self) -> (Reader, (Vec<Arc<str>>, bool)) {
-        let (progress, kept) = (self.progress.subscribe(), self.lock());
-        let reader = Reader { ring: self.clone(), lost_place: false, next: kept.next, progress };
-        (reader, (kept.members.clone(), kept.quorum))
+    /// Where a new reader begins: with the first message that has waited for it, or else with the next event.
+    pub fn start(&self, first_waiting: Option<u64>) -> Start {
+        let kept = self.lock();
+        let number = first_waiting.unwrap_or(kept.next).clamp(kept.first(), kept.next);
+        self.custody.skip(first_waiting.unwrap_or(number)..number);
+
+        let (mut members, mut quorum) = (kept.members.clone(), kept.quorum);
+
+        // The reader gets the changes since then as events, so they are undone here. Each one reverses the one before.
+        let newest_first = kept.batches.iter().rev().flat_map(|batch| batch.events.iter().rev());
+        for event in newest_first.take((kept.next - number) as usize) {
+            match event {
+                Event::Join(name) => members.retain(|member| member != name),
+                Event::Leave(name) => members.push(Arc::clone(name)),
+                Event::Quorum(has_quorum) => quorum = !has_quorum,
+                _ => {}
+            }
+        }
+        Start { number, membership: (members, quorum) }
+    }
+
+    /// A reader that starts with this event.
+    pub fn reader_from(&self, number: u64) -> Reader {
+        Reader { ring: self.clone(), lost_place: false, next: number, progress: self.progress.subscribe() }
     }
 
     /// A reader that starts after the event `id`: `RUN-NUMBER`, or a number from this run. For an id from
@@ -266,6 +308,11 @@ pub struct Reader {
 }
 
 impl Reader {
+    /// The number of the event that it reads next.
+    pub fn next_number(&self) -> u64 {
+        self.next
+    }
+
     /// The id after which another reader would continue where this one is.
     pub fn place(&self) -> String {
         self.ring.id(self.next - 1)

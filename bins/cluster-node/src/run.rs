@@ -27,7 +27,7 @@ use zmq_link::Link;
 use crate::api::access::{Access, Caller};
 use crate::api::{self, Api};
 use crate::apps::server::AppServer;
-use crate::config::{ApiConfig, AppConfig, Config, NodeConfig};
+use crate::config::{ApiConfig, AppConfig, AppEndpoint, Config, NodeConfig};
 use crate::dispatcher::EventDispatcher;
 use crate::members::{Members, Store};
 use crate::query::Calls;
@@ -36,7 +36,7 @@ use crate::query::responder::Responder;
 use crate::ring::{Batch, Ring};
 use crate::runtime_config::RuntimeConfig;
 use crate::status::ClusterCollector;
-use crate::{apps, on_change, status};
+use crate::{apps, data_dir, on_change, status};
 
 /// Capacity of the queue of event batches for the application server.
 const MAX_QUEUED_BATCHES: usize = 4;
@@ -67,6 +67,7 @@ pub fn run(start: Start<Config>, config: &NodeConfig) -> anyhow::Result<()> {
 async fn serve(start: &Start<Config>, config: &NodeConfig, open_files: Option<u64>) -> anyhow::Result<()> {
     let opened = config.api.as_ref().map(BoundApi::new).transpose()?;
     let mut lifecycle = Lifecycle::new(start)?;
+    data_dir::check_no_members_are_left_behind(start.loaded.values(), &config.data_dir, &config.name)?;
     let store = Store::read(&config.data_dir, &config.name)?;
     let members = store.members(&config.members());
     members.log_changes(&config.members());
@@ -109,6 +110,7 @@ async fn serve(start: &Start<Config>, config: &NodeConfig, open_files: Option<u6
         drain: lifecycle.drain.clone(),
     };
     let dispatched = tokio::spawn(dispatcher.run(events, own_calls));
+    tokio::spawn(ring.custody().clone().report(Arc::clone(&manager), lifecycle.drain.clone()));
     let bound = manager.listen(config.listen.as_str()).await.context("cannot listen for peers (--listen)")?;
     log_listening(
         "link",
@@ -194,7 +196,10 @@ impl Shutdown {
 
 fn manager(config: &NodeConfig, members: &Members) -> anyhow::Result<Manager> {
     let settings = Settings { expect: members.expect, ..config.tunables.cluster.clone() };
-    let mut builder = Manager::builder(Arc::clone(&config.name)).settings(settings).tags(config.tags.clone());
+    let mut builder = Manager::builder(Arc::clone(&config.name))
+        .settings(settings)
+        .tags(config.tags.clone())
+        .keep_custody();
     if let Some(ring) = &config.keyring {
         builder = builder.keyring(ring.clone());
     }
@@ -242,7 +247,9 @@ impl RunningApps {
         let (batches, waiting) = mpsc::channel(MAX_QUEUED_BATCHES);
         let AppConfig { most, stall_timeout, .. } = *config;
         let (manager, ring, portion) = (Arc::clone(manager), ring.clone(), Arc::clone(portion));
-        let server = AppServer { manager, ring, portion, most, stall_timeout, drain_timeout, counters };
+        let local_users = matches!(config.endpoint, AppEndpoint::Tcp(_)).then(|| config.local_users.clone());
+        let server =
+            AppServer { manager, ring, portion, most, stall_timeout, drain_timeout, counters, local_users };
         let (all_taken, taken) = oneshot::channel();
         let served = tokio::spawn(server.serve(router, waiting, drain.clone(), all_taken));
         Ok(Self { link, batches, taken, served })
@@ -307,7 +314,13 @@ impl BoundApi {
         let make = move |peer: &Peer| {
             let (api, admin) = (Arc::clone(&api), admin.clone());
             let has_certificate = peer.tls.as_ref().is_some_and(|tls| tls.certificate.is_some());
-            let caller = Caller { peer: peer.addr, local, tls: peer.tls.is_some(), has_certificate };
+            let caller = Caller {
+                peer: peer.addr,
+                local,
+                tls: peer.tls.is_some(),
+                has_certificate,
+                connection: peer.connection,
+            };
             service_fn(move |request: Request<Incoming>| {
                 let (api, admin) = (Arc::clone(&api), admin.clone());
                 async move {

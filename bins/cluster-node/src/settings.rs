@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use daemon::http::LISTENER_SETTINGS;
+use daemon::http::{LISTENER_SETTINGS, LOCAL_USERS_SETTING};
 use daemon::settings::{Api, Argument, Kind, Program, Setting, Subcommand, Unit, Uses};
 
 /// The command line, settings and routes of cluster-node.
@@ -107,11 +107,11 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "expect",
         Kind::Integer { min: 1, max: 1_000_000 },
-        "Number of nodes in the cluster, including this one; a quorum is more than half of them",
+        "Number of nodes in the cluster, if that is more than are configured; a quorum is more than half of them",
     )
     .flag("expect")
     .group(CLUSTER)
-    .default_note("the configured nodes; two nodes always have a quorum"),
+    .default_note("the configured nodes"),
     Setting::new(
         "data-dir",
         Kind::Path,
@@ -119,7 +119,7 @@ static SETTINGS: &[Setting] = &[
     )
     .flag("data-dir")
     .group(CLUSTER)
-    .default("cluster-data")
+    .default_note("~/.local/state/cluster-node/PORT")
     .at_start(),
     Setting::new(
         "on-change",
@@ -263,6 +263,7 @@ static SETTINGS: &[Setting] = &[
     .flag("api-token-file")
     .warn_if_removed("the API no longer checks a token")
     .group(API),
+    LOCAL_USERS_SETTING.group(API),
     Setting::new(
         "api.insecure",
         Kind::Switch,
@@ -366,7 +367,15 @@ const QUERY: Subcommand = Subcommand {
 const DOCTOR: Subcommand = Subcommand {
     name: "doctor",
     about: "Test the connection to a configured peer with each secret, and say which side has the wrong key",
-    uses: Uses::only(&[&["name", "secret-file", "key-file", "peer", "data-dir", "connect-timeout"]]),
+    uses: Uses::only(&[&[
+        "name",
+        "listen",
+        "secret-file",
+        "key-file",
+        "peer",
+        "data-dir",
+        "connect-timeout",
+    ]]),
     settings: &[],
     arguments: &[Argument::required("peer", "The peer's name")],
 };

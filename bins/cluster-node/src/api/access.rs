@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::Context;
-use daemon::http::{Forbidden, Guard, Refusal, Token};
+use daemon::http::{ConnectionId, Forbidden, Guard, LocalUsers, Refusal, Token};
 use http::HeaderMap;
 use http::header::{AUTHORIZATION, COOKIE, HOST};
 use jsonwebtoken::errors::ErrorKind;
@@ -119,6 +119,7 @@ pub struct Access {
     certificates: bool,
     insecure: bool,
     tls: bool,
+    local_users: LocalUsers,
     password: Option<Password>,
 }
 
@@ -133,6 +134,8 @@ pub struct Caller {
     pub tls: bool,
     /// Whether the client presented a trusted certificate.
     pub has_certificate: bool,
+    /// Tells the user of a client on this host.
+    pub connection: ConnectionId,
 }
 
 impl Access {
@@ -141,7 +144,7 @@ impl Access {
     /// # Errors
     /// When no key can be derived.
     pub fn new(config: &ApiConfig) -> anyhow::Result<Self> {
-        let AccessConfig { token, insecure, password, own_password } = &config.access;
+        let AccessConfig { token, insecure, local_users, password, own_password } = &config.access;
         let password = password.as_ref().map(|text| Password::new(text, !own_password)).transpose()?;
         let certificates = config.tls.as_ref().is_some_and(|tls| tls.asks);
         Ok(Self {
@@ -149,6 +152,7 @@ impl Access {
             certificates,
             insecure: *insecure,
             tls: config.tls.is_some(),
+            local_users: local_users.clone(),
             password,
         })
     }
@@ -164,11 +168,16 @@ impl Access {
         now: SystemTime,
     ) -> Result<(), Refusal> {
         self.has_certificate(caller)?;
-        let here = is_loopback(caller.peer.ip()) && !is_dns_rebinding(headers);
-        if here || self.insecure || self.certificates {
+        if self.insecure || self.certificates {
             return Ok(());
         }
-        self.who(headers, now).map(|_| ())
+        let Err(mut refusal) = self.who(headers, now) else { return Ok(()) };
+
+        if is_loopback(caller.peer.ip()) && !is_dns_rebinding(headers) {
+            let Err(untrusted) = self.local_users.check(caller.connection) else { return Ok(()) };
+            refusal.sentence = format!("{}. Without one, {untrusted}", refusal.sentence);
+        }
+        Err(refusal)
     }
 
     /// Checks whether this caller may change things. Returns its name.
@@ -309,7 +318,14 @@ mod tests {
     }
 
     fn access(password: Option<Password>) -> Access {
-        Access { token: None, certificates: false, insecure: false, tls: false, password }
+        Access {
+            token: None,
+            certificates: false,
+            insecure: false,
+            tls: false,
+            local_users: LocalUsers::default(),
+            password,
+        }
     }
 
     fn caller(peer: &str, local: &str) -> Caller {
@@ -318,6 +334,7 @@ mod tests {
             local: local.parse().unwrap(),
             tls: false,
             has_certificate: false,
+            connection: ConnectionId::unknown(peer.parse().unwrap()),
         }
     }
 
@@ -391,7 +408,16 @@ mod tests {
         let cookie = format!("session={token}");
         assert_eq!(status(&[("cookie", &cookie), ("origin", "http://evil.example")]), 403);
         assert_eq!(status(&[("cookie", &cookie), ("host", "h:1"), ("origin", "http://h:1")]), 200);
-        assert!(access.authorize_read(&HeaderMap::new(), here, now()).is_ok());
+
+        let refusal = access.authorize_read(&HeaderMap::new(), here, now()).unwrap_err();
+        assert!(refusal.status == 401 && refusal.sentence.contains("api.local-users"), "an unknown user");
+
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let _client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (accepted, client) = listener.accept().unwrap();
+        let socket = rustix::net::sockopt::socket_cookie(&accepted).unwrap();
+        let connection = ConnectionId::between(client, listener.local_addr().unwrap(), socket);
+        let here = Caller { connection, ..here };
         let look = |pairs: &[(&'static str, &str)]| {
             access.authorize_read(&headers(pairs), here, now()).map_or_else(|no| no.status.as_u16(), |()| 200)
         };

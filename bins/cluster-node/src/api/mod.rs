@@ -291,23 +291,24 @@ impl Api {
             payload = payload.of_type(content_type);
         }
         let sent = self.manager.try_send(&target, &payload).map_err(not_sent)?;
-        let Receipt { sequence, accepted, undelivered } = sent;
+        let Receipt { sequence, accepted, queued, undelivered } = sent;
         let names =
             |names: &cluster::Names| names.iter().map(|name| Value::from(&**name)).collect::<Vec<_>>();
-        Ok(answer::ok(&json!({
+        let mut data = json!({
             "sequence": sequence,
             "accepted": names(&accepted),
             "undelivered": names(&undelivered),
-        })))
+        });
+        if !queued.is_empty() {
+            data["queued"] = names(&queued).into();
+        }
+        Ok(answer::ok(&data))
     }
 
     fn events(&self, head: &Parts, caller: Caller) -> Result<Response<Content>, Refusal> {
-        let (reader, state) = match head.headers.get(LAST_EVENT_ID).map(HeaderValue::to_str) {
-            None => {
-                let (reader, state) = self.ring.from_now();
-                (reader, Some(state))
-            }
-            Some(Ok(id)) => (self.ring.after(id.trim()).map_err(Refusal::bad)?, None),
+        let resumed = match head.headers.get(LAST_EVENT_ID).map(HeaderValue::to_str) {
+            None => None,
+            Some(Ok(id)) => Some(self.ring.after(id.trim()).map_err(Refusal::bad)?),
             Some(Err(_)) => return Err(Refusal::bad("Last-Event-ID is not printable ASCII")),
         };
         let place = self
@@ -318,9 +319,19 @@ impl Api {
         if head.method == Method::HEAD {
             return Ok(answer::events(mpsc::channel(1).1));
         }
+
+        let (claim, first_waiting) = self.ring.custody().claim();
+        let (reader, state) = match resumed {
+            Some(reader) => (reader, None),
+            None => {
+                let start = self.ring.start(first_waiting);
+                (self.ring.reader_from(start.number), Some(start.membership))
+            }
+        };
         let (access, headers) = (self.access.clone(), head.headers.clone());
         Ok(stream::respond(stream::StreamParts {
             reader,
+            claim,
             state,
             ring: self.ring.clone(),
             left_out: self.counters.left_out.clone(),

@@ -8,9 +8,10 @@ use http::Response;
 use prometheus_client::metrics::counter::Counter;
 use serde_json::json;
 use tokio::sync::mpsc;
-use tokio::time::MissedTickBehavior;
+use tokio::time::{Instant, MissedTickBehavior, sleep_until};
 
 use super::answer::{Content, events};
+use crate::custody::Claim;
 use crate::event::{kind, membership, time};
 use crate::ring::{Piece, Reader, Ring};
 
@@ -25,10 +26,15 @@ const LAST_EVENTS: Duration = Duration::from_secs(1);
 /// Interval between access checks on an open stream: logins expire, and passwords change.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// A stream has no way back. So its reader counts as having an event if it is still connected this long after it was sent.
+const CONFIRM_AFTER: Duration = Duration::from_millis(100);
+
 /// Everything that a stream needs.
 pub struct StreamParts {
     /// Reads the events to send.
     pub reader: Reader,
+    /// Takes the messages among them out of the node's custody.
+    pub claim: Claim,
     /// The members and quorum to begin with; `None` for a reader that resumes.
     pub state: Option<(Vec<Arc<str>>, bool)>,
     /// The ring buffer that `reader` reads.
@@ -43,7 +49,7 @@ pub struct StreamParts {
 
 /// Streams the reader's events until the caller disconnects or loses access, or the node stops.
 pub fn respond(parts: StreamParts) -> Response<Content> {
-    let StreamParts { mut reader, state, ring, left_out, may_go_on, held } = parts;
+    let StreamParts { mut reader, mut claim, state, ring, left_out, may_go_on, held } = parts;
     let (to, pieces) = mpsc::channel(1);
     tokio::spawn(async move {
         let _held = held;
@@ -60,21 +66,32 @@ pub fn respond(parts: StreamParts) -> Response<Content> {
             tokio::time::sleep(LAST_EVENTS).await;
         };
         let mut late = std::pin::pin!(late);
+        // When the reader will count as having this many events.
+        let mut confirmation: Option<(Instant, u64)> = None;
         loop {
             tokio::select! {
                 sent = to.send(piece) => if sent.is_err() { return },
                 () = &mut late => return,
             }
             piece = loop {
+                if confirmation.is_none() && claim.unconfirmed() > 0 {
+                    confirmation = Some((Instant::now() + CONFIRM_AFTER, claim.unconfirmed()));
+                }
+                let (confirm_at, count) = confirmation.unwrap_or((Instant::now(), 0));
+
                 tokio::select! {
                     biased;
                     () = to.closed() => return,
+                    () = sleep_until(confirm_at), if count > 0 => {
+                        claim.confirm(count);
+                        confirmation = None;
+                    }
                     _ = checks.tick() => if !may_go_on() { return },
                     any = reader.wait() => {
                         if !any {
                             return;
                         }
-                        break render(&reader.read(PORTION), &ring, &left_out);
+                        break render(&read(&mut reader, &mut claim), &ring, &left_out);
                     }
                     _ = heartbeats.tick() => break Bytes::from_static(b":\n\n"),
                 }
@@ -83,6 +100,17 @@ pub fn respond(parts: StreamParts) -> Response<Content> {
         }
     });
     events(pieces)
+}
+
+fn read(reader: &mut Reader, claim: &mut Claim) -> Vec<Piece> {
+    let before = reader.next_number();
+    let pieces = reader.read(PORTION);
+
+    let events = pieces.iter().filter(|piece| matches!(piece, Piece::Event(..))).count();
+    let first = reader.next_number() - events as u64;
+    claim.skip(before..first);
+    claim.hand(first..reader.next_number());
+    pieces
 }
 
 fn render_state(state: &(Vec<Arc<str>>, bool)) -> String {

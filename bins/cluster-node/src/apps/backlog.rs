@@ -9,6 +9,7 @@ use zmq_link::Multipart;
 
 use super::frames::{self, FrameArena, Subscription};
 use super::{LARGEST, PORTION};
+use crate::custody::Claim;
 use crate::event::cost;
 use crate::ring::{Batch, Resumed, Ring};
 
@@ -42,8 +43,10 @@ pub struct Backlog {
     /// It accepts several messages combined into one.
     in_batches: bool,
     marks_direct: bool,
-    /// Whether the application has subscribed, by granting credit.
-    subscribed: bool,
+    /// `None` until the application has subscribed, by granting credit.
+    claim: Option<Claim>,
+    /// Gaps and states that it was sent and has not granted credit for. They are no events of the ring.
+    unconfirmed_notices: u64,
     left_out: u64,
     /// The messages lost before the next one were reported.
     reported_missed: bool,
@@ -67,12 +70,20 @@ struct BatchSlice {
     end: usize,
     /// Only new events count towards the limits; otherwise a replay would block the other applications.
     is_new: bool,
+    /// It reports a gap, and its numbers belong to other events.
+    is_notice: bool,
 }
 
 impl Backlog {
     /// The backlog of an application that subscribes to this ring and resumes at `resumed`. `missed` is a
     /// number of further events to report as lost.
-    pub fn new(subscription: &Subscription, ring: &Ring, resumed: Resumed, missed: u64) -> Self {
+    pub fn new(
+        subscription: &Subscription,
+        ring: &Ring,
+        resumed: Resumed,
+        missed: u64,
+        claim: Option<Claim>,
+    ) -> Self {
         let Resumed { batches, from, next, .. } = resumed;
         let mut backlog = Self {
             slices: VecDeque::new(),
@@ -83,7 +94,8 @@ impl Backlog {
             last_credit: 0,
             in_batches: subscription.in_batches,
             marks_direct: subscription.marks_direct,
-            subscribed: subscription.credit.is_some(),
+            claim,
+            unconfirmed_notices: 0,
             left_out: missed + resumed.missed,
             reported_missed: false,
             full_since: None,
@@ -93,6 +105,9 @@ impl Backlog {
             ring: ring.clone(),
             arena: FrameArena::default(),
         };
+        if let Some(claim) = &backlog.claim {
+            claim.skip(from..from + resumed.missed);
+        }
         for (batch, at) in batches {
             backlog.close_gap(batch.at, batch.first + at as u64);
             let end = batch.events.len();
@@ -106,9 +121,12 @@ impl Backlog {
         self.counts.is_some()
     }
 
-    /// Adds credit that the application granted.
+    /// Adds credit that the application granted. That confirms as many of the events that it was sent.
     pub fn add_credit(&mut self, credit: u64) {
-        self.subscribed = true;
+        let for_notices = credit.min(self.unconfirmed_notices);
+        self.unconfirmed_notices -= for_notices;
+        self.claim.get_or_insert_with(|| self.ring.custody().claim().0).confirm(credit - for_notices);
+
         self.credit = self.credit.saturating_add(credit);
         if credit > 0 {
             self.last_credit = credit;
@@ -152,7 +170,7 @@ impl Backlog {
 
     /// Offers a batch of events. Returns how many of them are dropped.
     pub fn offer(&mut self, batch: &Arc<Batch>, bounds: &Bounds) -> u64 {
-        if !self.subscribed || batch.first < self.next {
+        if self.claim.is_none() || batch.first < self.next {
             return 0;
         }
         self.next = batch.end();
@@ -163,6 +181,9 @@ impl Backlog {
             self.add(Arc::clone(batch), 0, fitting);
         }
         let left_out = (all - fitting) as u64;
+        if let Some(claim) = self.claim.as_ref().filter(|_| left_out > 0) {
+            claim.skip(batch.end() - left_out..batch.end());
+        }
         self.left_out += left_out;
         left_out
     }
@@ -188,7 +209,7 @@ impl Backlog {
             self.count += end - next;
             self.bytes += batch.events[next..end].iter().map(cost).sum::<usize>();
         }
-        self.slices.push_back(BatchSlice { batch, next, end, is_new });
+        self.slices.push_back(BatchSlice { batch, next, end, is_new, is_notice: false });
     }
 
     /// Adds a gap for the events dropped before event `before`, then an empty gap as a placeholder for the
@@ -199,6 +220,9 @@ impl Backlog {
             let first = before.saturating_sub(self.left_out + 1);
             let gap = [Event::Gap(std::mem::take(&mut self.left_out)), Event::Gap(0)];
             self.add(Arc::new(Batch::new(at, first, Box::new(gap))), 0, 2);
+            if let Some(slice) = self.slices.back_mut() {
+                slice.is_notice = true;
+            }
         }
     }
 
@@ -221,7 +245,7 @@ impl Backlog {
 
     /// Number of events that the application loses if it starts over at event `next`.
     pub fn lost_before(&self, next: u64) -> u64 {
-        let coming = if self.subscribed { next.saturating_sub(self.next) } else { 0 };
+        let coming = if self.claim.is_some() { next.saturating_sub(self.next) } else { 0 };
         self.waiting() + coming
     }
 
@@ -247,6 +271,7 @@ impl Backlog {
                 Self::count_from(&mut self.counts, &self.ring, number.saturating_sub(1), messages);
                 messages.push(frames::missed(&message.node, message.missed, at));
                 self.counts = self.counts.map(|counts| counts + 1);
+                self.unconfirmed_notices += 1;
                 taken += 1;
                 continue;
             }
@@ -267,6 +292,10 @@ impl Backlog {
             let cost = events[..count].iter().map(cost).sum::<usize>();
             (bytes, taken) = (bytes + cost, taken + count as u64);
             self.counts = self.counts.map(|counts| counts + count as u64);
+            match &mut self.claim {
+                Some(claim) if !slice.is_notice => claim.hand(number..number + count as u64),
+                _ => self.unconfirmed_notices += count as u64,
+            }
             if slice.is_new {
                 (self.bytes, self.count) = (self.bytes - cost, self.count - count);
             }

@@ -257,6 +257,8 @@ pub enum Outcome {
         sequence: u64,
         /// Peers for which they were queued.
         accepted: Names,
+        /// Those of them that are offline.
+        queued: Names,
         /// Peers that will not get them.
         undelivered: Names,
     },
@@ -274,9 +276,19 @@ impl Outcome {
     pub fn join(&mut self, next: &Self) -> bool {
         match (self, next) {
             (
-                Self::Sent { count, sequence, accepted, undelivered },
-                Self::Sent { count: more, sequence: from, accepted: also, undelivered: nor },
-            ) if *from == *sequence + *count && same(accepted, also) && same(undelivered, nor) => {
+                Self::Sent { count, sequence, accepted, queued, undelivered },
+                Self::Sent {
+                    count: more,
+                    sequence: from,
+                    accepted: also,
+                    queued: also_queued,
+                    undelivered: nor,
+                },
+            ) if *from == *sequence + *count
+                && same(accepted, also)
+                && same(queued, also_queued)
+                && same(undelivered, nor) =>
+            {
                 *count += more;
                 true
             }
@@ -291,12 +303,18 @@ impl Outcome {
     fn json(&self) -> Value {
         let names = |names: &Names| names.iter().map(|name| Value::from(&**name)).collect::<Vec<_>>();
         match self {
-            Self::Sent { count, sequence, accepted, undelivered } => json!({
-                "count": count,
-                "sequence": sequence,
-                "accepted": names(accepted),
-                "undelivered": names(undelivered),
-            }),
+            Self::Sent { count, sequence, accepted, queued, undelivered } => {
+                let mut json = json!({
+                    "count": count,
+                    "sequence": sequence,
+                    "accepted": names(accepted),
+                    "undelivered": names(undelivered),
+                });
+                if !queued.is_empty() {
+                    json["queued"] = names(queued).into();
+                }
+                json
+            }
             Self::Refused { count, error } => json!({ "count": count, "error": error }),
         }
     }
@@ -389,6 +407,7 @@ mod tests {
         let sent = |sequence, accepted: &Names, undelivered: &Names| Outcome::Sent {
             count: 1,
             sequence,
+            queued: Names::default(),
             accepted: accepted.clone(),
             undelivered: undelivered.clone(),
         };

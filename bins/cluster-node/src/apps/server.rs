@@ -5,12 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant, SystemTime};
 
-use cluster::{Manager, Payload, Status};
+use cluster::{Manager, Payload};
 use daemon::drain::Drain;
+use daemon::http::{ConnectionId, LocalUsers, UntrustedUser};
 use tokio::sync::{broadcast, mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::sleep_until;
-use zmq_link::{Event, EventKind, Incoming, Multipart, PeerId, Router, RouterSender, SendError};
+use zmq_link::{
+    Event, EventKind, Incoming, Multipart, Peer, PeerId, Router, RouterSender, SendError, TcpEnds,
+};
 
 use super::backlog::{Backlog, Bounds};
 use super::frames::{self, AppMessage, Subscription, Welcome};
@@ -41,6 +44,8 @@ pub struct AppServer {
     pub stall_timeout: Duration,
     /// How long the shutdown may take.
     pub drain_timeout: Duration,
+    /// Who may connect; `None` if the mode of a socket file decides that.
+    pub local_users: Option<LocalUsers>,
     /// The metrics of the application endpoint.
     pub counters: Counters,
 }
@@ -165,6 +170,14 @@ impl AppServer {
         apps.end(router).await;
     }
 
+    fn check_user(&self, application: &Peer) -> Result<(), UntrustedUser> {
+        let Some(local_users) = &self.local_users else { return Ok(()) };
+        let Some(TcpEnds { own, other, cookie }) = application.tcp else {
+            return Err(UntrustedUser::Unknown("its connection is closed".to_owned()));
+        };
+        local_users.check(ConnectionId::between(other, own, cookie))
+    }
+
     fn bounds(&self) -> Bounds {
         let settings = self.manager.settings();
         Bounds { messages: settings.buffer, bytes: settings.buffer_bytes, stall_timeout: self.stall_timeout }
@@ -264,7 +277,12 @@ impl Apps {
     fn on_message(&mut self, incoming: Incoming) {
         let id = &incoming.from.id;
         let message = match frames::read(incoming.message) {
-            Ok(AppMessage::Hello(subscription)) => return self.welcome(id, subscription),
+            Ok(AppMessage::Hello(subscription)) => {
+                return match self.server.check_user(&incoming.from) {
+                    Ok(()) => self.welcome(id, subscription),
+                    Err(untrusted) => self.refuse(id, &untrusted.to_string()),
+                };
+            }
             Ok(message) => message,
             Err(sentence) => return self.refuse(id, &sentence),
         };
@@ -289,24 +307,30 @@ impl Apps {
     }
 
     fn welcome(&mut self, id: &PeerId, subscription: Subscription) {
-        let before = self.sessions.get(id);
-        if before.is_none() && self.sessions.len() >= self.server.most {
+        if !self.sessions.contains_key(id) && self.sessions.len() >= self.server.most {
             let most = self.server.most;
             return self
                 .refuse(id, &format!("too many applications: {most} are already connected (--max-apps)"));
         }
+
         // Without events there is no cursor.
         let cursor = subscription.cursor.as_deref().filter(|_| subscription.credit.is_some());
-        let resumed = match self.server.ring.resume(cursor.unwrap_or_default()) {
+        let cursor = cursor.filter(|cursor| !cursor.is_empty());
+        let ring = &self.server.ring;
+        let (claim, first_waiting) = subscription.credit.map(|_| ring.custody().claim()).unzip();
+        let start = ring.start(first_waiting.flatten().filter(|_| cursor.is_none()));
+        let resumed = match ring.resume(cursor.unwrap_or(&ring.id(start.number - 1))) {
             Ok(resumed) => resumed,
             Err(sentence) => return self.refuse(id, &sentence),
         };
-        let (manager, bounds) = (&self.server.manager, self.server.bounds());
-        let members = manager.status().into_iter().filter(|node| node.status == Status::Online);
+
+        let bounds = self.server.bounds();
+        let (mut members, quorum) = start.membership;
+        members.sort();
         let welcome = Welcome {
-            node: manager.name(),
-            members: members.map(|node| node.name).collect(),
-            quorum: manager.quorum(),
+            node: self.server.manager.name(),
+            members,
+            quorum,
             messages: bounds.messages,
             bytes: bounds.bytes,
             cursor: subscription
@@ -315,9 +339,10 @@ impl Apps {
                 .map(|_| (self.server.ring.id(resumed.from - 1), resumed.same_run)),
         };
         // An application that says hello again without a cursor has lost its place, and learns how much it misses.
-        let lost = before.filter(|_| subscription.cursor.as_ref().is_none_or(String::is_empty));
-        let missed = lost.map_or(0, |session| session.backlog.lost_before(resumed.next));
-        let backlog = Backlog::new(&subscription, &self.server.ring, resumed, missed);
+        let lost =
+            self.sessions.get(id).filter(|_| subscription.cursor.as_ref().is_none_or(String::is_empty));
+        let missed = lost.map_or(0, |session| session.backlog.lost_before(resumed.from));
+        let backlog = Backlog::new(&subscription, &self.server.ring, resumed, missed, claim);
         let session = Session::new(welcome.frames(), backlog, bounds, Instant::now());
         self.sessions.insert(id.clone(), session);
         self.count();

@@ -118,8 +118,8 @@ impl Session {
                 self.pending_bytes -= payload.bytes.len();
             }
             self.note(match outcome {
-                Ok(Receipt { sequence, accepted, undelivered }) => {
-                    Outcome::Sent { count: 1, sequence, accepted, undelivered }
+                Ok(Receipt { sequence, accepted, queued, undelivered }) => {
+                    Outcome::Sent { count: 1, sequence, accepted, queued, undelivered }
                 }
                 Err(error) => Outcome::Refused { count: 1, error: error.to_string() },
             });
@@ -163,7 +163,7 @@ mod tests {
 
     fn session() -> Session {
         let ring = Ring::new(7);
-        let backlog = Backlog::new(&Subscription::default(), &ring, ring.resume("").unwrap(), 0);
+        let backlog = Backlog::new(&Subscription::default(), &ring, ring.resume("").unwrap(), 0, None);
         let mut session = Session::new(Multipart::single("welcome"), backlog, BOUNDS, Instant::now());
         assert_eq!(session.take(SystemTime::UNIX_EPOCH, session.last_sent).0, [Multipart::single("welcome")]);
         session
@@ -201,7 +201,12 @@ mod tests {
             let count = session.to_send().len();
             if count > 0 {
                 // Non-consecutive numbers, so that no two answers merge.
-                let receipt = Receipt { sequence, accepted: none.clone(), undelivered: none.clone() };
+                let receipt = Receipt {
+                    sequence,
+                    accepted: none.clone(),
+                    queued: none.clone(),
+                    undelivered: none.clone(),
+                };
                 session.sent(vec![Ok(receipt); count]);
             }
         }
@@ -218,7 +223,9 @@ mod tests {
         }
         assert_eq!(session.to_send().len(), 4);
         let none: cluster::Names = [].into();
-        let receipt = |sequence| Ok(Receipt { sequence, accepted: none.clone(), undelivered: none.clone() });
+        let receipt = |sequence| {
+            Ok(Receipt { sequence, accepted: none.clone(), queued: none.clone(), undelivered: none.clone() })
+        };
         session.sent(vec![receipt(1), receipt(2)]);
         session.send(Target::Cluster, "y".into());
         session.sent(vec![receipt(3), Err(SendError::Unknown("n9".into()))]);

@@ -18,7 +18,7 @@ fn add(ring: &Ring, count: u64) {
 async fn reader_resumes_and_gets_a_gap_for_dropped_events() {
     let ring = Ring::with_bounds(7, 4, 1 << 20);
     add(&ring, 2);
-    let mut now = ring.from_now().0;
+    let mut now = ring.reader_from(ring.next_number());
     assert!(now.read(10).is_empty());
     add(&ring, 1);
     assert!(now.wait().await);
@@ -43,7 +43,7 @@ async fn reader_resumes_and_gets_a_gap_for_dropped_events() {
 #[tokio::test]
 async fn readers_end_when_they_have_read_all() {
     let ring = Ring::with_bounds(7, 4, 1 << 20);
-    let mut reader = ring.from_now().0;
+    let mut reader = ring.reader_from(ring.next_number());
     add(&ring, 1);
     ring.close();
     ring.closed().await;
@@ -95,4 +95,19 @@ fn bytes_are_bounded_and_the_newest_stays() {
     let line = cluster::LogLine { level: cluster::Level::Info, message: "x".repeat(1000) };
     ring.add([Event::Log(line)], None, SystemTime::UNIX_EPOCH);
     assert_eq!(ring.usage().0, 1);
+}
+
+#[test]
+fn reader_that_begins_earlier_is_told_the_members_of_that_time() {
+    let ring = Ring::new(7);
+    let (n2, n3): (Arc<str>, Arc<str>) = ("n2".into(), "n3".into());
+    ring.add([Event::Join(n2.clone()), Event::Quorum(true)], None, SystemTime::UNIX_EPOCH);
+    ring.add(
+        [Event::Leave(n2.clone()), Event::Quorum(false), Event::Join(n3.clone())],
+        None,
+        SystemTime::UNIX_EPOCH,
+    );
+
+    assert_eq!(ring.start(Some(3)).membership, (vec![n2], true));
+    assert_eq!(ring.start(None).membership, (vec![n3], false));
 }

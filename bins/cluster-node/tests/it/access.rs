@@ -3,6 +3,7 @@
 use serde_json::json;
 use testkit::Pki;
 use testkit::http::{ask, get};
+use testkit::other_user::{self, STRANGER};
 
 use crate::harness::*;
 
@@ -146,4 +147,32 @@ async fn a_certificate_needs_no_login() {
     let (with, _) = pki.ask(api, broadcast(), true).await.unwrap();
     let (without, _) = pki.ask(api, broadcast(), false).await.unwrap();
     assert_eq!((with.status, without.status), (200, 403));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn another_local_user_reads_nothing_until_admitted() {
+    let plan = Plan::of(1).flags(&["--api-local-user", "4712"]);
+    let n1 = Node::spawn(&plan.lone(1), 1).await;
+
+    for route in ["/events", "", "/settings"] {
+        let (status, body) = other_user::call(STRANGER, n1.api, "GET", &n1.path(route)).await;
+        assert!(status == 401 && body.contains("api.local-users"), "{status} {body}");
+        assert_eq!(other_user::call(4712, n1.api, "GET", &n1.path(route)).await.0, 200);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn another_local_user_is_no_application_over_tcp_until_admitted() {
+    const HELLO: &str = "import sys, zmq; node = zmq.Context().socket(zmq.DEALER); node.connect(sys.argv[1]); \
+                         node.send_multipart([b'hello', b'9']); node.poll(20000); print(node.recv_multipart(zmq.NOBLOCK))";
+    testkit::needs::root();
+    let endpoint = format!("tcp://127.0.0.1:{}", testkit::free_port());
+    let plan = Plan::of(1).flags(&["--api-local-user", "4712", "--app", &endpoint]);
+    let _n1 = Node::spawn(&plan.lone(1), 1).await;
+
+    for (user, expected) in [(STRANGER, "api.local-users"), (4712, "welcome"), (0, "welcome")] {
+        let mut python = tokio::process::Command::new("/usr/bin/python3");
+        let output = python.args(["-c", HELLO, &endpoint]).uid(user).gid(user).output().await.unwrap();
+        assert!(String::from_utf8_lossy(&output.stdout).contains(expected), "{user}: {output:?}");
+    }
 }

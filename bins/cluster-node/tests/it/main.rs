@@ -8,6 +8,7 @@ mod apps;
 mod client;
 mod commands;
 mod crowds;
+mod custody;
 mod events;
 mod faults;
 mod harness;

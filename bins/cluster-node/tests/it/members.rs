@@ -79,3 +79,41 @@ async fn one_list_of_peers_serves_all_nodes() {
     joined(&nodes).await;
     assert_eq!(peers(&nodes[0]).await, ["n2", "n3"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn default_directory_is_found_from_anywhere_and_an_older_one_is_not_overlooked() {
+    let plan = Plan::of(3);
+    let node = |home: &str, directory: &str, listen: usize| {
+        std::fs::create_dir_all(plan.dir.join(directory)).unwrap();
+        let flags = [
+            "--name",
+            "n1",
+            "--listen",
+            &plan.address(listen),
+            "--api",
+            "127.0.0.1:0",
+            "--log-format",
+            "json",
+        ];
+        let program =
+            testkit::Program::new(EXE).args(flags).arg("--secret-file").arg(plan.dir.join("secret-1"));
+        let program = program.env("XDG_STATE_HOME", plan.dir.join(home)).env("HOME", plan.dir.join(home));
+        program.folder(plan.dir.join(directory))
+    };
+    let is_refused = async |program: testkit::Program| {
+        let mut process = program.start();
+        process.logs("pass --data-dir").await;
+        assert_eq!(process.ended(SOON).await.code(), Some(78));
+    };
+
+    let first = Node::spawn(&node("home", "here", 1), 1).await;
+    first.done("PUT", "/nodes/n3", body(&plan, 3)).await;
+    drop(first);
+    assert_eq!(peers(&Node::spawn(&node("home", "there", 1), 1).await).await, ["n3"]);
+    is_refused(node("home", "there", 2)).await;
+
+    let old = Node::spawn(&node("other", "old", 1).args(["--data-dir", "cluster-data"]), 1).await;
+    old.done("PUT", "/nodes/n3", body(&plan, 3)).await;
+    drop(old);
+    is_refused(node("other", "old", 1)).await;
+}

@@ -69,6 +69,15 @@ pub struct Message {
     pub payload: Bytes,
 }
 
+/// What has become of a message or call that was delivered. See [`Manager::settle`](crate::Manager::settle).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fate {
+    /// The program for which it is meant has it.
+    Taken,
+    /// That program did not get it, or may not have.
+    Lost,
+}
+
 /// A range of messages that a peer did not get, or may not have got.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Undelivered {
@@ -171,6 +180,8 @@ pub struct Receipt {
     /// Peers for which it was queued. Each gets it in order, or an `undelivered` event reports that it may
     /// not have.
     pub accepted: Names,
+    /// Those of the accepted peers that are offline. For them, the message exists only in this process.
+    pub queued: Names,
     /// Peers that will not get it.
     pub undelivered: Names,
 }

@@ -66,7 +66,7 @@ mod wire;
 pub use counters::Snapshot;
 pub use error::{ClusterError, KeyringError, NodeError, SendError};
 pub use event::{
-    ApiCall, Event, LeaveReason, Level, LogLine, Message, Names, Payload, Receipt, Target, Undelivered,
+    ApiCall, Event, Fate, LeaveReason, Level, LogLine, Message, Names, Payload, Receipt, Target, Undelivered,
 };
 pub use identity::{Identity, Keyring, stretch};
 pub use manager::{Builder, Manager};

@@ -1,103 +1,32 @@
 //! The application's handle to its node, and the builder that starts one.
 
+mod builder;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
-use zmq_link::{KeyPair, Link};
 
 use crate::core::Core;
 use crate::counters::Snapshot;
-use crate::driver::{Command, Driver, Keys, Shared};
+use crate::driver::{Command, Shared};
 use crate::error::{ClusterError, NodeError, SendError};
-use crate::event::{ApiCall, LogLine, Message, Names, Payload, Receipt, Target};
+use crate::event::{ApiCall, Fate, LogLine, Message, Names, Payload, Receipt, Target};
 use crate::identity::{Identity, Keyring};
-use crate::node::{Node, check_name};
+use crate::node::Node;
 use crate::settings::Settings;
 use crate::status::{NodeStatus, Status};
 use crate::stream::{self, Events, Stream, Topic};
 use crate::tags::Tags;
 
+pub use builder::Builder;
+
 /// Interval between checks that everything sent by the peers has arrived.
 const CHECK_INTERVAL: Duration = Duration::from_millis(2);
 /// Upper bound on the wait in `stop_receiving`.
 const LONGEST_WAIT: Duration = Duration::from_secs(86_400);
-
-/// Configures a node before it starts.
-#[derive(Debug)]
-pub struct Builder {
-    name: Arc<str>,
-    settings: Settings,
-    identity: Identity,
-    nodes: Vec<Node>,
-    tags: Tags,
-}
-
-impl Builder {
-    /// Replaces the default settings.
-    #[must_use]
-    pub fn settings(mut self, settings: Settings) -> Self {
-        self.settings = settings;
-        self
-    }
-
-    /// Sets the secrets that all nodes share.
-    #[must_use]
-    pub fn keyring(mut self, keyring: Keyring) -> Self {
-        self.identity.keyring = Some(keyring);
-        self
-    }
-
-    /// Sets this node's own key.
-    #[must_use]
-    pub fn key(mut self, key: KeyPair) -> Self {
-        self.identity.key = Some(key);
-        self
-    }
-
-    /// Sets the tags with which this node describes itself.
-    #[must_use]
-    pub fn tags(mut self, tags: Tags) -> Self {
-        self.tags = tags;
-        self
-    }
-
-    /// Adds a peer.
-    #[must_use]
-    pub fn node(mut self, node: Node) -> Self {
-        self.nodes.push(node);
-        self
-    }
-
-    /// Starts the node: it dials its peers, and listens when [`Manager::listen`] is called.
-    ///
-    /// # Errors
-    ///
-    /// When a name, address or setting is invalid, there is neither a secret nor a key, libzmq lacks CURVE,
-    /// or the thread cannot be started.
-    pub fn start(self) -> Result<Manager, ClusterError> {
-        let Self { name, settings, identity, nodes, tags } = self;
-        check_name(&name)?;
-        let problems = settings.problems();
-        if !problems.is_empty() {
-            return Err(ClusterError::Settings(problems));
-        }
-        if !identity.is_some() {
-            return Err(ClusterError::NoIdentity(name));
-        }
-        let link = Link::prepare(&name)?;
-        let mut core = Core::new(Arc::clone(&name), rand::random::<u64>().max(1), settings);
-        core.set_tags(&tags, Duration::ZERO);
-        let keys = Keys::new(Arc::clone(&name), identity)?;
-        let shared = Arc::new(Shared::new(name, core, keys));
-        let manager = |commands| Manager { shared: Arc::clone(&shared), commands };
-        change(&shared, None, &[], nodes)?;
-        shared.core().start();
-        Ok(manager(Driver::start(Arc::clone(&shared), link).map_err(ClusterError::Thread)?))
-    }
-}
 
 /// A running node of the cluster. Dropping it without [`Manager::shutdown`] also says goodbye to the peers,
 /// but does not wait.
@@ -147,8 +76,7 @@ impl Manager {
 
     /// A builder for a node with custom settings, keys or peers.
     pub fn builder(name: impl Into<Arc<str>>) -> Builder {
-        let (settings, identity) = (Settings::default(), Identity::default());
-        Builder { name: name.into(), settings, identity, nodes: Vec::new(), tags: Tags::default() }
+        Builder::new(name)
     }
 
     /// This node's name.
@@ -444,6 +372,12 @@ impl Manager {
             }
         };
         if known { Ok(()) } else { Err(SendError::Unknown(node.into())) }
+    }
+
+    /// After [`Builder::keep_custody`]: says what has become of the next messages and calls, in the order of
+    /// [`Manager::events`]. Their senders report those that are lost, or unsettled when this node ends, as undelivered.
+    pub fn settle(&self, fates: &[Fate]) {
+        self.shared.with(|core, _| core.settle(fates));
     }
 
     /// Asks all peers to stop sending, and waits up to `within` until everything they sent has reached the

@@ -35,7 +35,7 @@ pub(crate) struct Handshake {
 }
 
 /// The receiver's progress in a stream.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct StreamProgress {
     /// The stream's number.
     pub(crate) stream: u64,
@@ -43,6 +43,29 @@ pub(crate) struct StreamProgress {
     pub(crate) next: u64,
     /// All positions below were delivered to the application.
     pub(crate) acked: u64,
+    pub(crate) custody: Custody,
+}
+
+/// What has become of the acknowledged messages of a stream. A node of 0.6.0 does not say, which reads as all taken.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Custody {
+    /// How many the node holds for a program that does not have them yet.
+    pub(crate) held: u64,
+    /// The sequence number of the first of those.
+    pub(crate) oldest: u64,
+    /// How many it has given up, since the stream began.
+    pub(crate) lost: u64,
+}
+
+impl Custody {
+    fn put(self, out: &mut Vec<u8>) {
+        [self.held, self.oldest, self.lost].into_iter().for_each(|number| out.put_u64(number));
+    }
+
+    fn get(bytes: &mut Bytes) -> Self {
+        let mut number = || bytes.try_get_u64().unwrap_or_default();
+        Self { held: number(), oldest: number(), lost: number() }
+    }
 }
 
 /// Why a handshake was refused.
@@ -147,7 +170,7 @@ pub(crate) enum Frame {
     /// Records; see [`Records`].
     Data(Bytes),
     /// All positions below were delivered to the application.
-    Ack(u64),
+    Ack(u64, Custody),
     /// Requests a pong. Carries a number to echo, and the position after the last record sent, so that the
     /// receiver detects a lost frame. The sender's encoded tags follow: older versions send none and ignore
     /// them, and repeating them makes up for any ping that is lost.
@@ -155,7 +178,7 @@ pub(crate) enum Frame {
     /// Answers a ping with its number.
     Pong(u64),
     /// A clean leave, with a last acknowledgement.
-    Goodbye(u64),
+    Goodbye(u64, Custody),
     /// Updates the sender's receive window: bytes and messages.
     Window(u64, u64),
 }
@@ -173,7 +196,7 @@ pub(crate) enum WireError {
 
 impl Frame {
     pub(crate) fn encode(&self) -> Bytes {
-        let mut out = Vec::with_capacity(80);
+        let mut out = Vec::with_capacity(96);
         out.put_u8(VERSION);
         match self {
             Self::Hello(handshake) => put_handshake(&mut out, 1, handshake),
@@ -184,7 +207,10 @@ impl Frame {
                 out.put_u8(5);
                 out.extend_from_slice(records);
             }
-            Self::Ack(position) => put_number(&mut out, 6, *position),
+            Self::Ack(position, custody) => {
+                put_number(&mut out, 6, *position);
+                custody.put(&mut out);
+            }
             Self::Ping(number, position, tags) => {
                 put_number(&mut out, 7, *number);
                 out.put_u64(*position);
@@ -194,7 +220,10 @@ impl Frame {
                 }
             }
             Self::Pong(number) => put_number(&mut out, 8, *number),
-            Self::Goodbye(position) => put_number(&mut out, 9, *position),
+            Self::Goodbye(position, custody) => {
+                put_number(&mut out, 9, *position);
+                custody.put(&mut out);
+            }
             Self::Start(position) => put_number(&mut out, 10, *position),
             Self::Window(bytes, messages) => {
                 put_number(&mut out, 11, *bytes);
@@ -220,10 +249,10 @@ impl Frame {
             3 => Self::Refuse(Refusal::of(bytes.try_get_u8().ok()?)),
             4 => Self::Closed,
             5 => return (!bytes.is_empty()).then_some(Self::Data(bytes)),
-            6 => Self::Ack(bytes.try_get_u64().ok()?),
+            6 => Self::Ack(bytes.try_get_u64().ok()?, Custody::get(&mut bytes)),
             7 => Self::Ping(bytes.try_get_u64().ok()?, bytes.try_get_u64().ok()?, get_tags(&mut bytes)),
             8 => Self::Pong(bytes.try_get_u64().ok()?),
-            9 => Self::Goodbye(bytes.try_get_u64().ok()?),
+            9 => Self::Goodbye(bytes.try_get_u64().ok()?, Custody::get(&mut bytes)),
             10 => Self::Start(bytes.try_get_u64().ok()?),
             11 => Self::Window(bytes.try_get_u64().ok()?, bytes.try_get_u64().ok()?),
             _ => return None,
@@ -245,7 +274,7 @@ fn get_tags(bytes: &mut Bytes) -> Option<Bytes> {
 
 fn put_handshake(out: &mut Vec<u8>, kind: u8, handshake: &Handshake) {
     out.put_u8(kind);
-    let progress = handshake.progress.unwrap_or(StreamProgress { stream: 0, next: 0, acked: 0 });
+    let progress = handshake.progress.unwrap_or_default();
     for number in [
         handshake.incarnation,
         handshake.epoch,
@@ -258,13 +287,15 @@ fn put_handshake(out: &mut Vec<u8>, kind: u8, handshake: &Handshake) {
     ] {
         out.put_u64(number);
     }
+    progress.custody.put(out);
 }
 
 fn get_handshake(bytes: &mut Bytes) -> Option<Handshake> {
     let mut number = || bytes.try_get_u64().ok();
     let (incarnation, epoch, stream) = (number()?, number()?, number()?);
     let (window_bytes, window_messages) = (number()?, number()?);
-    let progress = StreamProgress { stream: number()?, next: number()?, acked: number()? };
+    let (known_stream, next, acked) = (number()?, number()?, number()?);
+    let progress = StreamProgress { stream: known_stream, next, acked, custody: Custody::get(bytes) };
     let sound = incarnation != 0 && stream != 0 && progress.acked <= progress.next;
     let progress = (progress.stream != 0).then_some(progress);
     sound.then_some(Handshake { incarnation, epoch, stream, window_bytes, window_messages, progress })

@@ -23,7 +23,17 @@ impl Bench {
 
     fn with(subscription: &Subscription, ring: &Ring) -> Self {
         let resumed = ring.resume(subscription.cursor.as_deref().unwrap_or_default()).unwrap();
-        Self(Backlog::new(subscription, ring, resumed, 0), Instant::now(), ring.clone())
+        Self(
+            Backlog::new(
+                subscription,
+                ring,
+                resumed,
+                0,
+                subscription.credit.map(|_| ring.custody().claim().0),
+            ),
+            Instant::now(),
+            ring.clone(),
+        )
     }
 
     /// Returns how many were dropped.

@@ -52,7 +52,7 @@ pub(super) struct Membership {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     Refused { count: u64, error: Arc<str> },
-    Sent { count: u64, sequence: u64, accepted: Names, undelivered: Names },
+    Sent { count: u64, sequence: u64, accepted: Names, queued: Names, undelivered: Names },
 }
 
 impl Outcome {
@@ -65,7 +65,8 @@ impl Outcome {
             json[key].as_array()?.iter().map(|name| name.as_str().map(Arc::from)).collect()
         };
         let (accepted, undelivered) = (names("accepted")?, names("undelivered")?);
-        Some(Self::Sent { count, sequence: json["sequence"].as_u64()?, accepted, undelivered })
+        let queued = names("queued").unwrap_or_default();
+        Some(Self::Sent { count, sequence: json["sequence"].as_u64()?, accepted, queued, undelivered })
     }
 
     pub(super) fn count(&self) -> u64 {
@@ -78,9 +79,9 @@ impl Outcome {
     pub(super) fn of(&self, at: u64) -> Result<Receipt, Arc<str>> {
         match self {
             Self::Refused { error, .. } => Err(Arc::clone(error)),
-            Self::Sent { sequence, accepted, undelivered, .. } => {
+            Self::Sent { sequence, accepted, queued, undelivered, .. } => {
                 let (accepted, undelivered) = (Arc::clone(accepted), Arc::clone(undelivered));
-                Ok(Receipt { sequence: sequence + at, accepted, undelivered })
+                Ok(Receipt { sequence: sequence + at, accepted, queued: Arc::clone(queued), undelivered })
             }
         }
     }

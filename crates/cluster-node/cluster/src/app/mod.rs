@@ -92,18 +92,39 @@ impl App {
         Ok(Self { sender: Sender(sender), events, credit, read: 0, read_events, reported_at: Instant::now() })
     }
 
-    /// The next event, as in [`Manager::events`](crate::Manager::events), starting from the time of
-    /// connection. An [`Event::Gap`] of 0 means that the node was killed and an unknown number of events was
+    /// The next event, as in [`Manager::events`](crate::Manager::events), starting with the messages that have
+    /// waited for a reader. An [`Event::Gap`] of 0 means that the node was killed and an unknown number of events was
     /// lost. Safe to cancel.
+    ///
+    /// A call tells the node that the program is done with the earlier events. Messages for which it has not said so
+    /// when it ends are reported to their senders as undelivered.
     pub async fn next(&mut self) -> Option<Event> {
-        let (event, credit) = self.events.recv().await?;
+        let due = self.reported_at + CREDIT_INTERVAL;
+        if self.read * 2 >= self.credit || Instant::now() >= due {
+            self.report_read();
+        }
+
+        if self.read > 0 && self.events.is_empty() {
+            match tokio::time::timeout_at(due.into(), self.events.recv()).await {
+                Ok(received) => return received.map(|received| self.count(received)),
+                Err(_) => self.report_read(),
+            }
+        }
+        let received = self.events.recv().await?;
+        Some(self.count(received))
+    }
+
+    fn count(&mut self, (event, credit): (Event, u64)) -> Event {
         self.read += credit;
-        if self.read * 2 >= self.credit || self.reported_at.elapsed() >= CREDIT_INTERVAL {
+        event
+    }
+
+    fn report_read(&mut self) {
+        if self.read > 0 {
             // If the task has ended, the event stream ends too.
             let _ = self.read_events.send(std::mem::take(&mut self.read));
             self.reported_at = Instant::now();
         }
-        Some(event)
     }
 
     /// A handle for sending. Cheap to clone.

@@ -10,7 +10,7 @@ use crate::core::outbound::Bounds;
 use crate::core::peer::{ConnectionState, Peer, RECONNECT_GRACE};
 use crate::core::{Action, Conn, Core, DialFailure, Time};
 use crate::event::{Event, LeaveReason, Level};
-use crate::wire::{Frame, Records, Refusal, WireError};
+use crate::wire::{Custody, Frame, Records, Refusal, WireError};
 
 /// Protocol violations are logged at most once per peer in this interval.
 const LOG_VIOLATIONS_EVERY: Duration = Duration::from_secs(1);
@@ -140,6 +140,7 @@ impl Core {
         self.joined -= 1;
         self.capacity_freed |= std::mem::take(&mut peer.blocked);
         let name = Arc::clone(&peer.name);
+        self.members_changed();
         self.emit(Event::Leave(name));
         self.publish_quorum();
     }
@@ -238,7 +239,7 @@ impl Core {
                 Ok(records) => self.data(at, conn, records, now),
                 Err(error) => self.on_protocol_error(at, conn, &error, now),
             },
-            Frame::Ack(position) => self.acked(at, position, now),
+            Frame::Ack(position, custody) => self.acked(at, position, custody, now),
             Frame::Ping(number, position, tags) => {
                 peer.tags = tags.or(peer.tags.take());
                 if peer.inbound.has_gap_before(position) {
@@ -259,7 +260,7 @@ impl Core {
                 self.make_dirty(at);
             }
             Frame::Closed => self.link_lost(at, "the peer closed the link", now),
-            Frame::Goodbye(position) => self.goodbye(at, position, now),
+            Frame::Goodbye(position, custody) => self.goodbye(at, position, custody, now),
             Frame::Refuse(Refusal::DuplicateName) => {
                 let line = format!(
                     "another process uses the name of this node, {}, and {} refused that process; stop or \
@@ -298,12 +299,15 @@ impl Core {
         self.link_lost(at, "a frame was lost in transit", now);
     }
 
-    fn acked(&mut self, at: usize, position: u64, now: Time) {
+    fn acked(&mut self, at: usize, position: u64, custody: Custody, now: Time) {
         let bounds = self.bounds();
         let Some(peer) = self.peers[at].as_mut() else { return };
         if peer.outbound.ack(position, now).is_none() {
             return self.link_lost(at, "the peer acknowledged messages that were never sent", now);
         }
+        peer.outbound.update_custody(custody, now);
+        self.due = self.due.min(peer.outbound.losses_due_at().unwrap_or(Time::MAX));
+
         if peer.blocked && !peer.is_blocking(now, bounds) {
             peer.blocked = false;
             self.capacity_freed = true;
@@ -311,12 +315,13 @@ impl Core {
         self.make_dirty(at);
     }
 
-    fn goodbye(&mut self, at: usize, position: u64, now: Time) {
-        self.acked(at, position, now);
+    fn goodbye(&mut self, at: usize, position: u64, custody: Custody, now: Time) {
+        self.acked(at, position, custody, now);
         let wait = self.settings.connect_interval;
         if let Some(peer) = self.peers[at].as_mut() {
             "it left".clone_into(&mut peer.error);
             peer.said_goodbye = true;
+            peer.outbound.abandon_held(now);
         }
         self.close_connection(at, Some(now + wait), now);
         self.leave(at);

@@ -9,6 +9,8 @@ use crate::wire::{Frame, Refusal};
 
 /// How long a peer may take to confirm that it sends no more.
 const STOP_CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a shutdown waits for programs to take their messages. The rest counts as undelivered.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Core {
     /// Ends the link and dials again at once. `false` when there is no such node.
@@ -126,9 +128,11 @@ impl Core {
     /// its goodbye as soon as it has acknowledged everything, so a hung peer delays no other.
     pub fn drain(&mut self, now: Time) {
         self.draining = true;
+        let settles_by = *self.settles_by.get_or_insert(now + SETTLE_TIMEOUT);
+
         for at in 0..self.peers.len() {
             let Some(peer) = self.peers[at].as_ref() else { continue };
-            if peer.awaited() == 0 {
+            if peer.awaited() == 0 && (peer.unsettled() == 0 || now >= settles_by) {
                 self.say_goodbye(at, now);
             }
         }
@@ -138,13 +142,14 @@ impl Core {
     fn say_goodbye(&mut self, at: usize, now: Time) {
         self.drop_renewal(at);
         let Some(peer) = self.peers[at].as_mut() else { return };
-        let (conn, acked) = (peer.conn(), peer.inbound.acked());
+        let conn = peer.conn();
+        let goodbye = Frame::Goodbye(peer.inbound.acked(), peer.inbound.custody());
         let is_up = peer.link().is_some();
         peer.connection = ConnectionState::Idle { dial_at: None };
         peer.leave_at = None;
         peer.outbound.link_down(now);
         if let Some(conn) = conn {
-            self.send(conn, &if is_up { Frame::Goodbye(acked) } else { Frame::Closed });
+            self.send(conn, &if is_up { goodbye } else { Frame::Closed });
             self.forget(conn);
         }
     }

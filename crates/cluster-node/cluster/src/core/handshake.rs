@@ -159,13 +159,10 @@ impl Core {
         let start = Frame::Start(peer.outbound.start());
         let since = peer.link().map(|link| link.since).unwrap_or_default();
         let sent_up_to = peer.outbound.sent_up_to();
-        let acked = peer.inbound.ack();
         let released = !self.intake_closed && peer.inbound.release();
         self.send(conn, &start);
         self.ping(conn, sent_up_to, since);
-        if let Some(acked) = acked {
-            self.send(conn, &Frame::Ack(acked));
-        }
+        self.acknowledge(at);
         if released {
             self.send(conn, &inbound::open());
         }

@@ -4,9 +4,10 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::event::{ApiCall, Event, Message};
+use crate::core::custody::Held;
+use crate::event::{ApiCall, Event, Fate, Message};
 use crate::settings::MESSAGE_COST;
-use crate::wire::{Frame, Kind, Record, Records, StreamProgress};
+use crate::wire::{Custody, Frame, Kind, Record, Records, StreamProgress};
 
 /// The receive window: the bytes that a peer may send before they are acknowledged. One message may exceed it.
 pub(crate) const WINDOW_BYTES: usize = 4 << 20;
@@ -42,6 +43,8 @@ pub(crate) struct Inbound {
     next: u64,
     acked: u64,
     sent_ack: u64,
+    in_custody: Held,
+    sent_custody: Custody,
     waiting: VecDeque<UnreadMessage>,
     bytes: usize,
     pub(crate) packets: u64,
@@ -60,7 +63,7 @@ impl Inbound {
     /// How much of the peer's stream this end has received, for its handshake.
     pub(crate) fn progress(&self) -> Option<StreamProgress> {
         let Self { stream, next, acked, .. } = *self;
-        (stream != 0).then_some(StreamProgress { stream, next, acked })
+        (stream != 0).then_some(StreamProgress { stream, next, acked, custody: self.custody() })
     }
 
     /// Whether this is the stream that came over the last link.
@@ -92,6 +95,8 @@ impl Inbound {
         if self.stream != stream {
             (self.stream, self.fresh) = (stream, true);
             (self.next, self.acked) = (0, 0);
+            self.in_custody = Held::default();
+            self.sent_custody = Custody::default();
         }
         // The handshake may have been written before the last messages were delivered.
         self.sent_ack = 0;
@@ -141,6 +146,28 @@ impl Inbound {
         self.waiting.is_empty()
     }
 
+    /// The stream and the sequence number of the message that [`Self::deliver`] takes next.
+    pub(crate) fn next_unread(&self) -> Option<(u64, u64)> {
+        self.waiting.front().map(|unread| (unread.stream, unread.record.sequence))
+    }
+
+    /// Keeps a delivered message in custody. Nobody is left to tell about one from an earlier stream.
+    pub(crate) fn hold(&mut self, stream: u64, sequence: u64) {
+        if self.is_of(stream) {
+            self.in_custody.add(sequence);
+        }
+    }
+
+    pub(crate) fn settle(&mut self, stream: u64, sequence: u64, fate: Fate) {
+        if self.is_of(stream) {
+            self.in_custody.settle(sequence, fate);
+        }
+    }
+
+    pub(crate) fn custody(&self) -> Custody {
+        self.in_custody.custody()
+    }
+
     /// Takes the next message if there is capacity for it. From then on it counts as acknowledged.
     pub(crate) fn deliver(&mut self, node: &Arc<str>, capacity: &mut Room) -> Option<Event> {
         let cost = cost(&self.waiting.front()?.record);
@@ -168,9 +195,9 @@ impl Inbound {
 
     /// The acknowledgement to send, if the peer does not have it yet.
     pub(crate) fn ack(&mut self) -> Option<u64> {
-        // Each position is acknowledged only once per link.
-        (self.acked > self.sent_ack).then(|| {
+        (self.acked > self.sent_ack || self.custody() != self.sent_custody).then(|| {
             self.sent_ack = self.acked;
+            self.sent_custody = self.custody();
             self.acked
         })
     }

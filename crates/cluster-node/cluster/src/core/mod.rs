@@ -3,6 +3,7 @@
 
 mod connection;
 mod control;
+pub(crate) mod custody;
 mod handshake;
 pub(crate) mod inbound;
 pub(crate) mod outbound;
@@ -22,6 +23,7 @@ use bytes::Bytes;
 pub use inbound::Room;
 pub use quorum::has_quorum;
 
+use crate::core::custody::Unsettled;
 use crate::core::inbound::{WINDOW_BYTES, WINDOW_MESSAGES};
 use crate::core::outbound::Bounds;
 use crate::core::peer::Peer;
@@ -93,9 +95,13 @@ pub struct Core {
     /// Every connection that is in use, and inbound ones without a handshake yet.
     by_conn: HashMap<Conn, usize>,
     names: Names,
+    /// The peers that are not members.
+    offline: Names,
     actions: VecDeque<Action>,
     dirty: Vec<usize>,
     readable: VecDeque<usize>,
+    /// In the order of delivery; `None` if delivery settles a message.
+    unsettled: Option<VecDeque<Unsettled>>,
     joined: usize,
     published: Option<bool>,
     /// When the next tick is due.
@@ -105,6 +111,8 @@ pub struct Core {
     intake_closed: bool,
     /// Draining: new messages and handshakes are refused.
     draining: bool,
+    /// When the drain stops waiting for programs to take their messages.
+    settles_by: Option<Time>,
     /// Stopped: nothing is sent or received.
     stopping: bool,
     /// Totals so far, excluding the counters that configured peers hold.
@@ -128,15 +136,18 @@ impl Core {
             by_name: HashMap::new(),
             by_conn: HashMap::new(),
             names: Arc::new([]),
+            offline: Arc::new([]),
             actions: VecDeque::new(),
             dirty: Vec::new(),
             readable: VecDeque::new(),
+            unsettled: None,
             joined: 0,
             published: None,
             due: Time::ZERO,
             capacity_freed: false,
             intake_closed: false,
             draining: false,
+            settles_by: None,
             stopping: false,
             totals: Snapshot::default(),
         }
@@ -216,6 +227,12 @@ impl Core {
 
     fn names_changed(&mut self) {
         self.names = self.peers.iter().flatten().map(|peer| Arc::clone(&peer.name)).collect();
+        self.members_changed();
+    }
+
+    fn members_changed(&mut self) {
+        let offline = self.peers.iter().flatten().filter(|peer| peer.joined.is_none());
+        self.offline = offline.map(|peer| Arc::clone(&peer.name)).collect();
     }
 
     /// Replaces the settings, effective immediately.
@@ -351,9 +368,9 @@ impl Core {
     }
 
     /// Number of messages that linked peers have yet to acknowledge. Excludes unsent messages for a stopping
-    /// peer, which accepts no more.
+    /// peer, which accepts no more, and includes those in either node's custody.
     pub fn unacknowledged(&self) -> usize {
-        self.peers.iter().flatten().map(Peer::awaited).sum()
+        self.peers.iter().flatten().map(|peer| peer.awaited() + peer.unsettled()).sum()
     }
 }
 
@@ -361,7 +378,7 @@ fn with_peer(totals: Snapshot, peer: &Peer) -> Snapshot {
     Snapshot {
         received: totals.received + peer.inbound.packets,
         refused: totals.refused + peer.refused,
-        undelivered: totals.undelivered + peer.outbound.undelivered,
+        undelivered: totals.undelivered.saturating_add(peer.outbound.undelivered),
         missed: totals.missed.saturating_add(peer.inbound.missed),
         resent: totals.resent + peer.outbound.resent,
         ..totals

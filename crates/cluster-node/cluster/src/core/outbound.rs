@@ -7,8 +7,9 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::core::Time;
+use crate::core::custody::{Entrusted, LostAmong};
 use crate::event::Undelivered;
-use crate::wire::{BATCH, Batch, Kind, StreamProgress};
+use crate::wire::{BATCH, Batch, Custody, Kind, StreamProgress};
 
 /// A peer that acknowledges nothing for this long no longer causes back-pressure. The usual time of its
 /// acknowledgements is added, up to `MAX_USUAL_DELAY`, so that a distant or busy peer does not count as stalled.
@@ -81,6 +82,7 @@ pub(crate) struct Outbound {
     usual: Duration,
     /// When the link went down.
     unreachable_since: Time,
+    entrusted: Entrusted,
     loss: Option<Loss>,
     pub(crate) resent: u64,
     pub(crate) undelivered: u64,
@@ -102,6 +104,7 @@ impl Outbound {
             progress_at: now,
             usual: Duration::ZERO,
             unreachable_since: now,
+            entrusted: Entrusted::default(),
             loss: None,
             resent: 0,
             undelivered: 0,
@@ -168,7 +171,8 @@ impl Outbound {
 
     /// When the queued messages expire, unless the peer reconnects first.
     pub(crate) fn expires_at(&self, resend_for: Duration) -> Option<Time> {
-        (self.limit.is_none() && !self.window.is_empty()).then(|| self.unreachable_since + resend_for)
+        let has_messages = !self.window.is_empty() || self.held_by_peer() > 0;
+        (self.limit.is_none() && has_messages).then(|| self.unreachable_since + resend_for)
     }
 
     pub(crate) fn is_expired(&self, now: Time, resend_for: Duration) -> bool {
@@ -196,14 +200,16 @@ impl Outbound {
     }
 
     fn note_loss(&mut self, sequence: u64, now: Time) {
-        self.undelivered += 1;
-        match &mut self.loss {
-            Some(loss) => {
-                (loss.from, loss.to) = (loss.from.min(sequence), loss.to.max(sequence));
-                loss.count += 1;
-            }
-            None => self.loss = Some(Loss { from: sequence, to: sequence, count: 1, since: now }),
-        }
+        self.note_losses(&LostAmong { from: sequence, to: sequence, count: 1 }, now);
+    }
+
+    fn note_losses(&mut self, lost: &LostAmong, now: Time) {
+        self.undelivered = self.undelivered.saturating_add(lost.count);
+
+        let loss = self.loss.get_or_insert(Loss { from: lost.from, to: lost.to, count: 0, since: now });
+        loss.from = loss.from.min(lost.from);
+        loss.to = loss.to.max(lost.to);
+        loss.count = loss.count.saturating_add(lost.count);
     }
 
     /// When the accumulated losses are due to be reported.
@@ -224,6 +230,9 @@ impl Outbound {
         self.progress_at = now;
         (self.sent, self.sent_bytes) = (0, 0);
         let Some(progress) = progress else {
+            self.abandon_held(now);
+            self.entrusted = Entrusted::default();
+
             let ever_sent = self.ever_sent;
             self.drop_front(|entry| entry.position < ever_sent, now);
             self.sent_up_to = self.start();
@@ -231,6 +240,7 @@ impl Outbound {
         };
         self.sent_up_to = progress.next;
         self.release(progress.acked);
+        self.update_custody(progress.custody, now);
         self.sent = self.window.partition_point(|entry| entry.position < progress.next);
         self.sent_bytes = self.window.iter().take(self.sent).map(|entry| entry.message.cost).sum();
         let again = self.window.partition_point(|entry| entry.position < self.ever_sent);
@@ -258,8 +268,28 @@ impl Outbound {
         }
     }
 
-    /// Drops all queued messages.
+    /// Number of acknowledged messages that the peer's program does not have yet.
+    pub(crate) fn held_by_peer(&self) -> u64 {
+        self.entrusted.held()
+    }
+
+    /// Takes the report that came with an acknowledgement.
+    pub(crate) fn update_custody(&mut self, custody: Custody, now: Time) {
+        if let Some(lost) = self.entrusted.update(custody) {
+            self.note_losses(&lost, now);
+        }
+    }
+
+    /// Counts what the peer holds as lost, because we will not hear of it again.
+    pub(crate) fn abandon_held(&mut self, now: Time) {
+        if let Some(lost) = self.entrusted.abandon() {
+            self.note_losses(&lost, now);
+        }
+    }
+
+    /// Gives up on all messages.
     pub(crate) fn clear(&mut self, now: Time) {
+        self.abandon_held(now);
         self.drop_front(|_| true, now);
     }
 
@@ -280,6 +310,7 @@ impl Outbound {
                 self.sent -= 1;
                 self.sent_bytes -= entry.message.cost;
             }
+            self.entrusted.acknowledged(entry.message.sequence);
             released += 1;
         }
         released

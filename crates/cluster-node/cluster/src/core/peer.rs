@@ -148,6 +148,13 @@ impl Peer {
             .map_or(0, |link| if link.ending { self.outbound.under_way() } else { self.outbound.len() })
     }
 
+    /// Number of messages between the linked nodes that the receiver's program does not have yet.
+    pub(crate) fn unsettled(&self) -> usize {
+        // Capped, because the peer's number can be anything.
+        let held_by_peer = self.outbound.held_by_peer().min(u32::MAX.into());
+        self.link().map_or(0, |_| (held_by_peer + self.inbound.custody().held) as usize)
+    }
+
     /// The connection that is established or being dialed.
     pub(crate) fn conn(&self) -> Option<Conn> {
         match &self.connection {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::core::custody::Unsettled;
 use crate::core::outbound::Outgoing;
 use crate::core::{Action, Conn, Core, Room, Time, inbound};
 use crate::error::SendError;
@@ -76,7 +77,16 @@ impl Core {
             }
         }
         let (accepted, undelivered) = self.names_by(&lost);
-        Ok(Receipt { sequence: message.sequence, accepted, undelivered })
+        let queued = self.offline_among(&accepted);
+        Ok(Receipt { sequence: message.sequence, accepted, queued, undelivered })
+    }
+
+    fn offline_among(&self, accepted: &Names) -> Names {
+        // The usual cases allocate nothing.
+        if self.offline.is_empty() || Arc::ptr_eq(accepted, &self.names) {
+            return Arc::clone(&self.offline);
+        }
+        self.offline.iter().filter(|name| accepted.contains(name)).cloned().collect()
     }
 
     /// Splits the peers' names into accepted and undelivered.
@@ -112,10 +122,11 @@ impl Core {
             return Err(self.blocked_by(at));
         }
         let message = self.outgoing(kind, payload);
-        let queued = self.enqueue(at, &message, now);
+        let is_accepted = self.enqueue(at, &message, now);
         let (one, none): (Names, Names) = ([name].into(), Names::default());
-        let (accepted, undelivered) = if queued { (one, none) } else { (none, one) };
-        Ok(Receipt { sequence: message.sequence, accepted, undelivered })
+        let (accepted, undelivered) = if is_accepted { (one, none) } else { (none, one) };
+        let queued = self.offline_among(&accepted);
+        Ok(Receipt { sequence: message.sequence, accepted, queued, undelivered })
     }
 
     fn outgoing(&mut self, kind: Kind, payload: &Payload) -> Arc<Outgoing> {
@@ -235,20 +246,23 @@ impl Core {
                 continue;
             }
             for _ in 0..PORTION {
+                let Some((stream, sequence)) = peer.inbound.next_unread() else { break };
                 let Some(event) = peer.inbound.deliver(&peer.name, capacity) else { break };
                 out.push(event);
+
+                if let Some(unsettled) = &mut self.unsettled {
+                    peer.inbound.hold(stream, sequence);
+                    unsettled.push_back(Unsettled { peer: at, stream, sequence });
+                }
             }
             if peer.inbound.is_empty() {
                 peer.is_readable = false;
             } else {
                 blocked.push(at);
             }
-            if let Some(conn) = peer.link().map(|link| link.conn)
-                && let Some(acked) = peer.inbound.ack()
-            {
-                self.actions.push_back(Action::Send { conn, frame: Frame::Ack(acked).encode() });
-            }
-            if let Some(conn) = peer.link().map(|link| link.conn)
+            self.acknowledge(at);
+            if let Some(peer) = self.peers[at].as_mut()
+                && let Some(conn) = peer.link().map(|link| link.conn)
                 && !self.intake_closed
                 && peer.inbound.release()
             {
@@ -259,6 +273,17 @@ impl Core {
             }
         }
         self.readable.extend(blocked);
+    }
+
+    /// Sends the peer an acknowledgement, if it is linked and there is news for it.
+    pub(super) fn acknowledge(&mut self, at: usize) {
+        if let Some(peer) = self.peers[at].as_mut()
+            && let Some(conn) = peer.link().map(|link| link.conn)
+            && let Some(acked) = peer.inbound.ack()
+        {
+            let ack = Frame::Ack(acked, peer.inbound.custody());
+            self.send(conn, &ack);
+        }
     }
 
     /// Whether [`Core::deliver`] has messages to deliver, given capacity.

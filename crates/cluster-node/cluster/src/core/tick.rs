@@ -96,6 +96,7 @@ impl Core {
         peer.error.clear();
         self.joined += 1;
         let name = Arc::clone(&peer.name);
+        self.members_changed();
         self.emit(Event::Join(name));
         self.publish_quorum();
         self.make_dirty(at);

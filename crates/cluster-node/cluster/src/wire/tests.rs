@@ -27,13 +27,19 @@ fn each_frame_comes_back_as_it_went() {
         stream: 8,
         window_bytes: 4,
         window_messages: 5,
-        progress: Some(StreamProgress { stream: 9, next: 12, acked: 11 }),
+        progress: Some(StreamProgress { stream: 9, next: 12, acked: 11, custody: Custody::default() }),
     };
     round_trip(Frame::Hello(handshake));
     round_trip(Frame::Welcome(Handshake { progress: None, ..handshake }));
     Refusal::ALL.into_iter().for_each(|refusal| round_trip(Frame::Refuse(refusal)));
     round_trip(Frame::Refuse(Refusal::Other(77)));
-    for frame in [Frame::Closed, Frame::Ack(1), Frame::Ping(2, 9, None), Frame::Pong(3), Frame::Goodbye(4)] {
+    for frame in [
+        Frame::Closed,
+        Frame::Ack(1, Custody { held: 2, oldest: 7, lost: 1 }),
+        Frame::Ping(2, 9, None),
+        Frame::Pong(3),
+        Frame::Goodbye(4, Custody { held: 2, oldest: 7, lost: 1 }),
+    ] {
         round_trip(frame);
     }
     round_trip(Frame::Start(u64::MAX));

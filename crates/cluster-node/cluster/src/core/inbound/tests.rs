@@ -36,7 +36,10 @@ fn in_order_once_each_with_holes_counted() {
     stream.take(frame_after(8, 10, 1)).unwrap();
     assert_eq!(read(&mut stream, 3), [(5, 0), (6, 0), (7, 0)]);
     assert_eq!((stream.ack(), stream.ack()), (Some(8), None));
-    assert_eq!(stream.progress(), Some(StreamProgress { stream: 1, next: 11, acked: 8 }));
+    assert_eq!(
+        stream.progress(),
+        Some(StreamProgress { stream: 1, next: 11, acked: 8, custody: Custody::default() })
+    );
     assert_eq!(read(&mut stream, 3), [(10, 2)]);
     assert_eq!(stream.missed, 2);
 }
@@ -55,7 +58,10 @@ fn a_link_to_the_same_run_goes_on_and_one_to_another_begins() {
     stream.take(frame(4, 1)).unwrap();
     assert!(stream.offers_empty_window());
     stream.link_up(2);
-    assert_eq!(stream.progress(), Some(StreamProgress { stream: 2, next: 0, acked: 0 }));
+    assert_eq!(
+        stream.progress(),
+        Some(StreamProgress { stream: 2, next: 0, acked: 0, custody: Custody::default() })
+    );
     assert_eq!(stream.take(frame(0, 1)), Err(Violation::TooMuch), "it may not send yet");
     assert_eq!(read(&mut stream, 4).len(), 4);
     assert!(!stream.release(), "one is unread");

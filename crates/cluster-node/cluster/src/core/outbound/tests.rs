@@ -20,7 +20,7 @@ fn send_all(stream: &mut Outbound) -> usize {
 }
 
 fn progress(next: u64, acked: u64) -> Option<StreamProgress> {
-    Some(StreamProgress { stream: 1, next, acked })
+    Some(StreamProgress { stream: 1, next, acked, custody: Custody::default() })
 }
 
 #[test]
