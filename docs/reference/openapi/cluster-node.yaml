@@ -287,6 +287,11 @@ paths:
                         type: array
                         items:
                           type: string
+                      queued:
+                        description: Those of the accepted nodes that are offline; missing if there are none
+                        type: array
+                        items:
+                          type: string
                       undelivered:
                         type: array
                         items:
@@ -377,6 +382,11 @@ paths:
                         type: integer
                         format: int64
                       accepted:
+                        type: array
+                        items:
+                          type: string
+                      queued:
+                        description: Those of the accepted nodes that are offline; missing if there are none
                         type: array
                         items:
                           type: string
