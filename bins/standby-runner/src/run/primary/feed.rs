@@ -158,7 +158,9 @@ async fn fetch(node: &Arc<Node>, term: &Term, link: &Link) -> io::Result<()> {
             noted.and_then(|()| applier.apply(&change)).inspect_err(|error| copy.failed(&change, error))?;
             journal.append(epoch, encoded.into());
         }
-        Ok(())
+
+        // The last primary may have synced them. After a power cut, this disk is trusted to have all such changes.
+        copy.sync()
     })
     .await
 }

@@ -117,6 +117,7 @@ impl World {
                 link.ends[1].filter(|_| hears)?;
                 let tail = self.runner(link.standby).ring.as_ref()?.after(head, u64::MAX);
                 tail.into_iter().flatten().for_each(|entry| self.hosts[at].apply(entry));
+                self.hosts[at].sync();
                 self.runner(at).machine.fetched(link.id);
             }
             // The comparison takes a while, and only reads.
