@@ -3,7 +3,7 @@
 use testkit::leaks::{MARK, SECRET, Search, secret_file};
 use testkit::{Program, RedisServer, TempDir};
 
-use crate::harness::{done, tell_redis};
+use crate::harness::{Setup, done, tell_redis};
 
 #[tokio::test]
 async fn no_secret_leaks() {
@@ -38,4 +38,19 @@ async fn no_secret_leaks() {
     Search { process: &runner, api, paths: &[], name: "job", config: &config, dir: &dir }
         .finds_nothing()
         .await;
+}
+
+#[tokio::test]
+async fn a_failed_health_check_is_logged_without_its_password() {
+    let command = format!("exit 1; mysqladmin --password={SECRET} ping");
+    let url = format!("http://127.0.0.1:{}/{SECRET}?token={SECRET}", testkit::free_port());
+
+    for (variable, check) in [("GONE_RUNNER_CHECK_CMD", command), ("GONE_RUNNER_CHECK_URL", url)] {
+        let dir = TempDir::new();
+        let setup = Setup::in_folder(&dir).flags(&["--check-interval", "200ms"]).env(variable, check);
+        let mut runner = setup.shell("exec sleep 600").start("runner");
+
+        runner.logs("the health check failed").await;
+        assert!(!runner.log().concat().contains(SECRET), "{variable}");
+    }
 }

@@ -102,6 +102,9 @@ async fn run_checks(
 
 /// Why the check failed; `None` when the child is healthy. Takes at most `limit`, plus the time to kill a
 /// check command or to read the CAs. `shell` lacks only the command line.
+///
+/// The reason goes into logs, so it has neither the command line nor the URL's path and query: any of them may hold
+/// a password.
 pub async fn problem(check: &HealthCheck, limit: Duration, shell: &Spec) -> Option<String> {
     match check {
         HealthCheck::Command(line) => command(line, limit, shell).await.err(),
@@ -119,11 +122,12 @@ async fn command(line: &str, limit: Duration, shell: &Spec) -> Result<(), String
         Ok(()) | Err(supervise::Error::Gone) => {}
         Err(error) => return Err(error.to_string()),
     }
-    check.wait().await.succeeded(limit).map_err(|how| format!("`{line}` {how}"))
+    check.wait().await.succeeded(limit).map_err(|how| format!("the check command {how}"))
 }
 
 async fn get(url: &HttpUrl, limit: Duration) -> Result<(), String> {
-    let failed = |error: &dyn std::fmt::Display| format!("{url}: {error}");
+    let server = &url.authority;
+    let failed = |error: &dyn std::fmt::Display| format!("{server}: {error}");
     let request = Request::get(url.to_string())
         .header("host", &url.authority)
         .header("connection", "close")
@@ -132,7 +136,7 @@ async fn get(url: &HttpUrl, limit: Duration) -> Result<(), String> {
 
     let client = client_for(url, limit).await.map_err(|error| failed(&error))?;
     let status = client.probe(request, limit).await.map_err(|error| failed(&error))?;
-    if status.is_success() { Ok(()) } else { Err(format!("{url} responded with {status}")) }
+    if status.is_success() { Ok(()) } else { Err(format!("{server} responded with {status}")) }
 }
 
 async fn client_for(url: &HttpUrl, limit: Duration) -> Result<Fetch, FetchError> {
