@@ -138,6 +138,10 @@ mod tests {
             ("postgres://u:topsecret@h?frob=1", "the option \"frob\""),
             ("postgres://u@h?password=a&topsecret", "an option is neither"),
             ("host=h password=a topsecret", "single quotes"),
+            (
+                "host=h max_protocol_version=latest min_protocol_version=3.2",
+                "min_protocol_version=3.2 is not supp",
+            ),
             ("host=h password=topsecret sslcrl=/a", "sslcrl=/a is not supported"),
             ("host=a,b port=1,2,3 password=topsecret", "one port for all hosts"),
             ("host=h target_session_attrs=standby", "takes writes"),

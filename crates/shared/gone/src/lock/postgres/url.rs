@@ -23,7 +23,7 @@ const OWN: [&str; 6] = ["password-file", "table", "tls", "ca", "cert", "key"];
 /// libpq's options that are followed, or that make no difference to requests that have their own timeouts.
 const LIBPQ: &str = "host hostaddr port dbname user password passfile service options application_name \
     connect_timeout channel_binding target_session_attrs sslmode sslrootcert sslcert sslkey sslcertmode sslsni \
-    sslnegotiation ssl_min_protocol_version ssl_max_protocol_version gssencmode \
+    sslnegotiation ssl_min_protocol_version ssl_max_protocol_version min_protocol_version max_protocol_version gssencmode \
     fallback_application_name client_encoding keepalives keepalives_idle keepalives_interval keepalives_count \
     tcp_user_timeout load_balance_hosts sslcompression sslpassword krbsrvname gsslib gssdelegation";
 /// Those that ask for a check or a protocol that we lack.
@@ -204,6 +204,8 @@ fn check_names(url: &str, options: &Options) -> Result<(), String> {
         let is_unsupported = match name.as_str() {
             "gssencmode" | "sslcertmode" => value == "require",
             "requiressl" | "replication" => value != "0",
+            // The client speaks version 3.0, which every maximum allows.
+            "min_protocol_version" => value != "3.0",
             "target_session_attrs" if matches!(value.as_str(), "read-only" | "standby") => {
                 return Err(
                     "a lease needs the server that takes writes: remove target_session_attrs".to_owned()
