@@ -57,9 +57,27 @@ pub async fn dial(
     timeout: Duration,
     on_push: impl Fn(PushInfo) + Send + Sync + 'static,
 ) -> Result<MultiplexedConnection, DialError> {
+    let (connection, _) = dial_with_address(url, timeout, on_push).await?;
+    Ok(connection)
+}
+
+/// Like [`dial`], and also returns the host and the port of the server.
+///
+/// # Errors
+/// As for [`dial`].
+pub async fn dial_with_address(
+    url: &RedisUrl,
+    timeout: Duration,
+    on_push: impl Fn(PushInfo) + Send + Sync + 'static,
+) -> Result<(MultiplexedConnection, (String, u16)), DialError> {
     let on_push: OnPush = Arc::new(on_push);
+    let connect_to = |address: (String, u16)| {
+        let connecting = connect(url, address.clone(), timeout, on_push.clone());
+        async { Ok((connecting.await?, address)) }
+    };
+
     let Some(name) = &url.sentinel else {
-        return connect(url, url.hosts.first().cloned().unwrap_or_default(), timeout, on_push).await;
+        return connect_to(url.hosts.first().cloned().unwrap_or_default()).await;
     };
     let named = master(url, name, timeout).await?;
     // A master that is cut off is silent, and the Sentinels may replace it long before the timeout.
@@ -67,13 +85,13 @@ pub async fn dial(
         loop {
             tokio::time::sleep(ASK_AGAIN_AFTER).await;
             if let Some(other) = master(url, name, timeout).await.ok().filter(|other| *other != named) {
-                return connect(url, other, timeout, on_push.clone()).await;
+                return connect_to(other).await;
             }
         }
     };
     tokio::select! {
-        connected = connect(url, named.clone(), timeout, on_push.clone()) => connected,
-        Ok(connection) = successor => Ok(connection),
+        connected = connect_to(named.clone()) => connected,
+        Ok(connected) = successor => Ok(connected),
     }
 }
 

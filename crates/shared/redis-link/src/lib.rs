@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 mod connect;
+mod majority;
 mod reason;
 mod redundancy;
 mod sentinels;
@@ -12,8 +13,9 @@ mod server;
 mod survey;
 mod url;
 
-pub use connect::{DialError, check, dial};
+pub use connect::{DialError, check, dial, dial_with_address};
 pub use http_fetch::url::UrlError;
+pub use majority::Majority;
 pub use reason::server_message;
 pub use redundancy::{Member, Redundancy};
 pub use sentinels::{Sentinels, Standing};

@@ -22,6 +22,7 @@ mod postgres;
 mod redis;
 mod register;
 mod rules;
+mod sentinel;
 mod sim;
 mod simulation;
 mod support;

@@ -232,18 +232,20 @@ async fn sentinels_name_the_master_also_after_a_failover() {
     let port = master.addr().port().to_string();
     let _: String = raw.ask(&["REPLICAOF", "127.0.0.1", &port]).await;
     let folder = TempDir::new();
-    let sentinel_port = free_port().to_string();
-    let config = format!(
-        "port {sentinel_port}\nbind 127.0.0.1\ndir {}\nrequirepass watch\nsentinel monitor jobs 127.0.0.1 {port} 1\n\
-         sentinel down-after-milliseconds jobs 500\nsentinel failover-timeout jobs 3000\n",
-        folder.display()
-    );
-    let path = folder.write("sentinel.conf", config);
-    let _sentinel = Program::new("redis-server").arg(path.as_os_str()).arg("--sentinel").start();
-    // The first Sentinel is down; the second knows the master, and requires its own password.
+    let [sentinel_port, other_port] = [free_port(), free_port()];
+    let _sentinels = [sentinel_port, other_port].map(|own_port| {
+        let config = format!(
+            "port {own_port}\nbind 127.0.0.1\ndir {}\nrequirepass watch\nsentinel monitor jobs 127.0.0.1 {port} 1\n\
+             sentinel down-after-milliseconds jobs 500\nsentinel failover-timeout jobs 3000\n",
+            folder.display()
+        );
+        let path = folder.write(format!("{own_port}.conf"), config);
+        Program::new("redis-server").arg(path.as_os_str()).arg("--sentinel").start()
+    });
+    // The first Sentinel is down; the others know the master, and require their own password.
     let secret = folder.write("secret", "watch\n");
     let url = format!(
-        "redis://127.0.0.1:{},127.0.0.1:{sentinel_port}?sentinel=jobs&sentinel-password-file={}",
+        "redis://127.0.0.1:{},127.0.0.1:{sentinel_port},127.0.0.1:{other_port}?sentinel=jobs&sentinel-password-file={}",
         free_port(),
         secret.display()
     );
@@ -251,7 +253,11 @@ async fn sentinels_name_the_master_also_after_a_failover() {
     let open = async |owner: &str| {
         lock.open(&id, &contender(owner, false), Duration::from_secs(2), listener().0).await.ok()
     };
-    let mut session = eventually("the master by way of a Sentinel", LIMIT, async || open("a").await).await;
+    let mut session = eventually("most Sentinels to name the master", LIMIT, async || {
+        let mut session = open("a").await?;
+        session.ask(&Request::Read).await.ok().map(|_| session)
+    })
+    .await;
     let fresh = Request::Acquire { observed: None, floor: 0, fresh: true };
     let Reply::Acquired { token, .. } = session.ask(&fresh).await.unwrap() else { panic!() };
     let mut sentinel = Raw::connect(&format!("redis://:watch@127.0.0.1:{sentinel_port}")).await;

@@ -4,25 +4,30 @@ use std::time::Duration;
 
 use redis::aio::MultiplexedConnection;
 use redis::{PushInfo, PushKind};
-use redis_link::Server;
+use redis_link::{Majority, Server};
 
 use crate::error::LockError;
+use crate::lease::rules::Contender;
 use crate::lock::{Id, Listener, News, RedisUrl};
 
 use super::{record_key, release_channel, unreachable};
 
 /// Older versions ignore `min-replicas-to-write` in scripts.
-pub(super) const FIRST_SAFE_VERSION: (u32, u32) = (7, 0);
+const FIRST_SAFE_VERSION: (u32, u32) = (7, 0);
 
 pub(super) struct Connected {
     pub(super) connection: MultiplexedConnection,
-    pub(super) server: Server,
+    /// The server's host and port.
+    pub(super) address: (String, u16),
+    /// The Sentinels, which have to confirm that the server is still the master.
+    pub(super) sentinels: Option<Majority>,
 }
 
 /// Connects, and notifies the listener of every change of the record and of the end of the connection.
 pub(super) async fn open(
     url: &RedisUrl,
     id: &Id,
+    from: &Contender,
     timeout: Duration,
     listener: Listener,
 ) -> Result<Connected, LockError> {
@@ -31,7 +36,7 @@ pub(super) async fn open(
         PushKind::Disconnection => listener(News::Broken),
         _ => {}
     };
-    let mut connection = dial(url, timeout, on_push).await?;
+    let (mut connection, address) = dial(url, timeout, on_push).await?;
 
     let queried = Server::query(&mut connection).await;
     let server = queried.map_err(|error| unreachable(url, "querying the server version", &error))?;
@@ -41,7 +46,12 @@ pub(super) async fn open(
     subscribed.map_err(|error| unreachable(url, "subscribing", &error))?;
     track_record(&mut connection, url, id).await?;
 
-    Ok(Connected { connection, server })
+    // A reader cannot become a second holder.
+    let is_reader = from.owner.is_empty();
+    let found = if is_reader { Ok(None) } else { Majority::find(url, timeout).await };
+    let sentinels = found.map_err(|error| LockError::unreachable(&url.to_string(), &error.what))?;
+
+    Ok(Connected { connection, address, sentinels })
 }
 
 /// Asks Redis to report renewals and deleted records too, which the channel does not announce. If that is not allowed,
@@ -69,8 +79,8 @@ pub(super) async fn dial(
     url: &RedisUrl,
     timeout: Duration,
     on_push: impl Fn(PushInfo) + Send + Sync + 'static,
-) -> Result<MultiplexedConnection, LockError> {
-    redis_link::dial(url, timeout, on_push).await.map_err(|error| {
+) -> Result<(MultiplexedConnection, (String, u16)), LockError> {
+    redis_link::dial_with_address(url, timeout, on_push).await.map_err(|error| {
         // Without Sentinel, the lock's address already names the server.
         let direct = error.what.strip_prefix("connecting to ").filter(|_| url.sentinel.is_none());
         let cause = direct.and_then(|rest| rest.split_once(": "));

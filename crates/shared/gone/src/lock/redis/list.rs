@@ -14,7 +14,7 @@ const KEYS_PER_SCAN: usize = 2000;
 
 pub(super) async fn ids(url: &RedisUrl, limit: Duration) -> Result<Vec<Id>, LockError> {
     let dialled = timeout(limit, connect::dial(url, limit, |_| {})).await;
-    let mut connection = dialled.map_err(|_| silent(url, limit))??;
+    let (mut connection, _) = dialled.map_err(|_| silent(url, limit))??;
 
     // A scan may return a key more than once.
     let mut ids = HashSet::new();

@@ -17,12 +17,9 @@ mod reply;
 mod scripts;
 
 use std::fmt;
-use std::sync::Once;
 use std::time::Duration;
 
 use redis::RedisError;
-use redis::aio::MultiplexedConnection;
-use redis_link::Server;
 
 use crate::error::{LockError, UrlError};
 use crate::lease::rules::{Contender, Reply, Request};
@@ -35,8 +32,6 @@ use super::{Id, Listener, Lock, LockFuture, RedisUrl, Session};
 pub struct RedisLock {
     url: RedisUrl,
     scripts: Scripts,
-    /// Ensures that the warning about an old server is logged only once.
-    old_server_warning: Once,
 }
 
 impl RedisLock {
@@ -46,17 +41,7 @@ impl RedisLock {
     /// When a certificate that the URL names cannot be used.
     pub fn new(url: RedisUrl) -> Result<Self, UrlError> {
         redis_link::check(&url)?;
-        Ok(Self { url, scripts: Scripts::new(), old_server_warning: Once::new() })
-    }
-
-    fn warn_if_old(&self, server: &Server) {
-        if server.version < connect::FIRST_SAFE_VERSION {
-            self.old_server_warning.call_once(|| {
-                tracing::warn!(lock = %self.url,
-                    "{server} cannot stop a partitioned master from renewing leases: with replicas, \
-                     use Redis 7 or later, or Valkey");
-            });
-        }
+        Ok(Self { url, scripts: Scripts::new() })
     }
 }
 
@@ -91,15 +76,13 @@ impl Lock for RedisLock {
         listener: Listener,
     ) -> LockFuture<'a, Box<dyn Session>> {
         Box::pin(async move {
-            let opening = connect::open(&self.url, id, timeout, listener);
+            let opening = connect::open(&self.url, id, from, timeout, listener);
             // The timeout covers name resolution, Sentinels, TLS and the first commands.
             let opened = tokio::time::timeout(timeout, opening).await;
-            let connect::Connected { connection, server } =
-                opened.map_err(|_| silent(&self.url, timeout))??;
-            self.warn_if_old(&server);
+            let server = opened.map_err(|_| silent(&self.url, timeout))??;
 
             let session = RedisSession {
-                connection,
+                server,
                 url: self.url.clone(),
                 scripts: self.scripts.clone(),
                 id: id.clone(),
@@ -120,7 +103,7 @@ impl Lock for RedisLock {
 }
 
 struct RedisSession {
-    connection: MultiplexedConnection,
+    server: connect::Connected,
     url: RedisUrl,
     scripts: Scripts,
     id: Id,
@@ -128,16 +111,32 @@ struct RedisSession {
     timeout: Duration,
 }
 
+impl RedisSession {
+    /// Fails if the Sentinels may have replaced the server. Reads need this too: a successor waits one expiry from its
+    /// first read, which is long enough only if the old master has confirmed no renewal since.
+    async fn confirm_master(&self) -> Result<(), LockError> {
+        let Some(sentinels) = &self.server.sentinels else { return Ok(()) };
+
+        let confirmed = sentinels.confirm(&self.server.address).await;
+        confirmed.map_err(|error| LockError::unreachable(&self.url.to_string(), &error.what))
+    }
+
+    async fn run_script(&mut self, request: &Request) -> Result<Vec<String>, LockError> {
+        if !matches!(request, Request::Release { .. }) {
+            self.confirm_master().await?;
+        }
+
+        let invocation = self.scripts.invocation(&self.id, &self.contender, request);
+        let fields = invocation.invoke_async(&mut self.server.connection).await;
+        fields.map_err(|error| unreachable(&self.url, "running a script", &error))
+    }
+}
+
 impl Session for RedisSession {
     fn ask<'a>(&'a mut self, request: &'a Request) -> LockFuture<'a, Reply> {
         Box::pin(async move {
-            let invocation = self.scripts.invocation(&self.id, &self.contender, request);
-
-            let running = invocation.invoke_async::<Vec<String>>(&mut self.connection);
-            let outcome = tokio::time::timeout(self.timeout, running).await;
-            let fields = outcome
-                .map_err(|_| silent(&self.url, self.timeout))?
-                .map_err(|error| unreachable(&self.url, "running a script", &error))?;
+            let outcome = tokio::time::timeout(self.timeout, self.run_script(request)).await;
+            let fields = outcome.map_err(|_| silent(&self.url, self.timeout))??;
 
             reply::parse(&fields).ok_or_else(|| LockError::Answer {
                 lock: self.url.to_string(),
