@@ -29,7 +29,7 @@ pub struct Config {
     pub lock: Arc<dyn Lock>,
     /// Whether legacy (go-one) nodes share the lock.
     pub compat: bool,
-    /// The key that encrypts messages; `None` for plain text.
+    /// The key that encrypts messages; `None` if the holder publishes one, or with `compat`.
     pub key: Option<KeyPair>,
     /// Timeout of the subcommands other than `run`.
     pub timeout: Duration,
@@ -134,7 +134,7 @@ pub struct ChildPolicy {
 }
 
 impl Config {
-    /// Encryption of messages.
+    /// Encryption of messages, unless the holder publishes a key.
     pub fn encryption(&self) -> Encryption {
         self.key.clone().map_or(Encryption::PlainText, Encryption::Key)
     }

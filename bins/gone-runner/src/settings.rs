@@ -95,6 +95,7 @@ static SETTINGS: &[Setting] = &[
         "File with the key from `keygen` that encrypts messages; the same on all runners and senders",
     )
     .flag("key-file")
+    .default_note("a key that the holder puts into the store")
     .group(MESSAGES)
     .at_start(),
     Setting::new(

@@ -9,6 +9,7 @@ use anyhow::{Context, bail};
 use gone::lease::rules::{Standing, View};
 use gone::lock::Id;
 use gone::message::step_down::{StepDown, StepDownClient};
+use gone::message::{Encryption, PublishedKey};
 use terminal_text::printable;
 use tokio::time::{Instant, sleep_until};
 
@@ -115,10 +116,14 @@ fn naming(id: &Id, lease: &View) -> StepDown {
     StepDown { id: id.to_string(), token: lease.token, owner: lease.owner.clone() }
 }
 
+fn encryption_for(config: &Config, lease: &View) -> anyhow::Result<Encryption> {
+    Ok(config.encryption().or_published(PublishedKey::in_owner(&lease.owner).as_ref())?)
+}
+
 /// Waits for as long as the holder responds, because a job may take its whole `--stop-grace` to stop.
 async fn ask_until_released(config: &Config, id: &Id, lease: &View) -> anyhow::Result<()> {
     let request = naming(id, lease);
-    let mut holder = StepDownClient::connect(&lease.address, &config.encryption()).await?;
+    let mut holder = StepDownClient::connect(&lease.address, &encryption_for(config, lease)?).await?;
 
     let mut deadline = Instant::now() + config.timeout;
     loop {

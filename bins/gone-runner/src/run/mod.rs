@@ -24,9 +24,9 @@ use daemon::settings::Values;
 use daemon::signals::{Request, Signals};
 use daemon::{Failure, Start};
 use gone::message::stdin::Form;
-use gone::message::{Inbox, InboxOptions};
+use gone::message::{Inbox, InboxOptions, PublishedKey};
 use gone::{Keeper, Options};
-use managed_service::{Managed, Plan, Proof, Service};
+use managed_service::{Managed, Plan, Proof};
 use runner::api::{Api, BoundApi, Routes};
 use runner::lease::check_expiry_conflict;
 use runner::service::Condition;
@@ -65,7 +65,9 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
         let Some(taken_over) = lifecycle.start(take_over(id.to_string(), run)).await else { return Ok(None) };
         let (managed, condition) = taken_over?;
         supervise::reap_orphans()?;
-        let Some(inbox) = lifecycle.start(open_inbox(config, run)).await else { return Ok(None) };
+        let published_key = (config.key.is_none() && !config.compat).then(PublishedKey::generate);
+        let opening = open_inbox(config, run, published_key.as_ref());
+        let Some(inbox) = lifecycle.start(opening).await else { return Ok(None) };
         let inbox = Arc::new(inbox?);
 
         let form = run.form.filter(|_| !managed.launch.is_driver);
@@ -81,7 +83,9 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
             will: None,
         };
         let proof = managed.proof();
-        RunSetup { config, run, command, proof, form, condition, inbox, forwarded }.serve(lifecycle).await
+        RunSetup { config, run, command, proof, form, condition, inbox, published_key, forwarded }
+            .serve(lifecycle)
+            .await
     });
     // Blocking work that hangs on a disk or a resolver must not delay the exit.
     runtime.shutdown_background();
@@ -104,21 +108,21 @@ async fn take_over(id: String, run: &RunConfig) -> anyhow::Result<(Managed, watc
     Ok((managed, condition))
 }
 
-async fn open_inbox(config: &Config, run: &RunConfig) -> anyhow::Result<Inbox> {
+async fn open_inbox(
+    config: &Config,
+    run: &RunConfig,
+    published_key: Option<&PublishedKey>,
+) -> anyhow::Result<Inbox> {
     let listen = match run.listen {
         Some(addr) => address::with_ipv4_fallback(addr),
         None => SocketAddr::new(address::address_towards_lock(&config.lock.address()).await, 0),
     };
     let options = InboxOptions {
         listen: format!("tcp://{listen}"),
-        encryption: config.encryption(),
+        encryption: config.encryption().or_published(published_key)?,
         limits: run.limits,
         compat: config.compat,
     };
-    let takes_messages = matches!(run.service, Service::Command(_));
-    if takes_messages && config.key.is_none() && !listen.ip().is_loopback() {
-        tracing::warn!(%listen, "messages are neither encrypted nor authenticated: set --key-file");
-    }
     Inbox::listen(options).await.context("cannot listen for messages")
 }
 
@@ -132,13 +136,14 @@ struct RunSetup<'a> {
     form: Option<Form>,
     condition: watch::Receiver<Condition>,
     inbox: Arc<Inbox>,
+    published_key: Option<PublishedKey>,
     forwarded: Forwarded,
 }
 
 impl RunSetup<'_> {
     /// Contends until it is stopped. Returns the child's exit code with `--on-exit exit`.
     async fn serve(self, mut lifecycle: Lifecycle) -> anyhow::Result<Option<u8>> {
-        let Self { config, run, mut command, proof, form, condition, inbox, forwarded } = self;
+        let Self { config, run, mut command, proof, form, condition, inbox, published_key, forwarded } = self;
         let bound = inbox
             .endpoint()
             .trim_start_matches("tcp://")
@@ -148,7 +153,11 @@ impl RunSetup<'_> {
         let address = address::advertised_endpoint(run.advertise.as_ref(), bound);
         let options =
             Options { timing: run.timing, address: address.clone(), fresh: run.fresh, compat: config.compat };
-        let contender = Keeper::new(config.lock.clone(), &command.id, options)?.stop_within(run.stop_grace);
+        let mut contender =
+            Keeper::new(config.lock.clone(), &command.id, options)?.stop_within(run.stop_grace);
+        if let Some(key) = &published_key {
+            contender = contender.publishing(key);
+        }
         let api = config.api.as_ref().map(BoundApi::new).transpose()?;
         let (reloadable, watched) = watch::channel(run.reloadable.clone());
 

@@ -31,7 +31,14 @@ pub(super) struct Holder {
 impl Holder {
     pub(super) async fn connect(config: &Config, id: &Id, lease: View) -> anyhow::Result<Self> {
         let client = if lease.standing == Standing::Held && lease.address.contains("://") {
-            Some(InquiryClient::connect(&lease.address, &config.encryption(), naming(id, &lease)).await?)
+            Some(
+                InquiryClient::connect(
+                    &lease.address,
+                    &super::encryption_for(config, &lease)?,
+                    naming(id, &lease),
+                )
+                .await?,
+            )
         } else {
             None
         };

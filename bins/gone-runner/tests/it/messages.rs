@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use gone::message::{
+    Encryption, InLock, Lookup, Outbox, OutboxOptions, PublishedKey, SendOptions, Whereabouts,
+};
 use testkit::{TempDir, eventually};
 
 use crate::harness::{SOON, Setup, done, fails, folder_lock, holds, lines, record};
@@ -235,4 +238,30 @@ async fn a_listener_on_all_addresses_takes_both_families() {
         eventually("the message", SOON, async || lines(&file).contains(&host.to_owned()).then_some(())).await;
         runner.stop().await;
     }
+}
+
+#[tokio::test]
+async fn without_a_key_file_only_who_can_read_the_store_reaches_the_child() {
+    let ((_dir, file), lock_dir) = (record(), TempDir::new());
+    let setup = Setup::in_folder(&lock_dir).env("OUT", &file).shell("exec cat > \"$OUT\"");
+    let mut runner = setup.flags(&["--log-level", "debug"]).start("runner");
+    holds(&mut runner).await;
+
+    let lock = folder_lock(&lock_dir);
+    let store = InLock { lock: gone::lock::dial(&lock).unwrap(), compat: false };
+    let holder = store.look_up("job").await.unwrap().unwrap();
+    for key in [None, Some(PublishedKey::generate())] {
+        let guess = Whereabouts { key, ..holder.clone() };
+        let lookup = move |_| std::future::ready(Ok(Some(guess.clone())));
+        let stranger = Outbox::new(OutboxOptions::new(Encryption::PlainText), lookup).unwrap();
+
+        let options = SendOptions { timeout: Some(Duration::from_secs(1)), only_absence: false, wait: false };
+        stranger.send_data("job", "stranger", options).await.unwrap_err();
+    }
+
+    done(&send(&lock, &["friend"]), "").await;
+    written(&file, "friend\n").await;
+
+    let shown = done(&["list", "--json", "--lock", &lock], "").await + &runner.log().concat();
+    assert!(!shown.contains("key="), "{shown}");
 }

@@ -126,7 +126,7 @@ async fn ours(bytes: usize, seconds: Duration, pipelined: bool) -> f64 {
     };
     let inbox = Inbox::listen(options).await.unwrap();
     let mut receiver = inbox.begin("job", 1, Form::Frames, Arc::new(|| true));
-    let holder = Whereabouts { address: inbox.endpoint().to_owned(), token: 1 };
+    let holder = Whereabouts { address: inbox.endpoint().to_owned(), token: 1, key: None };
     let look_up = move |_| std::future::ready(Ok(Some(holder.clone())));
     let outbox = Outbox::new(OutboxOptions::new(Encryption::PlainText), look_up).unwrap();
     let child = tokio::spawn(async move {

@@ -41,6 +41,8 @@ use crate::clock;
 use crate::lease::rules::Contender;
 use crate::lease::{Lease, Terms, Timing, Unsafe};
 use crate::lock::{Id, Lock};
+#[cfg(feature = "messages")]
+use crate::message::PublishedKey;
 
 #[cfg(test)]
 use paused_clock as clock;
@@ -136,6 +138,13 @@ impl Keeper {
     #[must_use]
     pub fn stop_within(self, stop_grace: Duration) -> Self {
         Self { stop_grace, ..self }
+    }
+
+    /// Puts the key for this contender's messages into the record, whenever it holds the lease.
+    #[cfg(feature = "messages")]
+    #[must_use]
+    pub fn publishing(self, key: &PublishedKey) -> Self {
+        Self { owner: key.appended_to(&self.owner), ..self }
     }
 
     /// Acquires only tokens greater than this one. A store that knows only lower ones has lost data, so the first

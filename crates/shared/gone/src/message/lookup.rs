@@ -8,6 +8,7 @@ use std::time::Duration;
 use crate::keeper;
 use crate::lease::rules::{Standing, View};
 use crate::lock::{Id, Lock};
+use crate::message::PublishedKey;
 use crate::message::sender::Whereabouts;
 
 /// Timeout for reading the lock.
@@ -56,5 +57,6 @@ impl Lookup for InLock {
 pub fn whereabouts(view: &View) -> Option<Whereabouts> {
     // A holder that accepts no messages may have recorded a name instead of an address.
     let held = view.standing == Standing::Held && view.address.contains("://");
-    held.then(|| Whereabouts { address: view.address.clone(), token: view.token })
+    let key = PublishedKey::in_owner(&view.owner);
+    held.then(|| Whereabouts { address: view.address.clone(), token: view.token, key })
 }

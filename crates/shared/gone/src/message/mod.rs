@@ -22,6 +22,7 @@ mod inbox;
 pub mod inquiry;
 mod lookup;
 mod outbox;
+mod published_key;
 mod request;
 mod send_task;
 pub mod sender;
@@ -33,6 +34,7 @@ pub use holder::{Delivery, HolderLimits, NotGiven, Origin};
 pub use inbox::{Held, Inbox, InboxCounts, InboxOptions, Turn};
 pub use lookup::{InLock, Lookup, LookupFuture, whereabouts};
 pub use outbox::{Outbox, Receipt};
+pub use published_key::PublishedKey;
 #[expect(deprecated, reason = "re-exported for existing users")]
 pub use sender::Patience;
 pub use sender::{Delivered, SendOptions, Whereabouts};
@@ -42,11 +44,23 @@ pub use sender::{Delivered, SendOptions, Whereabouts};
 pub enum Encryption {
     /// CURVE with this key pair, which all nodes share; others are refused.
     Key(zmq_link::KeyPair),
-    /// Neither encrypted nor authenticated.
+    /// Neither encrypted nor authenticated, except towards a holder that has a [`PublishedKey`].
     PlainText,
 }
 
 impl Encryption {
+    /// The encryption for a holder whose record has this key. A key file is never given up for it: its user may not
+    /// trust all who can write to the store.
+    ///
+    /// # Errors
+    /// If libzmq lacks CURVE.
+    pub fn or_published(&self, key: Option<&PublishedKey>) -> Result<Self, zmq_link::KeyError> {
+        match (self, key) {
+            (Self::PlainText, Some(key)) => key.pair().map(Self::Key),
+            _ => Ok(self.clone()),
+        }
+    }
+
     /// How to connect to a holder.
     fn towards_holder(&self) -> zmq_link::ServerSecurity {
         match self {

@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 use zmq_link::{Dealer, DealerOptions, Event, EventKind, HandshakeFailure, Incoming, Limits, Link};
 
 use crate::message::OutboxOptions;
-use crate::message::error::SendError;
+use crate::message::error::{LinkUpError, SendError};
 use crate::message::frame::{Frame, SenderId};
 use crate::message::lookup::Lookup;
 use crate::message::sender::{Action, Delivered, SendOptions, Sender, Whereabouts};
@@ -196,9 +196,9 @@ impl SendTask {
                     let (lookup, id) = (Arc::clone(&self.lookup), Arc::clone(&self.id));
                     self.lookup_task = Some(tokio::spawn(async move { lookup.look_up(&id).await }));
                 }
-                Action::Connect(address) => {
+                Action::Connect(holder) => {
                     self.connection = None;
-                    match self.connect(&address).await {
+                    match self.connect(&holder).await {
                         Ok(connection) => {
                             // It may have connected before the subscription to its events.
                             if connection.dealer.counters().connected > 0 {
@@ -224,9 +224,9 @@ impl SendTask {
         }
     }
 
-    async fn connect(&self, address: &str) -> Result<HolderConnection, zmq_link::LinkError> {
-        let security = self.options.encryption.towards_holder();
-        let mut options = DealerOptions::new(format!("to {}", self.id), address, security);
+    async fn connect(&self, holder: &Whereabouts) -> Result<HolderConnection, LinkUpError> {
+        let security = self.options.encryption.or_published(holder.key.as_ref())?.towards_holder();
+        let mut options = DealerOptions::new(format!("to {}", self.id), &holder.address, security);
         options.reconnect_max = Duration::from_millis(250);
         options.socket.max_message = self.options.max_message + (1 << 20);
         // Capacity for several attempts over one connection.

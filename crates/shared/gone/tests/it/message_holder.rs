@@ -114,7 +114,7 @@ fn a_refusal_during_a_look_up_is_checked_by_another_one() {
     let at_once = SendOptions { timeout: None, only_absence: false, wait: false };
     sender.offer(at(0), Bytes::new(), 1, at_once);
     sender.tick(at(0));
-    let here = || Ok(Some(Whereabouts { address: "tcp://a".into(), token: 7 }));
+    let here = || Ok(Some(Whereabouts { address: "tcp://a".into(), token: 7, key: None }));
     sender.looked_up(at(1), here());
     // A long silence triggers a lookup; the refusal then arrives before the lookup's result.
     sender.tick(at(300));
@@ -157,7 +157,7 @@ fn a_timeout_while_a_refusing_holder_is_looked_up_again_reports_the_refusal() {
         SendOptions { timeout: Some(at(10)), only_absence: false, wait: true },
     );
     sender.tick(at(0));
-    let here = || Ok(Some(Whereabouts { address: "tcp://a".into(), token: 7 }));
+    let here = || Ok(Some(Whereabouts { address: "tcp://a".into(), token: 7, key: None }));
     sender.looked_up(at(0), here());
     let body = Body::Refused { why: Refusal::StdinClosed, sequence: 0 };
     sender.received(at(1), Frame { about: about(1, 7), body });
@@ -180,7 +180,8 @@ fn a_large_message_fails_when_the_connection_ends_at_it_each_time_and_not_by_sil
         for round in 0..20 {
             let now = round * 10;
             sender.tick(at(now));
-            sender.looked_up(at(now), Ok(Some(Whereabouts { address: "tcp://a".into(), token: 7 })));
+            sender
+                .looked_up(at(now), Ok(Some(Whereabouts { address: "tcp://a".into(), token: 7, key: None })));
             sender.line_up(at(now));
             sender.line_down(at(now + lasts), "closed");
         }
@@ -203,7 +204,9 @@ fn timed_out(sender: &mut Sender<u32>) -> Vec<u32> {
 fn only_absence_timeout_pauses_while_a_holder_is_available() {
     let at = Duration::from_secs;
     let options = |only_absence| SendOptions { timeout: Some(at(10)), only_absence, wait: true };
-    let here = |token| -> Result<_, String> { Ok(Some(Whereabouts { address: "tcp://a".into(), token })) };
+    let here = |token| -> Result<_, String> {
+        Ok(Some(Whereabouts { address: "tcp://a".into(), token, key: None }))
+    };
     let fresh = || {
         let mut sender: Sender<u32> = Sender::new("job".into(), SenderId([1; 16]));
         sender.offer(at(0), Bytes::new(), 1, options(true));

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::message::PublishedKey;
 use crate::message::error::SendError;
 use crate::message::frame::{Frame, SenderId};
 
@@ -12,6 +13,15 @@ pub struct Whereabouts {
     pub address: String,
     /// Its fencing token; 0 if unknown.
     pub token: u64,
+    /// The key for this address, if the holder has published one.
+    pub key: Option<PublishedKey>,
+}
+
+impl Whereabouts {
+    /// Whether one connection serves both. A runner that was restarted on the same port has another key.
+    pub(super) fn is_same_place(&self, other: &Self) -> bool {
+        self.address == other.address && self.key == other.key
+    }
 }
 
 /// How long a message may take, and whether it waits for a holder.
@@ -47,8 +57,8 @@ pub struct Delivered {
 pub enum Action<T> {
     /// Look up the holder in the lock, and pass the result to [`looked_up`](super::Sender::looked_up).
     LookUp,
-    /// Drop the current connection, and connect to this address.
-    Connect(String),
+    /// Drop the current connection, and connect to this holder.
+    Connect(Whereabouts),
     /// Send this over the connection.
     Send(Frame),
     /// A message was acknowledged, or has failed.

@@ -177,7 +177,7 @@ impl<T> Sender<T> {
             Ok(Some(found)) => found,
         };
         self.availability.vacant = false;
-        let same_place = self.holder.as_ref().is_some_and(|holder| holder.address == found.address);
+        let same_place = self.holder.as_ref().is_some_and(|holder| holder.is_same_place(&found));
         let newer = self.holder.as_ref().is_none_or(|holder| found.token > holder.token || !same_place);
         if newer {
             self.availability.cut_off = (0, 0);
@@ -195,7 +195,7 @@ impl<T> Sender<T> {
         if self.halted || newer {
             if !same_place || !self.has_connection {
                 (self.has_connection, self.availability.up) = (true, false);
-                self.actions.push_back(Action::Connect(found.address.clone()));
+                self.actions.push_back(Action::Connect(found.clone()));
             }
             // The lock may lag behind the token that the holder sent, unless the holder has refused because it lost the
             // lease.

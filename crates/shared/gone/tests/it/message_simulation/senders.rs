@@ -42,7 +42,7 @@ impl World {
         while let Some(action) = self.senders[index].core.next_action() {
             match action {
                 Action::LookUp => self.look_up(index),
-                Action::Connect(address) => self.connect(index, &address),
+                Action::Connect(holder) => self.connect(index, &holder.address),
                 Action::Send(frame) => self.send(index, frame),
                 Action::Settle(sequence, Err(_)) => {
                     self.report.given_up += 1;
@@ -70,7 +70,7 @@ impl World {
     pub(crate) fn look_up(&mut self, index: usize) {
         let stale = self.faulty() && self.rng.percent(15);
         let known = if stale { self.before } else { self.holder };
-        let found = known.map(|(node, token)| Whereabouts { address: node.to_string(), token });
+        let found = known.map(|(node, token)| Whereabouts { address: node.to_string(), token, key: None });
         let found = if self.faulty() && self.rng.percent(10) { Err("lost".into()) } else { Ok(found) };
         let after = self.rng.within(100..20_000);
         self.later(after, Event::LookedUp(index, found));

@@ -29,7 +29,7 @@ impl Store {
     }
 
     pub(crate) fn set(&self, address: &str, token: u64) {
-        *self.0.lock().unwrap() = Some(Whereabouts { address: address.to_owned(), token });
+        *self.0.lock().unwrap() = Some(Whereabouts { address: address.to_owned(), token, key: None });
     }
 
     pub(crate) fn clear(&self) {
