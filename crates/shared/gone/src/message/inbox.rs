@@ -304,14 +304,42 @@ impl Drop for Turn {
     }
 }
 
+/// Requests about the lease are handled at once, so that a job with a long queue of messages can still be moved.
 async fn receive_loop(mut router: Router, shared: Arc<InboxShared>) {
-    let mut taken = Vec::new();
-    while router.recv_many(&mut taken).await > 0 {
-        let mut waiting: VecDeque<Incoming> = taken.drain(..).collect();
-        while !shared.take(&mut waiting) {
-            // Not reading the socket slows the senders down.
-            shared.capacity.notified().await;
+    let mut received = Vec::new();
+    let mut waiting = Waiting::default();
+    loop {
+        // Not reading the socket slows the senders down.
+        let has_room = waiting.bytes < shared.limits.in_flight_bytes;
+        tokio::select! {
+            count = router.recv_many(&mut received), if has_room => if count == 0 { return },
+            () = shared.capacity.notified(), if !waiting.frames.is_empty() => {}
         }
+
+        for incoming in received.drain(..) {
+            if !shared.handle_lease_request(&incoming) {
+                waiting.push(incoming);
+            }
+        }
+        shared.take(&mut waiting);
+    }
+}
+
+/// Frames that have been received, and that no child has had capacity for.
+#[derive(Default)]
+struct Waiting {
+    frames: VecDeque<Incoming>,
+    bytes: usize,
+}
+
+impl Waiting {
+    fn push(&mut self, incoming: Incoming) {
+        self.bytes += incoming.message.cost();
+        self.frames.push_back(incoming);
+    }
+
+    fn remove_first(&mut self) {
+        self.bytes -= self.frames.pop_front().map_or(0, |incoming| incoming.message.cost());
     }
 }
 
@@ -328,20 +356,26 @@ impl InboxShared {
         self.capacity.notify_one();
     }
 
-    /// Handles messages until one is for a child without capacity; `true` when all were handled.
-    fn take(&self, waiting: &mut VecDeque<Incoming>) -> bool {
+    /// Handles a request to step down or an inquiry; `false` for anything else.
+    fn handle_lease_request(&self, Incoming { from, message }: &Incoming) -> bool {
+        if let Some(request) = StepDown::decode(message) {
+            self.step_down(&from.id, &request);
+        } else if let Some(lease) = inquiry::decode(message) {
+            self.report(&from.id, &lease);
+        } else {
+            return false;
+        }
+        true
+    }
+
+    /// Handles messages until one is for a child without capacity.
+    fn take(&self, waiting: &mut Waiting) {
         let mut slots = self.lock();
         let mut touched: Vec<Arc<str>> = Vec::new();
-        let mut all = true;
-        while let Some(Incoming { from, message }) = waiting.front() {
-            if let Some(request) = StepDown::decode(message) {
-                self.step_down(&from.id, &request);
-            } else if let Some(lease) = inquiry::decode(message) {
-                self.report(&from.id, &lease);
-            } else if let Some(request) = self.decode_request(&from.id, message) {
+        while let Some(Incoming { from, message }) = waiting.frames.front() {
+            if let Some(request) = self.decode_request(&from.id, message) {
                 let id = request.id();
                 if slots.get(id).is_some_and(|slot| slot.core.is_full()) {
-                    all = false;
                     break;
                 }
                 if touched.last() != Some(id) {
@@ -349,7 +383,7 @@ impl InboxShared {
                 }
                 self.deliver(&mut slots, request);
             }
-            waiting.pop_front();
+            waiting.remove_first();
         }
         touched.sort_unstable();
         touched.dedup();
@@ -360,7 +394,6 @@ impl InboxShared {
                 slot.arrived.notify_one();
             }
         }
-        all
     }
 
     fn step_down(&self, from: &PeerId, request: &StepDown) {
