@@ -204,7 +204,7 @@ const RUN: Subcommand = Subcommand {
         Setting::new(
             "ack",
             Kind::Choice(&["stdin", "child"]),
-            "When a message is acknowledged: once it is in the command's stdin, or with `child`, once the \
+            "When a message is acknowledged: once the command has read it, or with `child`, once the \
              command writes `ack N` to descriptor 3",
         )
         .flag("ack")

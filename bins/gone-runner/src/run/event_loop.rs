@@ -66,6 +66,8 @@ pub struct StdinMessages {
     pub inbox: Arc<Inbox>,
     /// Their format on its stdin; `None` for a child that reads none. Senders then get a refusal.
     pub form: Option<Form>,
+    /// For looks at the child's stdin, which may be only microseconds apart.
+    pub timer: Arc<clock::Timer>,
 }
 
 type Spawning = Pin<Box<dyn Future<Output = Result<Child, Error>> + Send>>;
@@ -322,13 +324,14 @@ impl EventLoop {
     fn start_delivery(&self, current: &mut CurrentChild, token: u64) {
         let Some(child) = &mut current.child else { return };
         current.health = Some(HealthMonitor::start(self.reloadable.clone(), self.command.environment(token)));
-        let Some(StdinMessages { inbox, form }) = &self.messages else { return };
+        let Some(StdinMessages { inbox, form, timer }) = &self.messages else { return };
         let receiver =
             inbox.begin(&self.command.id, token, form.unwrap_or_default(), self.lease_check(token));
         match (form, child::message_pipes(child)) {
             (Some(form), Some(pipes)) => {
                 let (id, metrics) = (&self.command.id, self.runner_status.metrics.clone());
-                current.delivery = Some(MessageDelivery::start(receiver, pipes, *form, id, metrics));
+                current.delivery =
+                    Some(MessageDelivery::start(receiver, pipes, *form, id, timer.clone(), metrics));
             }
             _ => {
                 receiver.refuse_all(Refusal::StdinClosed);

@@ -1,20 +1,23 @@
-//! Delivers messages from the inbox to the child's stdin, and returns the child's acknowledgements.
+//! Delivers messages from the inbox to the child's stdin, and acknowledges those that the child has read, or that it
+//! acknowledges itself.
 
-use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
+use gone::clock::{self, Timer};
 use gone::message::acks::{AckError, AckLines};
 use gone::message::frame::Refusal;
 use gone::message::stdin::Form;
 use gone::message::{Delivery, Turn};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::unix::pipe;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
 use super::status::RunnerMetrics;
+use super::unread::Unread;
 
 /// Maximum number of bytes encoded for one write.
 const MAX_BATCH_BYTES: usize = 64 << 10;
@@ -56,7 +59,14 @@ impl AckGate {
 
 impl MessageDelivery {
     /// Starts to write the messages of this lease.
-    pub fn start(receiver: Turn, pipes: MessagePipes, form: Form, id: &str, metrics: RunnerMetrics) -> Self {
+    pub fn start(
+        receiver: Turn,
+        pipes: MessagePipes,
+        form: Form,
+        id: &str,
+        timer: Arc<Timer>,
+        metrics: RunnerMetrics,
+    ) -> Self {
         let gate = Arc::new(AckGate {
             open: Mutex::new(true),
             closed: Notify::new(),
@@ -72,7 +82,8 @@ impl MessageDelivery {
             next: 0,
             text: BytesMut::new(),
             written: 0,
-            message_ends: VecDeque::new(),
+            unread: pipes.acks.is_none().then(Unread::default),
+            timer,
             metrics,
         };
         Self { gate, task: tokio::spawn(task.run(pipes)) }
@@ -112,8 +123,9 @@ struct DeliveryTask {
     text: BytesMut,
     /// Bytes written so far.
     written: u64,
-    /// End position and number of each message that is not completely written.
-    message_ends: VecDeque<(u64, u64)>,
+    /// `None` if the child acknowledges messages itself.
+    unread: Option<Unread>,
+    timer: Arc<Timer>,
     metrics: RunnerMetrics,
 }
 
@@ -122,6 +134,7 @@ enum DeliveryEvent {
     Closed,
     Ended,
     Fetched(bool),
+    TimeToLook,
     Wrote(std::io::Result<usize>),
     Read(std::io::Result<usize>),
 }
@@ -129,22 +142,35 @@ enum DeliveryEvent {
 impl DeliveryTask {
     async fn run(mut self, pipes: MessagePipes) {
         let MessagePipes { mut stdin, mut acks } = pipes;
-        let child_acknowledges = acks.is_some();
         let (mut lines, mut read) = (AckLines::default(), BytesMut::with_capacity(4096));
         let gate = self.gate.clone();
         let why = loop {
             self.encode();
-            let idle = self.text.is_empty();
+            let is_writing = !self.text.is_empty();
+            let wants_more = !is_writing && self.fetched.is_empty();
+            let next_look = self.next_look();
             let event = tokio::select! {
                 biased;
                 () = gate.closed.notified() => DeliveryEvent::Closed,
                 () = gate.ended.notified() => DeliveryEvent::Ended,
                 got = receive(&mut acks, &mut read), if acks.is_some() => DeliveryEvent::Read(got),
-                wrote = stdin.write(&self.text), if !idle => DeliveryEvent::Wrote(wrote),
-                more = self.receiver.recv(&mut self.fetched), if idle => DeliveryEvent::Fetched(more),
+                wrote = stdin.write(&self.text), if is_writing => DeliveryEvent::Wrote(wrote),
+                more = self.receiver.recv(&mut self.fetched), if wants_more => DeliveryEvent::Fetched(more),
+                () = self.timer.until(next_look.unwrap_or_default()), if next_look.is_some() => DeliveryEvent::TimeToLook,
             };
+
+            // Asked first, so that the look includes all that the child read before it closed the pipe.
+            let is_abandoned = matches!(event, DeliveryEvent::TimeToLook) && has_no_reader(&stdin);
+            if let DeliveryEvent::Wrote(Ok(length)) = event {
+                self.text.advance(length);
+                self.written += length as u64;
+            }
+            self.acknowledge_read(&stdin);
+
             match event {
-                DeliveryEvent::Fetched(true) => {}
+                DeliveryEvent::TimeToLook if is_abandoned => break stdin_closed(),
+                DeliveryEvent::Wrote(Err(_)) => break stdin_closed(),
+                DeliveryEvent::Fetched(true) | DeliveryEvent::TimeToLook | DeliveryEvent::Wrote(Ok(_)) => {}
                 DeliveryEvent::Closed | DeliveryEvent::Fetched(false) => break Refusal::Stopping,
                 DeliveryEvent::Ended => {
                     // All writers are dead, so nothing can follow what is in the pipe.
@@ -154,16 +180,6 @@ impl DeliveryTask {
                         read.clear();
                     }
                     break Refusal::Stopping;
-                }
-                DeliveryEvent::Wrote(Ok(length)) => {
-                    self.text.advance(length);
-                    if let Some(number) = self.record_written(length).filter(|_| !child_acknowledges) {
-                        self.acknowledge(number);
-                    }
-                }
-                DeliveryEvent::Wrote(Err(error)) => {
-                    tracing::warn!(%error, "the command closed its stdin: rejecting further messages");
-                    break Refusal::StdinClosed;
                 }
                 DeliveryEvent::Read(Ok(0) | Err(_)) => {
                     acks = None;
@@ -191,26 +207,43 @@ impl DeliveryTask {
         if !self.text.is_empty() {
             return;
         }
-        while let Some(delivery) = self.fetched.get(self.next).filter(|_| self.text.len() < MAX_BATCH_BYTES) {
+
+        let now = clock::now();
+        let room = self.unread.as_mut().map_or(usize::MAX, |unread| unread.room(now));
+        for delivery in self.fetched[self.next..].iter().take(room) {
             self.form.write(&self.id, delivery, &mut self.text);
-            self.message_ends.push_back((self.written + self.text.len() as u64, delivery.n));
+            if let Some(unread) = &mut self.unread {
+                unread.add(now, self.written + self.text.len() as u64, delivery.n);
+            }
             self.next += 1;
             self.metrics.delivered.inc();
+
+            if self.text.len() >= MAX_BATCH_BYTES {
+                break;
+            }
         }
+
         if self.next == self.fetched.len() {
             self.fetched.clear();
             self.next = 0;
         }
     }
 
-    /// Counts written bytes. Returns the number of the last message that is now completely written.
-    fn record_written(&mut self, length: usize) -> Option<u64> {
-        self.written += length as u64;
-        let mut last = None;
-        while let Some((_, number)) = self.message_ends.pop_front_if(|(end, _)| *end <= self.written) {
-            last = Some(number);
+    fn next_look(&self) -> Option<Duration> {
+        let unread = self.unread.as_ref().filter(|unread| !unread.is_empty())?;
+        Some(unread.next_look(clock::now()))
+    }
+
+    /// Acknowledges the messages that have left the pipe.
+    fn acknowledge_read(&mut self, stdin: &pipe::Sender) {
+        let Some(unread) = self.unread.as_mut().filter(|unread| !unread.is_empty()) else { return };
+        let Ok(in_pipe) = rustix::io::ioctl_fionread(stdin) else { return };
+
+        // The child can write to its own stdin, through /proc.
+        let position = self.written.saturating_sub(in_pipe);
+        if let Some(number) = unread.read_up_to(clock::now(), position) {
+            self.acknowledge(number);
         }
-        last
     }
 
     /// Forwards the child's acknowledgements, except for messages that it was not given. Returns an error for
@@ -235,6 +268,16 @@ impl DeliveryTask {
         tracing::warn!(%error, "ignored an invalid acknowledgement");
         Some(error.given)
     }
+}
+
+fn has_no_reader(stdin: &pipe::Sender) -> bool {
+    let mut watched = [PollFd::new(stdin, PollFlags::empty())];
+    poll(&mut watched, Some(&Timespec::default())).is_ok() && watched[0].revents().contains(PollFlags::ERR)
+}
+
+fn stdin_closed() -> Refusal {
+    tracing::warn!("the command closed its stdin: rejecting further messages");
+    Refusal::StdinClosed
 }
 
 async fn receive(acks: &mut Option<pipe::Receiver>, into: &mut BytesMut) -> std::io::Result<usize> {

@@ -9,6 +9,7 @@ pub mod state_machine;
 pub mod status;
 pub mod step_down;
 pub mod terminal;
+mod unread;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -23,6 +24,7 @@ use daemon::log::log_listening;
 use daemon::settings::Values;
 use daemon::signals::{Request, Signals};
 use daemon::{Failure, Start};
+use gone::clock::Timer;
 use gone::message::stdin::Form;
 use gone::message::{Inbox, InboxOptions, PublishedKey};
 use gone::{Keeper, Options};
@@ -159,6 +161,7 @@ impl RunSetup<'_> {
             contender = contender.publishing(key);
         }
         let api = config.api.as_ref().map(BoundApi::new).transpose()?;
+        let timer = Arc::new(Timer::new().context("cannot create a timer")?);
         let (reloadable, watched) = watch::channel(run.reloadable.clone());
 
         let handle = contender.start()?;
@@ -184,7 +187,7 @@ impl RunSetup<'_> {
         let progress = Progress::default();
         step_down::report_progress(&inbox, &handle, &command.id, progress.clone(), watched.clone());
         let inbox_to_close = inbox.clone();
-        let messages = Some(StdinMessages { inbox, form });
+        let messages = Some(StdinMessages { inbox, form, timer });
         let event_loop = EventLoop {
             handle,
             runner,
