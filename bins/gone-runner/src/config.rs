@@ -140,9 +140,40 @@ impl Config {
     }
 }
 
-impl DaemonConfig for Config {
+/// What the settings are for.
+#[derive(Clone, Debug)]
+pub enum Call {
+    /// A subcommand that uses the store.
+    WithStore(Box<Config>),
+    /// `keygen`, the only one that does not.
+    Keygen,
+}
+
+impl DaemonConfig for Call {
     fn from_values(values: &Values, problems: &mut Problems) -> Option<Self> {
-        let lock = lease::lock(values, problems);
+        // Each of the others has one of these settings.
+        let uses_store = [key!("command"), key!("wait"), key!("from"), key!("json")];
+        if !uses_store.into_iter().any(|key| values.knows(key)) {
+            return Some(Self::Keygen);
+        }
+        Config::from_values(values, problems).map(Box::new).map(Self::WithStore)
+    }
+
+    fn report(&self) -> String {
+        let Self::WithStore(config) = self else { return String::new() };
+        config.run.as_ref().map_or(String::new(), |run| config.lock.failover(&run.timing).table(&run.timing))
+    }
+
+    fn check(values: &Values, problems: &mut Problems) {
+        if values.knows(key!("command")) {
+            service::check(values, problems, COMMAND_VARIABLE);
+        }
+    }
+}
+
+impl Config {
+    fn from_values(values: &Values, problems: &mut Problems) -> Option<Self> {
+        let lock = lock(values, problems);
         let id = id(values, problems);
         // Other subcommands do not need these secrets, and their user may not be allowed to read them.
         let runs = values.knows(key!("listen"));
@@ -188,16 +219,15 @@ impl DaemonConfig for Config {
             },
         })
     }
+}
 
-    fn report(&self) -> String {
-        self.run.as_ref().map_or(String::new(), |run| self.lock.failover(&run.timing).table(&run.timing))
+/// There is no default, because a store on each host would give each a lease of its own.
+fn lock(values: &Values, problems: &mut Problems) -> Option<Arc<dyn Lock>> {
+    if !values.is_set(key!("lock")) {
+        let what = "is required: name the store that all hosts share, as in --lock redis://10.0.0.5:6379";
+        problems.report(values, key!("lock"), what);
     }
-
-    fn check(values: &Values, problems: &mut Problems) {
-        if values.knows(key!("command")) {
-            service::check(values, problems, COMMAND_VARIABLE);
-        }
-    }
+    lease::lock(values, problems)
 }
 
 fn id(values: &Values, problems: &mut Problems) -> Option<Option<Id>> {

@@ -20,7 +20,7 @@ use terminal_text::printable;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::config::{ChildPolicy, Config, OnExit, OnceConfig, ReloadableConfig};
+use crate::config::{Call, ChildPolicy, Config, OnExit, OnceConfig, ReloadableConfig};
 use crate::host;
 use crate::last_exit::{LastExit, OtherRun};
 use crate::last_success::{self, LastSuccess};
@@ -35,8 +35,7 @@ use crate::run::terminal::Foreground;
 ///
 /// # Errors
 /// Why it failed, or the command's exit code.
-pub fn run(start: &Start<Config>) -> anyhow::Result<()> {
-    let config = &start.config;
+pub fn run(start: &Start<Call>, config: &Config) -> anyhow::Result<()> {
     let (Some(id), Some(once)) = (&config.id, &config.once) else {
         return Err(Failure::usage("--id is required").into());
     };

@@ -9,8 +9,8 @@ use runner::service::{COMPOSE, UNIT};
 /// The command line of gone-runner.
 pub static PROGRAM: Program = Program {
     examples: "gone-runner run --id nightly --lock redis://10.0.0.5 -- /usr/local/bin/nightly-job\n\
-               gone-runner once --id nightly --lock redis://10.0.0.5 -- /usr/local/bin/nightly-job\n\
-               gone-runner run --id nightly --expiry 10s --check-config -- /usr/local/bin/nightly-job\n\
+               gone-runner once --id nightly --lock redis://10.0.0.5 --every 24h -- /usr/local/bin/nightly-job\n\
+               gone-runner run --id nightly --lock redis://10.0.0.5 --expiry 10s --check-config -- nightly-job\n\
                gone-runner send --id nightly --lock redis://10.0.0.5 --wait 'rebuild index'\n\
                gone-runner status --id nightly --lock redis://10.0.0.5 --json\n\
                gone-runner list --lock redis://10.0.0.5\n\
@@ -75,11 +75,10 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "lock",
         Kind::Url,
-        "Where the lease is kept: redis://H:P, postgres://USER@H/DB, kubernetes://NAMESPACE, etcd://H, consul://H, file:DIR",
+        "Where all hosts keep the lease, required: redis://H:P, postgres://USER@H/DB, kubernetes://NAMESPACE, etcd://H, consul://H, file:DIR",
     )
     .flag("lock")
     .group(LEASE)
-    .default("redis://127.0.0.1:6379")
     .at_start(),
     Setting::new(
         "compat",

@@ -36,7 +36,7 @@ use runner::will::Will;
 use supervise::Io;
 use tokio::sync::watch;
 
-use crate::config::{Config, ReloadableConfig, RunConfig};
+use crate::config::{Call, Config, ReloadableConfig, RunConfig};
 use child::ChildCommand;
 use event_loop::{EventLoop, StdinMessages};
 use progress::Progress;
@@ -54,15 +54,14 @@ const SHUTDOWN_MARGIN: Duration = Duration::from_secs(1);
 ///
 /// # Errors
 /// Why it did not start, or the child's exit code with `--on-exit exit`.
-pub fn run(start: Start<Config>) -> anyhow::Result<()> {
-    let config = &start.config;
+pub fn run(start: &Start<Call>, config: &Config) -> anyhow::Result<()> {
     let (Some(id), Some(run)) = (&config.id, &config.run) else {
         return Err(Failure::usage("--id is required").into());
     };
     let open_files = runner::command::raise_open_files();
     let runtime = threads::runtime(2)?;
     let ended = runtime.block_on(async {
-        let mut lifecycle = Lifecycle::new(&start)?;
+        let mut lifecycle = Lifecycle::new(start)?;
         let forwarded = Forwarded::install()?;
         let Some(taken_over) = lifecycle.start(take_over(id.to_string(), run)).await else { return Ok(None) };
         let (managed, condition) = taken_over?;
@@ -214,7 +213,7 @@ impl RunSetup<'_> {
             code
         });
         let (foreground, hung_up) = (Foreground::now(), lifecycle.drain.clone());
-        let apply = move |new: Config, _: &Values| reload(&new, &reloadable, api.as_ref());
+        let apply = move |new: Call, _: &Values| reload(&new, &reloadable, api.as_ref());
         // Checked after every SIGHUP and not in `apply`, which a failed reload skips.
         let end_with_terminal = move || {
             if foreground.is_closed() {
@@ -271,11 +270,8 @@ fn end_at_once() -> ! {
     std::process::exit(daemon::error::exit::FAILED.into())
 }
 
-fn reload(
-    new: &Config,
-    reloadable: &watch::Sender<ReloadableConfig>,
-    api: Option<&Api>,
-) -> Result<(), String> {
+fn reload(new: &Call, reloadable: &watch::Sender<ReloadableConfig>, api: Option<&Api>) -> Result<(), String> {
+    let Call::WithStore(new) = new else { return Ok(()) };
     let Some(run) = &new.run else { return Ok(()) };
     if let (Some(api), Some(config)) = (api, &new.api) {
         api.reload(config)?;

@@ -14,7 +14,7 @@ use gone::lock::Id;
 use gone::message::{InLock, Outbox, OutboxOptions, Receipt, SendError, SendOptions};
 use tokio::sync::mpsc;
 
-use crate::config::Config;
+use crate::config::{Call, Config};
 use input::{Lines, MessageSource};
 use mixed_fleet::MixedFleetSender;
 use outcomes::LineOutcomes;
@@ -26,9 +26,8 @@ const WINDOW_BYTES: usize = 8 << 20;
 ///
 /// # Errors
 /// Why a message was not acknowledged, in one sentence; for lines, which ones.
-pub fn run(start: &Start<Config>) -> anyhow::Result<()> {
+pub fn run(start: &Start<Call>, config: &Config) -> anyhow::Result<()> {
     let values = start.loaded.values();
-    let config = &start.config;
     let Some(id) = &config.id else { return Err(Failure::usage("--id is required").into()) };
     let source = input::source(start.arguments.get("data"), values.switch(key!("each-line")))?;
     let runtime = threads::runtime(1)?;

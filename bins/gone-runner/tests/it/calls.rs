@@ -4,13 +4,16 @@ use testkit::{Act, RecorderNode, Rule, TempDir};
 
 use crate::harness::{Setup, call, done, fails, folder_lock, holds};
 
+/// For calls that connect to nothing.
+const STORE: &str = "redis://127.0.0.1:1";
+
 #[tokio::test]
 async fn wrong_calls_are_refused_in_a_sentence() {
     for (args, part) in [
         (&["run"][..], "--id: is required"),
         (&["run", "--id", "x"], "command: is required: put it after `--`"),
-        (&["send", "--id", "x"], "no message given"),
-        (&["send", "--id", "x", "--each-line", "word"], "--each-line sends standard input"),
+        (&["send", "--id", "x", "--lock", STORE], "no message given"),
+        (&["send", "--id", "x", "--lock", STORE, "--each-line", "word"], "--each-line sends standard input"),
         (&["status"], "--id: is required"),
         (&["run", "--id", "x", "--lock", "redis://u:secret@h", "--", "y"], "contains a password"),
         (&["run", "--id", "x", "--lock", "frob://h", "--", "y"], "unknown lock scheme"),
@@ -37,7 +40,7 @@ async fn unsafe_timing_is_a_configuration_error() {
         (&["--compat", "go-one", "--lock", "file:/tmp/x"], "--lock must be a redis:// URL"),
     ] {
         for last in [&["--check-config", "--", "true"][..], &["--", "true"]] {
-            let args = [&["run", "--id", "x"], flags, last].concat();
+            let args = [&["run", "--id", "x", "--lock", STORE], flags, last].concat();
             let said = fails(78, &args, "").await;
             assert!(said.contains(part), "{args:?}: {said}");
         }
@@ -46,7 +49,7 @@ async fn unsafe_timing_is_a_configuration_error() {
 
 #[tokio::test]
 async fn check_config_prints_the_arithmetic() {
-    let table = done(&["run", "--id", "x", "--check-config", "--", "true"], "").await;
+    let table = done(&["run", "--id", "x", "--lock", STORE, "--check-config", "--", "true"], "").await;
     for line in [
         "renewal                      10.000s",
         "deadline                     29.650s",
@@ -56,10 +59,14 @@ async fn check_config_prints_the_arithmetic() {
     }
     let dir = TempDir::new();
     let file = dir.write("r.toml", "id = 'x'\nexpiry = '10s'\ngrace = '1s'\ncommand = ['true']\n");
-    let table = done(&["run", "--config", file.to_str().unwrap(), "--check-config"], "").await;
+    let table =
+        done(&["run", "--config", file.to_str().unwrap(), "--lock", STORE, "--check-config"], "").await;
     assert!(table.contains("SIGTERM after                 8.850s"), "{table}");
-    let printed =
-        done(&["run", "--id", "x", "--expiry", "12s", "--print-config", "--", "echo", "a b"], "").await;
+    let printed = done(
+        &["run", "--id", "x", "--lock", STORE, "--expiry", "12s", "--print-config", "--", "echo", "a b"],
+        "",
+    )
+    .await;
     assert!(printed.contains("expiry = \"12s\""), "{printed}");
     assert!(printed.contains("\"echo\"") && printed.contains("\"a b\""), "{printed}");
     for flag in ["-t", "--check-config", "--test"] {
@@ -75,7 +82,7 @@ async fn check_config_warns_of_a_command_that_this_host_cannot_run() {
     for (command, is_good) in
         [("sh", true), ("/bin/sh", true), ("no-such-job", false), (plain.to_str().unwrap(), false)]
     {
-        let file = dir.write("r.toml", format!("id = 'x'\ncommand = ['{command}', 'x']\n"));
+        let file = dir.write("r.toml", format!("id = 'x'\ncommand = ['{command}', 'x']\nlock = '{STORE}'\n"));
         let output = call(&["--config", file.to_str().unwrap(), "-t"], "").await;
         let said = String::from_utf8_lossy(&output.stderr);
         let warned = said.contains(&format!("r.toml:2: there is no executable {command:?}"));
@@ -172,7 +179,7 @@ async fn key_files_are_made_and_guarded() {
     let dir = TempDir::new();
     let text = done(&["keygen"], "").await;
     let path = dir.write("gone.key", &text);
-    let check = ["run", "--id", "x", "--key-file", path.to_str().unwrap()];
+    let check = ["run", "--id", "x", "--lock", STORE, "--key-file", path.to_str().unwrap()];
     let end = ["--check-config", "--", "true"];
     let with_compat = [&check[..], &["--compat", "go-one"], &end].concat();
     let check = [&check[..], &end].concat();

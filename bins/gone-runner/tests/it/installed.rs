@@ -25,7 +25,7 @@ async fn a_job_is_one_of_command_units_and_project() {
         ("--unit a --compose b.yml", "either `unit` or `compose`"),
         ("--unit a --stdin json", "cannot get messages"),
     ] {
-        let line = format!("run -t --id job {flags}");
+        let line = format!("run -t --id job --lock file:locks {flags}");
         let said = call(&line.split(' ').collect::<Vec<_>>(), "").await;
         assert!(
             !said.status.success() && String::from_utf8_lossy(&said.stderr).contains(problem),

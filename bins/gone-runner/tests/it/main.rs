@@ -18,6 +18,7 @@ mod messages;
 mod once;
 mod operating;
 mod psql;
+mod refusals;
 mod role;
 mod secrets;
 mod stores;
