@@ -91,6 +91,20 @@ pub struct OnceConfig {
     pub every: Option<(Id, Duration)>,
 }
 
+impl OnceConfig {
+    /// The age from which another host's run is not the one that this call was made for.
+    pub fn overdue_after(&self) -> Duration {
+        /// Allows for the clocks, if `--at-least` does not.
+        const SHORTEST: Duration = Duration::from_secs(30);
+
+        match (&self.every, self.at_most) {
+            (Some((_, every)), _) => *every - *every / 10,
+            (None, Some(at_most)) => self.at_least.max(at_most + self.timing.grace).max(SHORTEST),
+            (None, None) => self.at_least.max(SHORTEST),
+        }
+    }
+}
+
 /// Settings that can be reloaded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReloadableConfig {
@@ -307,6 +321,11 @@ fn once(
 ) -> Option<OnceConfig> {
     let command = command::words(values, problems, COMMAND_VARIABLE);
     let timing = lease::timing(values, problems, values.opt_duration(key!("expiry"))?, lock);
+    if ![key!("every"), key!("at-least"), key!("wait")].into_iter().any(|key| values.is_set(key)) {
+        let what = "is required, so that a late host knows whether the job is due again: say how often it is, as in \
+                    `once --every 24h`, or give --at-least or --wait";
+        problems.report(values, key!("every"), what);
+    }
     let (at_least, timeout) = (values.opt_duration(key!("at-least"))?, values.opt_duration(key!("timeout"))?);
     if !at_least.is_zero() && at_least <= timeout {
         let what = format!(

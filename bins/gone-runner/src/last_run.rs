@@ -53,6 +53,11 @@ impl LastRun {
         Some((token, Self { host, time: Time::Began(token), result: Some((code, Cause::Exited)) }))
     }
 
+    /// Whether its command could not be started.
+    pub fn has_not_started(&self) -> bool {
+        matches!(self.result, Some((_, Cause::NotStarted)))
+    }
+
     fn outcome(&self) -> &'static str {
         match self.result {
             Some((0, _)) => "succeeded",

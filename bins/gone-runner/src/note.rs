@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use daemon::Failure;
 use gone::LockError;
 use gone::lease::rules::{Contender, Reply, Request, View};
 use gone::lock::{Id, Lock};
@@ -48,6 +49,16 @@ pub async fn write(
         request = Request::Acquire { observed: Some(view.seen), floor: 0, fresh: true };
     }
     Err(LockError::Answer { lock: lock.address(), what: "busy".to_owned() })
+}
+
+/// The refusal of a store that has this [setting for eviction](Lock::eviction). A lease survives the loss of its
+/// record, but a job whose note is lost runs again.
+pub fn evicting_store(lock: &dyn Lock, setting: &str) -> Failure {
+    Failure::configuration(format!(
+        "{} has `{setting}`, so it may forget that the job has run: set `maxmemory-policy noeviction` there, or use \
+         another store",
+        lock.address()
+    ))
 }
 
 /// The remark of a note; empty if it has none.

@@ -1,5 +1,8 @@
 //! `once`: runs the command on only one of the hosts that call it at the same time.
 
+mod elsewhere;
+mod preflight;
+
 use std::io::Write;
 use std::time::Duration;
 
@@ -10,9 +13,8 @@ use daemon::settings::key;
 use daemon::signals::{Request, Signals};
 use daemon::{Failure, Start};
 use gone::lease::State;
-use gone::lease::rules::Standing;
 use gone::lock::Id;
-use gone::{Keeper, Options, keeper};
+use gone::{Keeper, Options};
 use runner::health::HealthConfig;
 use runner::lease::check_expiry_conflict;
 use supervise::Io;
@@ -20,8 +22,10 @@ use terminal_text::printable;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use self::elsewhere::Verdict;
 use crate::config::{Call, ChildPolicy, Config, OnExit, OnceConfig, ReloadableConfig};
 use crate::host;
+use crate::job::Job;
 use crate::last_exit::{LastExit, OtherRun};
 use crate::last_success::{self, LastSuccess};
 use crate::run::child::ChildCommand;
@@ -39,6 +43,8 @@ pub fn run(start: &Start<Call>, config: &Config) -> anyhow::Result<()> {
     let (Some(id), Some(once)) = (&config.id, &config.once) else {
         return Err(Failure::usage("--id is required").into());
     };
+    preflight::require_program(&once.command[0])?;
+
     let runtime = threads::runtime(2)?;
     let release_timeout = start.loaded.values().duration(key!("drain-timeout"));
     let ended = runtime.block_on(async {
@@ -73,7 +79,7 @@ enum Outcome {
     Elsewhere(String),
 }
 
-/// Returns `None` if the run that was waited for was of another command, so that this one is still to be run.
+/// Returns `None` if the command is still to be run: the other host ran another one, or could not start it.
 async fn contend(
     config: &Config,
     id: &Id,
@@ -82,7 +88,13 @@ async fn contend(
     drain: &Drain,
 ) -> anyhow::Result<Option<Outcome>> {
     let deadline = Instant::now() + config.timeout;
+    let called_at = last_success::wall_clock();
     let forwarded = Forwarded::install()?;
+    tokio::select! {
+        checked = preflight::require_memory(config.lock.as_ref(), config.timeout) => checked?,
+        () = drain.draining() => return Err(interrupted().into()),
+    }
+
     let host = host::own_name();
     let last_success = once.every.as_ref().map(|(id, every)| {
         LastSuccess::new(config.lock.clone(), id.clone(), &host, *every, once.timing.expiry, config.timeout)
@@ -150,7 +162,7 @@ async fn contend(
         (None, Some(problem)) => return Err(Failure::running(problem).into()),
         (None, None) => match last_exit.filter(|_| once.wait) {
             Some(last_exit) => wait_for_other(&last_exit, drain).await?,
-            None => return Ok(Some(Outcome::Elsewhere(describe_holder(config, id).await))),
+            None => return leave_to_other(config, id, once, called_at).await,
         },
     };
     if other.is_other_command {
@@ -227,15 +239,17 @@ async fn recent_success(
     let Some(last_success) = last_success else { return Ok(None) };
     let run = tokio::select! {
         run = last_success.recent() => run,
-        () = drain.draining() => {
-            return Err(Failure::running("the command was not run: interrupted by a signal").into());
-        }
+        () = drain.draining() => return Err(interrupted().into()),
     };
     let run = run.context("cannot read the job's last success from the lock store")?;
     Ok(run.map(|run| {
         let ago = last_success::wall_clock().saturating_sub(run.began).as_secs();
         format!("{id} succeeded on {}, begun {ago} s ago", run.host)
     }))
+}
+
+fn interrupted() -> Failure {
+    Failure::running("the command was not run: interrupted by a signal")
 }
 
 /// Why the command did not run to completion; `None` if another host has the job. `ended_by` is what
@@ -292,17 +306,19 @@ async fn give_up_when_unreachable(
     }
 }
 
-/// Says which host runs or ran the command.
-async fn describe_holder(config: &Config, id: &Id) -> String {
-    match keeper::look(config.lock.as_ref(), id, false, config.timeout).await {
-        Ok(view) if view.standing == Standing::Free => format!("{id} ran on {} just now", view.address),
-        Ok(view) if !view.address.is_empty() => {
-            // A token is the store's time of the acquisition, unless an earlier one was ahead of that clock.
-            let ago = last_success::wall_clock().saturating_sub(Duration::from_millis(view.token));
-            let runs = if view.standing == Standing::Quarantine { "ran" } else { "runs" };
-            format!("{id} {runs} on {}, begun {} s ago", view.address, ago.as_secs())
-        }
-        _ => format!("{id} runs on another host"),
+/// Succeeds only if the store shows that the other host has run the command, or is running it in time.
+async fn leave_to_other(
+    config: &Config,
+    id: &Id,
+    once: &OnceConfig,
+    called_at: Duration,
+) -> anyhow::Result<Option<Outcome>> {
+    let job = Job::read(config, id).await.context("cannot tell whether another host runs the command")?;
+
+    match elsewhere::judge(&job, called_at, once.overdue_after()) {
+        Verdict::Done(who) => Ok(Some(Outcome::Elsewhere(who))),
+        Verdict::StillDue => Ok(None),
+        Verdict::Failed(why) => Err(Failure::running(why).into()),
     }
 }
 

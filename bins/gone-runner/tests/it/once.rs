@@ -166,20 +166,20 @@ async fn a_lock_that_answers_before_the_timeout_is_waited_for() {
 #[tokio::test]
 async fn what_keeps_the_job_from_running_is_an_error() {
     let lock = format!("redis://127.0.0.1:{}", testkit::free_port());
-    let said = fails(1, &crontab(&lock, &["--timeout", "500ms"], "true"), "").await;
+    let said = fails(1, &crontab(&lock, &["--timeout", "500ms", "--wait"], "true"), "").await;
     assert!(said.contains("the command was not run: ") && said.contains(&lock), "{said}");
     // The server accepts connections but never responds. The timeout runs from the start, not from the first
     // failure at 2 s.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let lock = format!("redis://{}", silent.local_addr().unwrap());
-    let said = fails(1, &crontab(&lock, &["--timeout", "500ms"], "true"), "").await;
+    let said = fails(1, &crontab(&lock, &["--timeout", "500ms", "--wait"], "true"), "").await;
     assert!(said.contains(&format!("the command was not run: {lock}: no ")), "{said}");
     assert!(said.contains(" within 500ms"), "{said}");
     for (flags, part) in [
         (&["--every", "10s"][..], "longer than --at-least"),
         (&["--at-least", "10s"], "--at-least: must be longer than --timeout, 10s"),
-        (&["--timeout", "30s"], "--at-least: must be longer than --timeout, 30s"),
-        (&["--compat", "go-one"], "once does not work with go-one"),
+        (&["--timeout", "30s", "--wait"], "--at-least: must be longer than --timeout, 30s"),
+        (&["--compat", "go-one", "--wait"], "once does not work with go-one"),
     ] {
         assert!(fails(78, &crontab(&lock, flags, "true"), "").await.contains(part));
     }
@@ -234,7 +234,7 @@ pub(crate) async fn a_result_stands_for_late_hosts(lock: &str) {
         |flag, script| ["once", "--id", "migrate", "--lock", lock, "--fresh", flag, "--", "sh", "-c", script];
     assert_eq!(done(&once("--wait", "echo first"), "").await, "first\n");
     assert!(done(&once("--wait", "echo first"), "").await.starts_with("migrate succeeded on "), "{lock}");
-    assert!(done(&once("--timeout=9s", "echo first"), "").await.starts_with("migrate ran on "), "{lock}");
+    assert!(done(&once("--at-least=30s", "echo first"), "").await.starts_with("migrate ran on "), "{lock}");
     assert_eq!(done(&once("--wait", "echo second"), "").await, "second\n");
     fails(3, &once("--wait", "exit 3"), "").await;
     assert!(fails(1, &once("--wait", "exit 3"), "").await.contains("migrate failed on "), "{lock}");

@@ -98,12 +98,15 @@ async fn a_job_that_cannot_be_read_does_not_hide_the_others() {
 async fn status_tells_how_the_last_run_ended() {
     let dir = TempDir::new();
     let lock = folder_lock(&dir);
+    let lacks_interpreter = dir.write("script", "#!/no/such/interpreter\n");
+    std::fs::set_permissions(&lacks_interpreter, std::os::unix::fs::PermissionsExt::from_mode(0o755))
+        .unwrap();
     let runs: [(&[&str], &str, u8, &str); 5] = [
         (&["--", "true"], "succeeded", 0, "succeeded on "),
         (&["--", "sh", "-c", "exit 124"], "failed", 124, "failed with code 124 on "),
         (&["--at-most", "100ms", "--", "sleep", "100"], "timed-out", 124, "timed out"),
         (&["--", "sh", "-c", "kill -9 $$"], "killed", 137, "was killed by signal 9"),
-        (&["--", "/no/such/program"], "not-started", 127, "could not start"),
+        (&["--", lacks_interpreter.to_str().unwrap()], "not-started", 127, "could not start"),
     ];
 
     for (flags, outcome, code, words) in runs {

@@ -1,7 +1,7 @@
 //! Reads and checks the child's command line, and prepares its start.
 
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::PathBuf;
 
 use daemon::settings::{Problems, Source, Values, key};
 use rustix::process::{Resource, getrlimit};
@@ -54,12 +54,17 @@ pub fn check(values: &Values, problems: &mut Problems, variable: &str) {
 fn is_executable(program: &str) -> bool {
     // Any execute bit will do, because the service may run as a different user.
     let is_program =
-        |path: &Path| path.metadata().is_ok_and(|found| found.is_file() && found.mode() & 0o111 != 0);
+        |path: &PathBuf| path.metadata().is_ok_and(|found| found.is_file() && found.mode() & 0o111 != 0);
+    places_of(program).iter().any(is_program)
+}
+
+/// The paths at which a child's start looks for `program`.
+pub fn places_of(program: &str) -> Vec<PathBuf> {
     if program.contains('/') {
-        return is_program(Path::new(program));
+        return vec![program.into()];
     }
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path).any(|folder| is_program(&folder.join(program)))
+    let path = std::env::var_os("PATH").unwrap_or_else(|| "/bin:/usr/bin".into());
+    std::env::split_paths(&path).map(|folder| folder.join(program)).collect()
 }
 
 /// Raises the limit of open files, for one connection per client. Returns the old limit for the child, because many

@@ -115,6 +115,11 @@ pub trait Lock: fmt::Debug + Send + Sync + 'static {
         None
     }
 
+    /// The setting with which the store deletes records when it is full, if it does. `timeout` bounds the request.
+    fn eviction(&self, _timeout: Duration) -> LockFuture<'_, Option<String>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
+
     /// The servers whose majority the store needs, and their health. `timeout` bounds each of a few requests.
     /// `None` if the driver cannot tell.
     fn members<'a>(&'a self, _id: &'a Id, _timeout: Duration) -> Option<LockFuture<'a, Vec<Member>>> {

@@ -12,6 +12,7 @@
 //! [`crate::lease::rules`] in Lua. The Rust code here only passes the arguments and parses the result.
 
 mod connect;
+mod eviction;
 mod list;
 mod reply;
 mod scripts;
@@ -95,6 +96,13 @@ impl Lock for RedisLock {
 
     fn ids(&self, timeout: Duration) -> Option<LockFuture<'_, Vec<Id>>> {
         Some(Box::pin(list::ids(&self.url, timeout)))
+    }
+
+    fn eviction(&self, timeout: Duration) -> LockFuture<'_, Option<String>> {
+        Box::pin(async move {
+            let asked = tokio::time::timeout(timeout, eviction::setting(&self.url, timeout)).await;
+            asked.map_err(|_| silent(&self.url, timeout))?
+        })
     }
 
     fn descriptor(&self, _: &Id) -> Option<std::os::fd::OwnedFd> {
