@@ -54,6 +54,8 @@ pub struct RunConfig {
     pub stop_grace: Duration,
     /// Acquire the lease immediately if the store has no record of it.
     pub fresh: bool,
+    /// Accept a job that the runner may be unable to stop.
+    pub ignores_fencing: bool,
     /// The command after `--`, or what the settings name.
     pub service: Service,
     /// Listen address for messages; `None` to choose one automatically.
@@ -77,6 +79,8 @@ pub struct OnceConfig {
     pub timing: Timing,
     /// Acquire the lease immediately if the store has no record of it.
     pub fresh: bool,
+    /// Accept a job that the runner may be unable to stop.
+    pub ignores_fencing: bool,
     /// The command after `--`, or else from the file.
     pub command: Vec<String>,
     /// Minimum time to hold the lease, counted from the command's start.
@@ -303,6 +307,7 @@ fn run(
         lock_url: lease::lock_url(values),
         stop_grace: values.opt_duration(key!("stop-grace")).unwrap_or(timing.grace),
         fresh: values.switch(key!("fresh")),
+        ignores_fencing: values.switch(key!("ignore-fencing")),
         service: service?,
         listen: listen?,
         advertise: advertise?,
@@ -355,8 +360,19 @@ fn once(
         problems.report(values, key!("id"), "is too long for --wait, which appends 5 bytes to it");
     }
     let fresh = values.switch(key!("fresh"));
+    let ignores_fencing = values.switch(key!("ignore-fencing"));
     let leaves_early = wait && !values.is_set(key!("at-least"));
-    Some(OnceConfig { timing, fresh, command: command?, at_least, at_most, wait, leaves_early, every })
+    Some(OnceConfig {
+        timing,
+        fresh,
+        ignores_fencing,
+        command: command?,
+        at_least,
+        at_most,
+        wait,
+        leaves_early,
+        every,
+    })
 }
 
 fn reloadable(values: &Values, problems: &mut Problems, timing: Timing) -> Option<ReloadableConfig> {

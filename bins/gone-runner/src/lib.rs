@@ -7,6 +7,7 @@
 //! | [`run`] | `run`: the lease, the child under its guard, health checks, messages, API |
 //! | [`once`] | `once`: the same, for jobs that every host starts at the same time |
 //! | [`last_success`], [`last_exit`], [`ending`], [`note`] | when such a job last succeeded, how its last run ended; how both are stored |
+//! | [`fencing`] | keeps a job within the runner's reach |
 //! | [`send`] | `send` |
 //! | [`job`], [`last_run`] | what the store tells of a job |
 //! | [`host`] | the names and addresses of a host |
@@ -15,6 +16,7 @@
 pub mod app;
 pub mod config;
 pub mod ending;
+pub mod fencing;
 pub mod host;
 pub mod job;
 pub mod keygen;

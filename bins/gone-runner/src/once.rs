@@ -24,7 +24,6 @@ use tokio::time::Instant;
 
 use self::elsewhere::Verdict;
 use crate::config::{Call, ChildPolicy, Config, OnExit, OnceConfig, ReloadableConfig};
-use crate::host;
 use crate::job::Job;
 use crate::last_exit::{LastExit, OtherRun};
 use crate::last_success::{self, LastSuccess};
@@ -34,6 +33,7 @@ use crate::run::progress::Progress;
 use crate::run::state_machine::{OVERRAN, StateMachine};
 use crate::run::status::RunnerStatus;
 use crate::run::terminal::Foreground;
+use crate::{fencing, host};
 
 /// Runs the command, or prints which host does.
 ///
@@ -44,6 +44,9 @@ pub fn run(start: &Start<Call>, config: &Config) -> anyhow::Result<()> {
         return Err(Failure::usage("--id is required").into());
     };
     preflight::require_program(&once.command[0])?;
+    if !once.ignores_fencing {
+        fencing::keep_job_killable()?;
+    }
 
     let runtime = threads::runtime(2)?;
     let release_timeout = start.loaded.values().duration(key!("drain-timeout"));

@@ -128,6 +128,15 @@ const FRESH: Setting = Setting::new(
 .flag("fresh")
 .group(LEASE)
 .at_start();
+const IGNORE_FENCING: Setting = Setting::new(
+    "ignore-fencing",
+    Kind::Switch,
+    "Let the job change its user, or start a container or a unit, although the runner then cannot stop it and it \
+     may run twice",
+)
+.flag("ignore-fencing")
+.group(COMMAND_GROUP)
+.at_start();
 const WAIT: Setting = Setting::new(
     "wait",
     Kind::Switch,
@@ -165,6 +174,7 @@ const RUN: Subcommand = Subcommand {
         COMMAND,
         UNIT,
         COMPOSE,
+        IGNORE_FENCING,
         Setting::new(
             "on-exit",
             Kind::Choice(&["release", "restart", "exit"]),
@@ -243,6 +253,7 @@ const ONCE: Subcommand = Subcommand {
         GRACE,
         FRESH,
         COMMAND,
+        IGNORE_FENCING,
         Setting::new(
             "at-least",
             Kind::DURATION,

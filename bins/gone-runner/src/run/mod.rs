@@ -37,6 +37,7 @@ use supervise::Io;
 use tokio::sync::watch;
 
 use crate::config::{Call, Config, ReloadableConfig, RunConfig};
+use crate::fencing;
 use child::ChildCommand;
 use event_loop::{EventLoop, StdinMessages};
 use progress::Progress;
@@ -58,6 +59,9 @@ pub fn run(start: &Start<Call>, config: &Config) -> anyhow::Result<()> {
     let (Some(id), Some(run)) = (&config.id, &config.run) else {
         return Err(Failure::usage("--id is required").into());
     };
+    if !run.ignores_fencing {
+        fencing::keep_job_killable()?;
+    }
     let open_files = runner::command::raise_open_files();
     let runtime = threads::runtime(2)?;
     let ended = runtime.block_on(async {
@@ -99,9 +103,14 @@ pub fn run(start: &Start<Call>, config: &Config) -> anyhow::Result<()> {
 /// From here on, units and containers of the service run only under the lease.
 async fn take_over(id: String, run: &RunConfig) -> anyhow::Result<(Managed, watch::Receiver<Condition>)> {
     let service = run.service.clone();
+    let ignores_fencing = run.ignores_fencing;
     let managed = threads::blocking(move || {
-        Plan::new(&service, &managed_service::Options { owner: "gone", id: &id, ..Default::default() })?
-            .install()
+        let options = managed_service::Options { owner: "gone", id: &id, ..Default::default() };
+        let plan = Plan::new(&service, &options)?;
+        if !ignores_fencing {
+            fencing::require_fenced(&plan)?;
+        }
+        plan.install()
     });
     let managed = managed.await?;
 

@@ -80,7 +80,7 @@ async fn a_command_that_may_have_started_a_container_is_not_released() {
     let dir = TempDir::new();
     let script = format!("test -e {}/never && docker run job; exec sleep 600", dir.display());
     let setup = Setup::over(&format!("redis://{}", redis.addr())).flags(&LONG_LEASE).shell(&script);
-    let (holder, _, mut successor) = holder_and_successor(&setup).await;
+    let (holder, _, mut successor) = holder_and_successor(&setup.flags(&["--ignore-fencing"])).await;
 
     holder.signal(Signal::KILL);
     assert_still_waits(&mut successor).await;

@@ -2,13 +2,18 @@
 
 use testkit::TempDir;
 
-use crate::harness::{Setup, call, folder_lock, status};
+use crate::harness::{SOON, Setup, call, folder_lock, status};
 
 #[tokio::test]
-async fn a_container_in_a_shell_line_is_reported_in_the_log_and_in_status() {
+async fn a_container_in_a_shell_line_is_refused_or_else_reported() {
     let dir = TempDir::new();
     let line = "sleep 600; docker run job";
-    let mut runner = Setup::in_folder(&dir).shell(line).start("runner");
+    let setup = Setup::in_folder(&dir).shell(line);
+    let mut refused = setup.start("refused");
+    refused.logs("or accept that with --ignore-fencing").await;
+    assert_eq!(refused.ended(SOON).await.code(), Some(78));
+
+    let mut runner = setup.flags(&["--ignore-fencing"]).start("runner");
     runner.logs("may run twice: use the setting `compose`").await;
     assert!(status(&mut runner).await["warnings"][0].as_str().unwrap().contains("may run twice"));
 

@@ -2,7 +2,7 @@
 
 use testkit::{Program, RedisServer, TempDir};
 
-use crate::harness::{done, fails, folder_lock, prints, tell_redis};
+use crate::harness::{SOON, done, fails, folder_lock, prints, tell_redis};
 
 #[tokio::test]
 async fn only_keygen_works_without_a_store() {
@@ -71,4 +71,28 @@ async fn a_redis_that_may_forget_a_run_is_refused() {
 
     tell_redis(redis.addr(), "CONFIG SET maxmemory-policy volatile-lru").await;
     done(&once, "").await;
+}
+
+#[tokio::test]
+async fn a_job_that_its_runner_could_not_kill_cannot_change_its_user() {
+    let dir = TempDir::new();
+    let lock = folder_lock(&dir);
+    let as_ordinary_user: &[&str] =
+        if rustix::process::geteuid().is_root() { &["--bounding-set", "-kill"] } else { &[] };
+    let own_status = std::fs::read_to_string("/proc/self/status").unwrap();
+    let inherited = own_status.lines().find(|line| line.starts_with("NoNewPrivs")).unwrap();
+
+    for call in ["run --on-exit exit", "once --at-least 0s"] {
+        for (flags, expected) in [(&[][..], "NoNewPrivs:\t1"), (&["--ignore-fencing"], inherited)] {
+            let mut runner = Program::new("setpriv")
+                .args(as_ordinary_user)
+                .arg(env!("CARGO_BIN_EXE_gone-runner"))
+                .args(call.split(' '))
+                .args(flags)
+                .args(["--id", "job", "--lock", &lock, "--", "grep", "NoNewPrivs", "/proc/self/status"])
+                .start();
+            prints(&runner, expected).await;
+            runner.ended(SOON).await;
+        }
+    }
 }

@@ -124,6 +124,11 @@ impl Plan {
         Self { method, warnings: Vec::new(), unfenced: Vec::new(), published_ports: Vec::new() }
     }
 
+    /// Why a part of the service would go on running when its lease has ended, with the remedy.
+    pub fn unfenced(&self) -> &[String] {
+        &self.unfenced
+    }
+
     fn with_unfenced(self, unfenced: Vec<String>) -> Self {
         Self { warnings: unfenced.clone(), unfenced, ..self }
     }
