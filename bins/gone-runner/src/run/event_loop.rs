@@ -1,7 +1,5 @@
 //! The event loop of a runner: passes events to the state machine and performs the actions that it returns.
 
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +8,7 @@ use daemon::forward::Forwarded;
 use gone::lease::State;
 use gone::message::frame::Refusal;
 use gone::message::stdin::Form;
-use gone::message::{Held, Inbox, Turn};
+use gone::message::{Held, Inbox};
 use gone::{Handle, Order, clock};
 use runner::health::HealthMonitor;
 use supervise::{Boottime, Child, Error, Exit, Status, Why};
@@ -18,6 +16,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use super::child::{self, ChildCommand};
+use super::current_child::{CurrentChild, Spawning};
 use super::messages::MessageDelivery;
 use super::progress::Progress;
 use super::state_machine::{Action, Event, StateMachine};
@@ -68,28 +67,6 @@ pub struct StdinMessages {
     pub form: Option<Form>,
     /// For looks at the child's stdin, which may be only microseconds apart.
     pub timer: Arc<clock::Timer>,
-}
-
-type Spawning = Pin<Box<dyn Future<Output = Result<Child, Error>> + Send>>;
-
-/// State that belongs to the current child.
-#[derive(Default)]
-struct CurrentChild {
-    spawning: Option<Spawning>,
-    child: Option<Child>,
-    delivery: Option<MessageDelivery>,
-    /// Refuses messages for a child that reads none.
-    refusing: Option<Turn>,
-    health: Option<HealthMonitor>,
-    token: u64,
-    /// When the child has run for `--at-most`.
-    run_until: Option<Instant>,
-    pause_until: Option<Instant>,
-    wait_until: Option<Instant>,
-    /// The state machine has been told to quit.
-    quit: bool,
-    /// The lease handle gives no more orders.
-    over: bool,
 }
 
 /// What woke the loop.
@@ -347,43 +324,6 @@ impl EventLoop {
             matches!(*states.borrow(), State::Held { token: held, stop_at, .. }
                 if held == token && clock::now() < stop_at)
         })
-    }
-}
-
-impl CurrentChild {
-    fn close_delivery(&self) {
-        if let Some(delivery) = &self.delivery {
-            delivery.close();
-        }
-    }
-
-    fn command_guard(&self, what: &str, order: impl FnOnce(&Child) -> Result<(), Error>) {
-        let Some(child) = &self.child else { return };
-        match order(child) {
-            // If the guard is gone, the child's exit event follows.
-            Ok(()) | Err(Error::Gone) => {}
-            Err(error) => {
-                tracing::error!(%error, "cannot send {what} to the guard; its deadline still applies")
-            }
-        }
-    }
-
-    fn forward(&self, number: i32) {
-        tracing::debug!(
-            number,
-            child = self.child.as_ref().map(Child::pid),
-            "forwarding a signal to the command"
-        );
-        self.command_guard("a signal", |child| child.signal(number));
-    }
-
-    /// Contending has ended and no child should run. Kills one that does, and waits for it.
-    async fn kill_remaining_child(&mut self) {
-        self.close_delivery();
-        if let Some(child) = self.child.take() {
-            let _ = child.kill();
-            child.wait().await;
-        }
     }
 }
 

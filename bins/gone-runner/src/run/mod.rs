@@ -2,6 +2,7 @@
 
 pub mod address;
 pub mod child;
+mod current_child;
 pub mod event_loop;
 pub mod messages;
 pub mod progress;
