@@ -144,10 +144,17 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} renews its lease too late: the store or the network is slow, or the expiry is too short"
       - alert: GoneRunnerCommandEnds
-        expr: increase(gone_runner_child_starts_total[15m]) > 5
+        # A schedule starts its command again and again.
+        expr: increase(gone_runner_child_starts_total[15m]) > 5 unless max_over_time(gone_runner_success_due_timestamp_seconds[15m]) > 0
         labels: {severity: ticket}
         annotations:
           summary: "the command under {{ $labels.instance }} keeps exiting"
+      - alert: GoneRunnerScheduleLacksSuccess
+        expr: (gone_runner_success_due_timestamp_seconds > 0) < time()
+        for: 1m
+        labels: {severity: ticket}
+        annotations:
+          summary: "a scheduled run of {{ $labels.job }} has failed, was left out, or has not ended before the next was due"
 
   - name: reception-agent
     rules:

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use daemon::settings::{Address, Config as DaemonConfig, Key, Problems, Values, key};
+use daemon::settings::{Address, Config as DaemonConfig, Key, Problems, Source, Values, key};
 use gone::lease::Timing;
 use gone::lock::{Id, Lock};
 use gone::message::stdin::Form;
@@ -17,6 +17,7 @@ use runner::{command, lease, service};
 use zmq_link::{KeyPair, key_file};
 
 use crate::note;
+use crate::schedule::Schedule;
 
 const COMMAND_VARIABLE: &str = "GONE_RUNNER_COMMAND";
 
@@ -58,6 +59,8 @@ pub struct RunConfig {
     pub ignores_fencing: bool,
     /// The command after `--`, or what the settings name.
     pub service: Service,
+    /// When the command runs; `None` if it runs all the time.
+    pub scheduled: Option<Scheduled>,
     /// Listen address for messages; `None` to choose one automatically.
     pub listen: Option<SocketAddr>,
     /// Host and port advertised to senders; port 0 means the port that was bound.
@@ -70,6 +73,17 @@ pub struct RunConfig {
     pub limits: HolderLimits,
     /// Settings that can be reloaded.
     pub reloadable: ReloadableConfig,
+}
+
+/// Settings of `run --schedule`.
+#[derive(Clone, Debug)]
+pub struct Scheduled {
+    /// The times of the runs.
+    pub schedule: Schedule,
+    /// The id of the note that keeps which of them have had their run.
+    pub ledger_id: Id,
+    /// A run is stopped after this time.
+    pub at_most: Option<Duration>,
 }
 
 /// Settings of `once`.
@@ -135,6 +149,8 @@ pub enum OnExit {
     Restart,
     /// Release it, and exit with the child's code.
     Exit,
+    /// Keep it, and wait for the next time of the schedule.
+    AwaitRun,
 }
 
 /// What to do when the child exits or is unhealthy. Can be reloaded.
@@ -214,7 +230,9 @@ impl Config {
             );
         }
         let max_message = usize::try_from(values.opt_size(key!("max-message"))?).ok()?;
-        let run = runs.then(|| run(values, problems, lock.as_deref(), max_message));
+        let run = runs.then(|| {
+            run(values, problems, lock.as_deref(), id.as_ref().and_then(Option::as_ref), max_message)
+        });
         let once = values.knows(key!("at-least")).then(|| once(values, problems, lock.as_deref(), &id));
         if compat && once.is_some() {
             problems.report_combination(values, key!("compat"), "once does not work with go-one nodes");
@@ -279,6 +297,7 @@ fn run(
     values: &Values,
     problems: &mut Problems,
     lock: Option<&dyn Lock>,
+    id: Option<&Id>,
     max_message: usize,
 ) -> Option<RunConfig> {
     let service = service::read(values, problems, COMMAND_VARIABLE);
@@ -302,6 +321,7 @@ fn run(
     }
     let reloadable = reloadable(values, problems, timing);
     let limits = limits(values, problems, max_message);
+    let scheduled = scheduled(values, problems, id)?;
     Some(RunConfig {
         timing,
         lock_url: lease::lock_url(values),
@@ -311,11 +331,40 @@ fn run(
         service: service?,
         listen: listen?,
         advertise: advertise?,
-        form: values.opt_choice(key!("stdin"))?.parse().ok(),
+        form: values.opt_choice(key!("stdin"))?.parse().ok().filter(|_| scheduled.is_none()),
+        scheduled,
         child_acknowledges: values.opt_choice(key!("ack"))? == "child",
         limits: limits?,
         reloadable: reloadable?,
     })
+}
+
+fn scheduled(values: &Values, problems: &mut Problems, id: Option<&Id>) -> Option<Option<Scheduled>> {
+    let at_most = values.opt_duration(key!("at-most"));
+    let Some(expression) = values.opt_text(key!("schedule")) else {
+        // A file or the environment may have it for `once`.
+        if values.source(key!("at-most")) == Source::Flag {
+            problems.report_combination(
+                values,
+                key!("at-most"),
+                "needs --schedule: add that, or remove this",
+            );
+        }
+        return Some(None);
+    };
+
+    let of_lasting_jobs =
+        [key!("unit"), key!("compose"), key!("on-exit"), key!("stdin"), key!("ack"), key!("compat")];
+    for key in of_lasting_jobs.into_iter().filter(|key| values.is_set(*key)) {
+        problems.report_combination(values, key, "does not work with --schedule: remove one of them");
+    }
+
+    let schedule =
+        Schedule::local(&expression).map_err(|what| problems.report(values, key!("schedule"), what));
+    let ledger_id = Id::new(&format!("{}:schedule", id?)).map_err(|_| {
+        problems.report(values, key!("id"), "is too long for --schedule, which appends 9 bytes to it");
+    });
+    Some(Some(Scheduled { schedule: schedule.ok()?, ledger_id: ledger_id.ok()?, at_most }))
 }
 
 fn once(
@@ -378,6 +427,7 @@ fn once(
 fn reloadable(values: &Values, problems: &mut Problems, timing: Timing) -> Option<ReloadableConfig> {
     let health = HealthConfig::from_values(values, problems, timing.expiry)?;
     let on_exit = match values.opt_choice(key!("on-exit"))?.as_str() {
+        _ if values.is_set(key!("schedule")) => OnExit::AwaitRun,
         "restart" => OnExit::Restart,
         "exit" => OnExit::Exit,
         _ => OnExit::Release,

@@ -5,6 +5,7 @@
 //! | [`settings`], [`config`] | the table of settings; the typed, validated configuration |
 //! | [`app`] | the subcommands |
 //! | [`run`] | `run`: the lease, the child under its guard, health checks, messages, API |
+//! | [`schedule`] | the times of `run --schedule`, and which of them have had their run |
 //! | [`once`] | `once`: the same, for jobs that every host starts at the same time |
 //! | [`last_success`], [`last_exit`], [`ending`], [`note`] | when such a job last succeeded, how its last run ended; how both are stored |
 //! | [`fencing`] | keeps a job within the runner's reach |
@@ -27,6 +28,7 @@ pub mod list;
 pub mod note;
 pub mod once;
 pub mod run;
+pub mod schedule;
 pub mod send;
 pub mod settings;
 pub mod status;

@@ -16,8 +16,8 @@ use crate::job::{self, Job};
 /// Jobs that are read at the same time, each over a connection of its own.
 const CONCURRENT_READS: usize = 8;
 
-/// What `once` appends to a job's id for the leases in which it keeps its notes.
-const NOTE_SUFFIXES: [&str; 2] = [":exit", ":last"];
+/// What is appended to a job's id for the leases that keep its notes.
+const NOTE_SUFFIXES: [&str; 3] = [":exit", ":last", ":schedule"];
 
 /// Prints a table, or an array of JSON.
 ///

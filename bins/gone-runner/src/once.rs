@@ -131,6 +131,7 @@ async fn contend(
         progress: Progress::default(),
         last_success: last_success.clone(),
         last_exit: last_exit.clone(),
+        timetable: None,
         at_most: once.at_most,
         runner_status,
         reloadable,
@@ -228,6 +229,7 @@ fn command(id: &Id, once: &OnceConfig) -> ChildCommand {
         open_files: None,
         stdin: Io::Inherit,
         acknowledges: false,
+        scheduled_for: None,
         // Other hosts would take a released lease for a run that has ended.
         will: None,
     }

@@ -9,6 +9,7 @@ use runner::service::{COMPOSE, UNIT};
 /// The command line of gone-runner.
 pub static PROGRAM: Program = Program {
     examples: "gone-runner run --id nightly --lock redis://10.0.0.5 -- /usr/local/bin/nightly-job\n\
+               gone-runner run --id report --lock redis://10.0.0.5 --schedule '0 3 * * *' -- /usr/local/bin/report\n\
                gone-runner once --id nightly --lock redis://10.0.0.5 --every 24h -- /usr/local/bin/nightly-job\n\
                gone-runner run --id nightly --lock redis://10.0.0.5 --expiry 10s --check-config -- nightly-job\n\
                gone-runner send --id nightly --lock redis://10.0.0.5 --wait 'rebuild index'\n\
@@ -26,6 +27,7 @@ pub static PROGRAM: Program = Program {
         "unit",
         "compose",
         "on-exit",
+        "schedule",
         "at-least",
         "at-most",
         "every",
@@ -128,6 +130,15 @@ const FRESH: Setting = Setting::new(
 .flag("fresh")
 .group(LEASE)
 .at_start();
+const AT_MOST: Setting = Setting::new(
+    "at-most",
+    Kind::WAIT,
+    "Stop a run of `once` or of --schedule after this time; `once` then exits with 124",
+)
+.flag("at-most")
+.group(COMMAND_GROUP)
+.default_note("no limit")
+.at_start();
 const IGNORE_FENCING: Setting = Setting::new(
     "ignore-fencing",
     Kind::Switch,
@@ -175,6 +186,16 @@ const RUN: Subcommand = Subcommand {
         UNIT,
         COMPOSE,
         IGNORE_FENCING,
+        Setting::new(
+            "schedule",
+            Kind::Text,
+            "Run the command once for each time of this cron expression, such as '0 3 * * *'",
+        )
+        .flag("schedule")
+        .value_name("CRON")
+        .group(COMMAND_GROUP)
+        .at_start(),
+        AT_MOST,
         Setting::new(
             "on-exit",
             Kind::Choice(&["release", "restart", "exit"]),
@@ -264,11 +285,7 @@ const ONCE: Subcommand = Subcommand {
         .group(COMMAND_GROUP)
         .default("30s")
         .at_start(),
-        Setting::new("at-most", Kind::WAIT, "Stop the command after this time, and exit with 124")
-            .flag("at-most")
-            .group(COMMAND_GROUP)
-            .default_note("no limit")
-            .at_start(),
+        AT_MOST,
         WAIT,
         Setting::new(
             "every",

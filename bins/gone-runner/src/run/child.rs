@@ -4,6 +4,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
+use jiff::Timestamp;
 use managed_service::Launch;
 use runner::will::Will;
 use supervise::{Child, Error, Io, Spec};
@@ -35,6 +36,8 @@ pub struct ChildCommand {
     pub stdin: Io,
     /// Whether it acknowledges messages itself, on descriptor 3.
     pub acknowledges: bool,
+    /// The time of the schedule that it is started for.
+    pub scheduled_for: Option<Timestamp>,
     /// Has its guard release the lease if the runner is killed.
     pub will: Option<Arc<Will>>,
 }
@@ -42,11 +45,13 @@ pub struct ChildCommand {
 impl ChildCommand {
     /// Variables that the child gets in addition to the runner's environment.
     pub fn environment(&self, token: u64) -> Vec<(String, String)> {
-        vec![
+        let mut variables = vec![
             ("GONE_ID".to_owned(), self.id.clone()),
             ("GONE_FENCING_TOKEN".to_owned(), token.to_string()),
             ("GONE_EXPIRY_MS".to_owned(), self.expiry.as_millis().to_string()),
-        ]
+        ];
+        variables.extend(self.scheduled_for.map(|time| ("GONE_SCHEDULED_TIME".to_owned(), time.to_string())));
+        variables
     }
 
     /// The specification of the child. `lock` is the descriptor that holds the lease, if there is one.

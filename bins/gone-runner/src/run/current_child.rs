@@ -25,6 +25,8 @@ pub(super) struct CurrentChild {
     pub(super) run_until: Option<Instant>,
     pub(super) pause_until: Option<Instant>,
     pub(super) wait_until: Option<Instant>,
+    /// The lease is kept until a scheduled run is due.
+    pub(super) awaits_run: bool,
     /// The state machine has been told to quit.
     pub(super) quit: bool,
     /// The lease handle gives no more orders.

@@ -8,7 +8,7 @@ use daemon::forward::Forwarded;
 use gone::lease::State;
 use gone::message::frame::Refusal;
 use gone::message::stdin::Form;
-use gone::message::{Held, Inbox};
+use gone::message::{Held, Inbox, Turn};
 use gone::{Handle, Order, clock};
 use runner::health::HealthMonitor;
 use supervise::{Boottime, Child, Error, Exit, Status, Why};
@@ -21,6 +21,7 @@ use super::messages::MessageDelivery;
 use super::progress::Progress;
 use super::state_machine::{Action, Event, StateMachine};
 use super::status::RunnerStatus;
+use super::timetable::Timetable;
 use crate::config::{ChildPolicy, ReloadableConfig};
 use crate::ending::Cause;
 use crate::last_exit::LastExit;
@@ -47,6 +48,8 @@ pub struct EventLoop {
     pub last_success: Option<LastSuccess>,
     /// Where `once` records the exit code.
     pub last_exit: Option<LastExit>,
+    /// When the child runs, with `--schedule`.
+    pub timetable: Option<Timetable>,
     /// The child is stopped after this time.
     pub at_most: Option<Duration>,
     /// Status, metrics and readiness.
@@ -76,6 +79,7 @@ enum WakeReason {
     Ended(Exit),
     Signal(i32),
     Reloaded,
+    RunDue,
 }
 
 impl EventLoop {
@@ -125,6 +129,10 @@ impl EventLoop {
                     current.forward(number);
                     continue;
                 }
+                WakeReason::RunDue => {
+                    self.claim_run(&mut current).await;
+                    continue;
+                }
                 WakeReason::Reloaded => {
                     self.runner.set_policy(self.reloadable.borrow_and_update().policy);
                     continue;
@@ -135,17 +143,52 @@ impl EventLoop {
                     current.kill_remaining_child().await;
                     return code;
                 }
+                if action == Action::ChildDead {
+                    self.leave_schedule().await;
+                }
                 self.perform(&mut current, action);
             }
         }
     }
 
-    /// Tells other hosts how the run of `once` ended.
+    /// The start goes through the loop, so that the state machine first learns what has happened to the lease meanwhile.
+    async fn claim_run(&mut self, current: &mut CurrentChild) {
+        let Some(timetable) = &mut self.timetable else { return };
+        if self.handle.held().is_none() {
+            // The order to stop follows.
+            current.awaits_run = false;
+            return;
+        }
+
+        self.command.scheduled_for = timetable.advance(current.token).await;
+        if self.command.scheduled_for.is_some() {
+            current.awaits_run = false;
+            current.pause_until = Some(Instant::now());
+        }
+    }
+
+    async fn leave_schedule(&mut self) {
+        let holds_lease = self.has_lease_until_child_is_dead();
+        if let Some(timetable) = &mut self.timetable {
+            timetable.leave(holds_lease).await;
+        }
+    }
+
+    fn has_lease_until_child_is_dead(&self) -> bool {
+        matches!(*self.handle.watch().borrow(),
+            State::Held { deadline, .. } | State::Stopping { deadline, .. } if clock::now() < deadline)
+    }
+
+    /// Tells other hosts how a run of `once` or of a schedule ended.
     async fn record_exit(&mut self, token: u64, status: Status, why: Why) {
         // A command that was stopped has not succeeded, whatever it exits with.
         let code = self.runner.exit_code(status).max(u8::from(why != Why::Exited));
         if let (Some(last_success), 0) = (&self.last_success, code) {
             last_success.record().await;
+        }
+        let holds_lease = self.has_lease_until_child_is_dead();
+        if let Some(timetable) = &mut self.timetable {
+            timetable.finish(code == 0, holds_lease).await;
         }
 
         let cause = match (why, status) {
@@ -176,8 +219,18 @@ impl EventLoop {
     }
 
     async fn next_wake(&mut self, current: &mut CurrentChild) -> WakeReason {
-        let CurrentChild { spawning, child, health, run_until, pause_until, wait_until, quit, over, .. } =
-            current;
+        let CurrentChild {
+            spawning,
+            child,
+            health,
+            run_until,
+            pause_until,
+            wait_until,
+            awaits_run,
+            quit,
+            over,
+            ..
+        } = current;
         tokio::select! {
             biased;
             // First, so that new settings apply to all later events.
@@ -210,6 +263,7 @@ impl EventLoop {
                 *pause_until = None;
                 WakeReason::By(Event::PauseOver)
             }
+            () = run_due(self.timetable.as_ref()), if *awaits_run => WakeReason::RunDue,
             () = reached(*wait_until), if child.is_none() && spawning.is_none() => WakeReason::By(Event::StopTimedOut),
             // A signal that arrives while the child starts waits for the child.
             number = self.forwarded.next(), if spawning.is_none() => WakeReason::Signal(number),
@@ -241,6 +295,7 @@ impl EventLoop {
             Action::ChildDead => {
                 self.progress.ended();
                 current.pause_until = None;
+                current.awaits_run = false;
                 (current.delivery, current.refusing) = (None, None);
                 // The release timeout starts when the child is dead.
                 current.wait_until = current.wait_until.map(|_| self.release_deadline());
@@ -259,6 +314,11 @@ impl EventLoop {
                 self.runner_status.metrics.restarts.inc();
                 (current.delivery, current.refusing) = (None, None);
                 current.pause_until = Some(Instant::now() + pause);
+            }
+            Action::AwaitRun { token } => {
+                current.token = token;
+                current.awaits_run = true;
+                current.refusing = self.refuse_messages(token);
             }
             Action::HoldLeaseFor { pause } => {
                 tracing::info!(pause_ms = millis(pause), "holding the lease until --at-least has passed");
@@ -302,19 +362,23 @@ impl EventLoop {
         let Some(child) = &mut current.child else { return };
         current.health = Some(HealthMonitor::start(self.reloadable.clone(), self.command.environment(token)));
         let Some(StdinMessages { inbox, form, timer }) = &self.messages else { return };
-        let receiver =
-            inbox.begin(&self.command.id, token, form.unwrap_or_default(), self.lease_check(token));
-        match (form, child::message_pipes(child)) {
-            (Some(form), Some(pipes)) => {
-                let (id, metrics) = (&self.command.id, self.runner_status.metrics.clone());
-                current.delivery =
-                    Some(MessageDelivery::start(receiver, pipes, *form, id, timer.clone(), metrics));
-            }
-            _ => {
-                receiver.refuse_all(Refusal::StdinClosed);
-                current.refusing = Some(receiver);
-            }
-        }
+        let (Some(form), Some(pipes)) = (*form, child::message_pipes(child)) else {
+            current.refusing = self.refuse_messages(token);
+            return;
+        };
+
+        let id = &self.command.id;
+        let receiver = inbox.begin(id, token, form, self.lease_check(token));
+        let metrics = self.runner_status.metrics.clone();
+        current.delivery = Some(MessageDelivery::start(receiver, pipes, form, id, timer.clone(), metrics));
+    }
+
+    /// Tells senders that this job reads no messages, until the result is dropped.
+    fn refuse_messages(&self, token: u64) -> Option<Turn> {
+        let inbox = &self.messages.as_ref()?.inbox;
+        let receiver = inbox.begin(&self.command.id, token, Form::default(), self.lease_check(token));
+        receiver.refuse_all(Refusal::StdinClosed);
+        Some(receiver)
     }
 
     /// Checks before each acknowledgement whether this lease is still held.
@@ -375,6 +439,13 @@ async fn ended(child: Option<&Child>) -> Exit {
 async fn checked(health: Option<&mut HealthMonitor>) -> bool {
     match health {
         Some(health) => health.next().await,
+        None => std::future::pending().await,
+    }
+}
+
+async fn run_due(timetable: Option<&Timetable>) {
+    match timetable {
+        Some(timetable) => timetable.until_due().await,
         None => std::future::pending().await,
     }
 }

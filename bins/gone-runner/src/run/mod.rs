@@ -10,6 +10,7 @@ pub mod state_machine;
 pub mod status;
 pub mod step_down;
 pub mod terminal;
+pub mod timetable;
 mod unread;
 
 use std::net::SocketAddr;
@@ -37,7 +38,7 @@ use runner::will::Will;
 use supervise::Io;
 use tokio::sync::watch;
 
-use crate::config::{Call, Config, ReloadableConfig, RunConfig};
+use crate::config::{Call, Config, ReloadableConfig, RunConfig, Scheduled};
 use crate::fencing;
 use child::ChildCommand;
 use event_loop::{EventLoop, StdinMessages};
@@ -45,6 +46,7 @@ use progress::Progress;
 use state_machine::StateMachine;
 use status::RunnerStatus;
 use terminal::Foreground;
+use timetable::{LedgerNote, Timetable};
 
 /// How long the API keeps serving after the child has exited.
 const API_DRAIN_TIMEOUT: Duration = Duration::from_millis(300);
@@ -86,6 +88,7 @@ pub fn run(start: &Start<Call>, config: &Config) -> anyhow::Result<()> {
             open_files,
             stdin: if form.is_some() { Io::Pipe } else { Io::Null },
             acknowledges: run.child_acknowledges && form.is_some(),
+            scheduled_for: None,
             will: None,
         };
         let proof = managed.proof();
@@ -197,16 +200,21 @@ impl RunSetup<'_> {
         step_down::report_progress(&inbox, &handle, &command.id, progress.clone(), watched.clone());
         let inbox_to_close = inbox.clone();
         let messages = Some(StdinMessages { inbox, form, timer });
+        let timetable = timetable(config, run, &runner_status, &progress);
+        let store_check = timetable.is_some().then(|| {
+            tokio::spawn(timetable::refuse_evicting_store(config.lock.clone(), config.timeout, drain.clone()))
+        });
         let event_loop = EventLoop {
             handle,
             runner,
             command,
             messages,
             step_downs,
-            progress,
+            progress: if timetable.is_some() { Progress::default() } else { progress },
             last_success: None,
             last_exit: None,
-            at_most: None,
+            timetable,
+            at_most: run.scheduled.as_ref().and_then(|scheduled| scheduled.at_most),
             runner_status,
             reloadable: watched,
             drain,
@@ -246,8 +254,31 @@ impl RunSetup<'_> {
             inbox.close(API_DRAIN_TIMEOUT).await;
         }
         check_expiry_conflict(&states)?;
+        if let Some(store_check) = store_check {
+            store_check.abort();
+            if let Ok(Some(refusal)) = store_check.await {
+                return Err(refusal.into());
+            }
+        }
         Ok(code)
     }
+}
+
+fn timetable(
+    config: &Config,
+    run: &RunConfig,
+    status: &RunnerStatus,
+    progress: &Progress,
+) -> Option<Timetable> {
+    let Scheduled { schedule, ledger_id, .. } = run.scheduled.clone()?;
+    let note = LedgerNote {
+        lock: config.lock.clone(),
+        id: ledger_id,
+        expiry: run.timing.expiry,
+        timeout: config.timeout,
+    };
+
+    Some(Timetable::new(schedule, note, status.metrics.clone(), progress.clone()))
 }
 
 struct StatusRoute {

@@ -49,7 +49,7 @@ pub enum Event {
     },
     /// The child has run for `--at-most`.
     Overran,
-    /// The pause after the child's exit has elapsed.
+    /// The pause after the child's exit has elapsed, or a scheduled run is due.
     PauseOver,
     /// An operator wants the job on another host.
     StepDown {
@@ -106,6 +106,11 @@ pub enum Action {
         /// The length of the pause.
         pause: Duration,
     },
+    /// Keep the lease without a child, until a scheduled run is due.
+    AwaitRun {
+        /// The fencing token.
+        token: u64,
+    },
     /// The child has exited; keep the lease until `--at-least` has passed.
     HoldLeaseFor {
         /// The length of the pause.
@@ -136,7 +141,7 @@ enum ChildPhase {
     Running { since: Duration, failures: FailureCount },
     /// It is being stopped.
     Ending,
-    /// It has exited. Either a restart is pending, or the lease is kept for `--at-least`.
+    /// The lease is kept without one: until a restart or a scheduled run, or for `--at-least`.
     Pausing,
 }
 
@@ -200,7 +205,11 @@ impl StateMachine {
             }
             Event::Start { token } => {
                 (self.token, self.releasing) = (token, false);
-                self.spawn(now, chance);
+                if self.policy.on_exit == OnExit::AwaitRun && self.may_spawn(now) {
+                    self.await_run();
+                } else {
+                    self.spawn(now, chance);
+                }
             }
             Event::Started => self.started(now),
             Event::NotStarted { code } => self.not_started(code, chance),
@@ -217,7 +226,9 @@ impl StateMachine {
                 self.stop_contending();
                 self.child_gone();
             }
-            Event::PauseOver if self.phase == ChildPhase::Pausing => self.spawn(now, chance),
+            Event::PauseOver if self.phase == ChildPhase::Pausing && !self.releasing => {
+                self.spawn(now, chance)
+            }
             Event::PauseOver => {}
             Event::StepDown { token, pause } if token == self.token && !self.releasing => {
                 self.releasing = true;
@@ -269,10 +280,20 @@ impl StateMachine {
         }
     }
 
+    fn may_spawn(&self, now: Duration) -> bool {
+        now < self.stop_at && !self.quitting
+    }
+
+    fn await_run(&mut self) {
+        self.phase = ChildPhase::Pausing;
+        self.push(Action::AwaitRun { token: self.token });
+    }
+
     fn spawn(&mut self, now: Duration, chance: f64) {
-        if now >= self.stop_at || self.quitting {
+        if !self.may_spawn(now) {
             return self.too_late(chance);
         }
+        self.overran = false;
         self.phase = ChildPhase::Starting { stop: false };
         self.push(Action::Spawn { token: self.token, kill_at: self.kill_at });
     }
@@ -320,7 +341,7 @@ impl StateMachine {
         if !self.releasing && !self.quitting {
             match self.policy.on_exit {
                 OnExit::Exit => self.exit_with(code),
-                OnExit::Release | OnExit::Restart => self.give_up(Duration::ZERO, chance),
+                OnExit::Release | OnExit::Restart | OnExit::AwaitRun => self.give_up(Duration::ZERO, chance),
             }
         }
         self.child_gone();
@@ -355,6 +376,7 @@ impl StateMachine {
                 let pause = self.backoff.after(lived, chance);
                 self.push(Action::RestartAfter { pause });
             }
+            OnExit::AwaitRun if why != Why::GuardLost && now < self.stop_at => self.await_run(),
             OnExit::Exit if lived < self.policy.at_least && now < self.stop_at => {
                 (self.phase, self.code) = (ChildPhase::Pausing, Some(self.exit_code(status)));
                 self.push(Action::HoldLeaseFor { pause: self.policy.at_least - lived });
@@ -363,7 +385,7 @@ impl StateMachine {
                 self.exit_with(self.exit_code(status));
                 self.child_gone();
             }
-            OnExit::Release | OnExit::Restart => {
+            OnExit::Release | OnExit::Restart | OnExit::AwaitRun => {
                 self.give_up(lived, chance);
                 self.child_gone();
             }

@@ -40,6 +40,10 @@ pub struct RunnerMetrics {
     pub reachable: Gauge,
     /// Outages of the lock store.
     pub outages: Counter,
+    /// Unix time of the last successful run of a schedule, else 0.
+    pub last_success: Gauge,
+    /// Unix time from which a schedule lacks a success; 0 without one, or without the lease.
+    pub success_due: Gauge,
 }
 
 impl RunnerMetrics {
@@ -61,6 +65,16 @@ impl RunnerMetrics {
         registry.register("lease_held", "Whether this runner holds the lease", self.held.clone());
         registry.register("lock_reachable", "Whether the lock store is reachable", self.reachable.clone());
         registry.register("lease_token", "The fencing token, 0 without the lease", self.token.clone());
+        registry.register(
+            "last_success_timestamp_seconds",
+            "When a scheduled run last succeeded",
+            self.last_success.clone(),
+        );
+        registry.register(
+            "success_due_timestamp_seconds",
+            "From when the schedule lacks a successful run, 0 without the lease",
+            self.success_due.clone(),
+        );
     }
 }
 

@@ -20,6 +20,7 @@ mod operating;
 mod psql;
 mod refusals;
 mod role;
+mod schedule;
 mod secrets;
 mod stores;
 mod streams;

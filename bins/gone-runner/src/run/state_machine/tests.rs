@@ -232,3 +232,18 @@ fn stepping_down_ends_only_the_named_lease_and_never_the_runner() {
     assert_eq!(at(&mut runner, 16, Event::Start { token: 8 }), [Spawn { token: 8, kill_at: s(41) }]);
     assert_eq!(at(&mut runner, 16, step_down(7)), []);
 }
+
+#[test]
+fn a_scheduled_job_keeps_its_lease_between_runs() {
+    let mut runner = runner(OnExit::AwaitRun);
+    at(&mut runner, 0, Event::Armed { stop_at: s(20), kill_at: s(25) });
+    assert_eq!(at(&mut runner, 0, Event::Start { token: 7 }), [AwaitRun { token: 7 }]);
+
+    assert_eq!(at(&mut runner, 1, Event::PauseOver), [Spawn { token: 7, kill_at: s(25) }]);
+    at(&mut runner, 1, Event::Started);
+    assert_eq!(at(&mut runner, 2, EXITED), [Close, AwaitRun { token: 7 }]);
+
+    at(&mut runner, 3, Event::StepDown { token: 7, pause: s(2) });
+    assert_eq!(at(&mut runner, 3, Event::PauseOver), [], "the next holder starts that run");
+    assert_eq!(at(&mut runner, 3, due(3, 8)), [ChildDead]);
+}

@@ -19,6 +19,20 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, job: gone-runner-mailer, instance: "a:7140"}
             exp_annotations: {summary: "gone-runner-mailer at a:7140 does not respond"}
+  - name: a schedule runs every minute, and has begun to fail on its holder
+    interval: 1m
+    input_series:
+      - {series: 'gone_runner_child_starts_total{job="gone-runner", instance="a:7140"}', values: 0+1x15}
+      - {series: 'gone_runner_success_due_timestamp_seconds{job="gone-runner", instance="a:7140"}', values: 120+60x8 540+0x6}
+      - {series: 'gone_runner_success_due_timestamp_seconds{job="gone-runner", instance="b:7140"}', values: 0+0x15}
+    alert_rule_test:
+      - {alertname: GoneRunnerCommandEnds, eval_time: 15m}
+      - {alertname: GoneRunnerScheduleLacksSuccess, eval_time: 8m}
+      - alertname: GoneRunnerScheduleLacksSuccess
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: gone-runner, instance: "a:7140"}
+            exp_annotations: {summary: "a scheduled run of gone-runner has failed, was left out, or has not ended before the next was due"}
   - name: a node is down, and another one is in maintenance
     interval: 1m
     input_series:
