@@ -13,7 +13,12 @@ rules:
   # Runners need all but `list`. `status`, `send` and `step-down` need only `get`, and `list` needs `get` and `list`.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
-    verbs: [get, list, watch, create, update]
+    verbs: [get, list, watch, create]
+  # Only this job's Lease can be changed. `kubectl get lease` shows the names for other ids.
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    resourceNames: [gone-nightly-2a3b62b53ddb9f16]
+    verbs: [update]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -139,11 +139,12 @@ async fn change(consul: SocketAddr, number: u16) -> [String; 6] {
         let peer = json!({ "Node": "n2", "Address": "127.0.0.1", "Service": peer });
         put("/v1/catalog/register", peer.to_string()).await;
     }
-    put("/v1/kv/gone-runner/nightly/check", format!("true {number}")).await;
+    let interval = format!("{}ms", 9000 + number);
+    put("/v1/kv/gone-runner/nightly/check-interval", interval.clone()).await;
     let rate = format!("{}MiB", 20 + number);
     put("/v1/kv/standby-runner/wiki/verify-rate", rate.clone()).await;
     let address = format!("127.0.0.1:{port}");
-    [format!("port = {port}"), address.clone(), format!("true {number}"), address.clone(), address, rate]
+    [format!("port = {port}"), address.clone(), interval, address.clone(), address, rate]
 }
 
 #[tokio::test]

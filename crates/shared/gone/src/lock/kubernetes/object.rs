@@ -77,6 +77,12 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_shipped_role_names_the_lease_of_its_job() {
+        let manifest = include_str!("../../../../../../deploy/kubernetes/gone-runner.yaml");
+        assert!(manifest.contains(&format!("resourceNames: [{}]", name(&Id::new("nightly").unwrap()))));
+    }
+
+    #[test]
     fn names_stay_the_same_and_the_holder_shows_for_an_expiry() {
         let id = Id::new("abc").unwrap();
         assert_eq!(name(&id), "gone-abc-ba7816bf8f01cfea");

@@ -86,7 +86,7 @@ impl Site {
             self.put("/v1/catalog/register", entry).await;
         }
 
-        self.put("/v1/kv/gone-runner/nightly/check", AWKWARD).await;
+        self.put("/v1/kv/gone-runner/nightly/check-interval", "7s").await;
         self.put("/v1/kv/standby-runner/wiki/verify-rate", "20MiB").await;
     }
 
@@ -191,7 +191,7 @@ async fn each_daemon_accepts_its_file_and_the_stand_in_writes_the_same() {
     assert!(real["cluster-node.toml"].contains("addr = \"tcp://[::1]:8010\""));
     assert!(real["standby-runner.toml"].contains("verify-rate = \"20MiB\""));
     let gone_runner: toml::Table = real["gone-runner.toml"].parse().unwrap();
-    assert_eq!(gone_runner["check"]["cmd"].as_str(), Some(AWKWARD));
+    assert_eq!(gone_runner["check"]["interval"].as_str(), Some("7s"));
 
     for (name, daemon, arguments) in TEMPLATES {
         site.assert_accepted(name, daemon, arguments);
