@@ -119,3 +119,54 @@ async fn response_says_for_whom_a_message_is_only_queued() {
     assert_eq!((&sent["accepted"], &sent["queued"]), (&json!(["n2", "n3"]), &json!(["n3"])));
     assert_eq!(nodes[0].done("POST", "/send/n2", "x").await.get("queued"), None);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kills_of_applications_and_their_node_lose_no_message_in_silence() {
+    let faults = std::env::var("MUSTER_KILLS").map_or(4, |kills| kills.parse::<u64>().unwrap());
+    let mut rng = testkit::Rng::from_env();
+    let plan = Plan::of(2);
+    let mut nodes = spawn(&plan, 2).await;
+    let mut told = nodes[0].events(None).await;
+
+    let mut sent = 0;
+    let mut reported = 0;
+    // Messages that were accepted, and that were neither read nor reported. Each is its own sequence.
+    let mut open = std::collections::BTreeSet::new();
+    for _ in 0..faults {
+        for _ in 0..20 {
+            sent += 1;
+            send(&nodes[0], &[&sent.to_string()]).await;
+            open.insert(sent);
+        }
+
+        let credit = rng.within(1..10);
+        let mut app = App::connect(&endpoint(&plan, 2), credit).await.unwrap();
+        for _ in 0..rng.within(0..15) {
+            open.remove(&next_message(&mut app).await.parse::<u64>().unwrap());
+        }
+        drop(app);
+
+        match rng.within(0..3) {
+            0 => sessions(&nodes[1], 0).await,
+            1 => nodes[1].restart().await,
+            _ => {
+                nodes[1].process.stop().await;
+                nodes[1].restart().await;
+            }
+        }
+        joined(&nodes).await;
+    }
+
+    let mut app = App::connect(&endpoint(&plan, 2), 100).await.unwrap();
+    send(&nodes[0], &["the last"]).await;
+    while let Ok(number) = next_message(&mut app).await.parse::<u64>() {
+        open.remove(&number);
+    }
+
+    while !open.is_empty() {
+        let [from, to, count] = next_loss(&mut told).await;
+        open.retain(|number| !(from..=to).contains(number));
+        reported += count;
+    }
+    println!("kills={faults} accepted={sent} reported={reported}");
+}

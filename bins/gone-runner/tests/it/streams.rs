@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use testkit::{Process, RedisServer, Rng, TempDir, eventually};
 
-use crate::harness::{SOON, Setup, holds, lines, record};
+use crate::harness::{SOON, Setup, done, folder_lock, holds, lines, record};
 
 const EXE: &str = env!("CARGO_BIN_EXE_gone-runner");
 
@@ -121,6 +121,43 @@ async fn kills_of_holders_lose_nothing_that_was_acknowledged() {
     // Each kill can duplicate at most the messages in flight: the limit, plus the rest of one frame.
     assert!(doubles as u64 <= kills * (256 + 1024), "{doubles} doubles");
     eprintln!("kills={kills} messages={total} doubles={doubles}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn kills_restarts_and_moves_lose_only_the_message_in_hand_by_default() {
+    let faults = std::env::var("MUSTER_KILLS").map_or(3, |kills| kills.parse::<usize>().unwrap());
+    let mut rng = Rng::from_env();
+    let ((_dir, file), lock_dir) = (record(), TempDir::new());
+    let lock = folder_lock(&lock_dir);
+    let setup = Setup::in_folder(&lock_dir).recording(&file).env("DELAY_US", "20000");
+    let mut runners = [setup.start("a"), setup.start("b")];
+
+    let mut count = 0;
+    for fault in 0..faults {
+        let name = format!("round{fault}");
+        let before = lines(&file).len() + usize::try_from(rng.within(1..10)).unwrap();
+        let mut sender = Sending::start(&lock, &name, 30);
+        eventually("messages to come", SOON, async || (lines(&file).len() >= before).then_some(())).await;
+
+        let holder = holder(&mut runners).await;
+        match fault % 3 {
+            0 => drop(done(&["step-down", "--id", "job", "--lock", &lock], "").await),
+            1 => drop(runners[holder].kill9()),
+            _ => drop(runners[holder].stop().await),
+        }
+        if runners[holder].exit_status().is_some() {
+            runners[holder].restart();
+        }
+
+        let status = eventually("the sender to end", SOON, async || sender.child.try_wait().unwrap()).await;
+        assert!(status.success());
+        let handled = || recorded(&file).into_iter().map(|(_, text)| text).collect::<HashSet<_>>().len();
+        count = eventually("all but one message", SOON, async || {
+            Some(handled()).filter(|now| *now >= count + 29)
+        })
+        .await;
+    }
+    eprintln!("kills={faults} acknowledged={} handled={count}", faults * 30);
 }
 
 async fn holder(runners: &mut [Process; 2]) -> usize {
