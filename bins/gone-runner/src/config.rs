@@ -9,6 +9,7 @@ use gone::lease::Timing;
 use gone::lock::{Id, Lock};
 use gone::message::stdin::Form;
 use gone::message::{Encryption, HolderLimits};
+use jiff::Timestamp;
 use managed_service::Service;
 use runner::api::ApiConfig;
 use runner::health::HealthConfig;
@@ -195,12 +196,31 @@ impl DaemonConfig for Call {
 
     fn report(&self) -> String {
         let Self::WithStore(config) = self else { return String::new() };
-        config.run.as_ref().map_or(String::new(), |run| config.lock.failover(&run.timing).table(&run.timing))
+        let Some(run) = &config.run else { return String::new() };
+
+        let timings = config.lock.failover(&run.timing).table(&run.timing);
+        match &run.scheduled {
+            Some(Scheduled { schedule, .. }) => {
+                format!("next runs: {}\n{timings}", schedule.preview(Timestamp::now()))
+            }
+            None => timings,
+        }
     }
 
     fn check(values: &Values, problems: &mut Problems) {
         if values.knows(key!("command")) {
             service::check(values, problems, COMMAND_VARIABLE);
+        }
+
+        let is_fenced_run = values.knows(key!("listen")) && !values.switch(key!("ignore-fencing"));
+        if is_fenced_run
+            && let Some(hazard) = Service::Command(values.texts(key!("command"))).hidden_call_warning()
+        {
+            problems.report(
+                values,
+                key!("command"),
+                format!("{hazard}, or accept that with --ignore-fencing"),
+            );
         }
     }
 }

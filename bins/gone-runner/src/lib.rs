@@ -27,6 +27,7 @@ pub mod last_success;
 pub mod list;
 pub mod note;
 pub mod once;
+mod preflight;
 pub mod run;
 pub mod schedule;
 pub mod send;

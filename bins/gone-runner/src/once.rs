@@ -1,7 +1,6 @@
 //! `once`: runs the command on only one of the hosts that call it at the same time.
 
 mod elsewhere;
-mod preflight;
 
 use std::io::Write;
 use std::time::Duration;
@@ -33,7 +32,7 @@ use crate::run::progress::Progress;
 use crate::run::state_machine::{OVERRAN, StateMachine};
 use crate::run::status::RunnerStatus;
 use crate::run::terminal::Foreground;
-use crate::{fencing, host};
+use crate::{fencing, host, preflight};
 
 /// Runs the command, or prints which host does.
 ///

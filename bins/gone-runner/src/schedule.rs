@@ -42,6 +42,7 @@ impl Schedule {
         let parser = CronParser::builder()
             .seconds(Seconds::Optional)
             .year(Year::Disallowed)
+            .dom_and_dow(needs_both_days(expression))
             // When the clocks change, do as cron does.
             .fixed_time_rule(FixedTimeRule::NoWildcard)
             .build();
@@ -58,6 +59,14 @@ impl Schedule {
     /// The expression and the zone. Schedules of one name have the same times.
     pub fn name(&self) -> String {
         format!("{} {}", self.cron.as_str(), self.zone.iana_name().unwrap_or("local"))
+    }
+
+    /// The next few times, for a person to check.
+    pub fn preview(&self, now: Timestamp) -> String {
+        let times = std::iter::successors(Some(self.next_after(now)), |time| Some(self.next_after(*time)));
+        let local =
+            |time: Timestamp| time.to_zoned_datetime(self.zone.clone()).strftime("%a %F %T %Z").to_string();
+        times.take(3).map(local).collect::<Vec<_>>().join(", ")
     }
 
     /// The first time after `time`, or the end of time if there is none.
@@ -77,6 +86,12 @@ impl Schedule {
             latest.ok().map(|latest| latest.timestamp()).filter(|latest| (first..=now).contains(latest));
         Some(later.unwrap_or(first))
     }
+}
+
+/// As in cron, a day has to match the day of the month or the weekday, but both if one of them begins with `*`.
+fn needs_both_days(expression: &str) -> bool {
+    let fields: Vec<_> = expression.split_whitespace().collect();
+    matches!(fields[..], [.., day, _, weekday] if day.starts_with('*') || weekday.starts_with('*'))
 }
 
 fn whole_second(time: Timestamp) -> Timestamp {
@@ -119,6 +134,19 @@ mod tests {
         for from in ["2027-03-27T12:00+01:00", "2027-10-30T12:00+02:00"] {
             assert_eq!(runs("*/20 * * * *", from).len(), 72, "{from}");
         }
+    }
+
+    #[test]
+    fn the_two_fields_for_days_combine_as_in_cron() {
+        let friday = time("2027-01-08T12:00Z");
+        assert!(
+            in_berlin("0 0 9 * 1").preview(friday).starts_with("Sat 2027-01-09 00:00:00 CET, Mon 2027-01-11")
+        );
+        assert!(
+            in_berlin("0 0 */2 * 1")
+                .preview(friday)
+                .starts_with("Mon 2027-01-11 00:00:00 CET, Mon 2027-01-25")
+        );
     }
 
     #[test]

@@ -129,6 +129,7 @@ impl EventLoop {
                     current.forward(number);
                     continue;
                 }
+                WakeReason::RunDue if self.handle.held().is_none() => Event::LeaseEnding,
                 WakeReason::RunDue => {
                     self.claim_run(&mut current).await;
                     continue;
@@ -154,12 +155,6 @@ impl EventLoop {
     /// The start goes through the loop, so that the state machine first learns what has happened to the lease meanwhile.
     async fn claim_run(&mut self, current: &mut CurrentChild) {
         let Some(timetable) = &mut self.timetable else { return };
-        if self.handle.held().is_none() {
-            // The order to stop follows.
-            current.awaits_run = false;
-            return;
-        }
-
         self.command.scheduled_for = timetable.advance(current.token).await;
         if self.command.scheduled_for.is_some() {
             current.awaits_run = false;
@@ -231,6 +226,7 @@ impl EventLoop {
             over,
             ..
         } = current;
+        let mut states = self.handle.watch();
         tokio::select! {
             biased;
             // First, so that new settings apply to all later events.
@@ -262,6 +258,9 @@ impl EventLoop {
             () = reached(*pause_until) => {
                 *pause_until = None;
                 WakeReason::By(Event::PauseOver)
+            }
+            _ = states.wait_for(|state| !matches!(state, State::Held { .. })), if *awaits_run => {
+                WakeReason::By(Event::LeaseEnding)
             }
             () = run_due(self.timetable.as_ref()), if *awaits_run => WakeReason::RunDue,
             () = reached(*wait_until), if child.is_none() && spawning.is_none() => WakeReason::By(Event::StopTimedOut),

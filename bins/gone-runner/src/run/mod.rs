@@ -30,7 +30,7 @@ use gone::clock::Timer;
 use gone::message::stdin::Form;
 use gone::message::{Inbox, InboxOptions, PublishedKey};
 use gone::{Keeper, Options};
-use managed_service::{Managed, Plan, Proof};
+use managed_service::{Managed, Plan, Proof, Service};
 use runner::api::{Api, BoundApi, Routes};
 use runner::lease::check_expiry_conflict;
 use runner::service::Condition;
@@ -39,7 +39,7 @@ use supervise::Io;
 use tokio::sync::watch;
 
 use crate::config::{Call, Config, ReloadableConfig, RunConfig, Scheduled};
-use crate::fencing;
+use crate::{fencing, preflight};
 use child::ChildCommand;
 use event_loop::{EventLoop, StdinMessages};
 use progress::Progress;
@@ -62,6 +62,10 @@ pub fn run(start: &Start<Call>, config: &Config) -> anyhow::Result<()> {
     let (Some(id), Some(run)) = (&config.id, &config.run) else {
         return Err(Failure::usage("--id is required").into());
     };
+    // Otherwise this host could hold the lease for days before anybody noticed.
+    if let (Some(_), Service::Command(words)) = (&run.scheduled, &run.service) {
+        preflight::require_program(&words[0])?;
+    }
     if !run.ignores_fencing {
         fencing::keep_job_killable()?;
     }

@@ -51,6 +51,8 @@ pub enum Event {
     Overran,
     /// The pause after the child's exit has elapsed, or a scheduled run is due.
     PauseOver,
+    /// The lease is ending while the runner waits for a scheduled run. No guard is there to notice that.
+    LeaseEnding,
     /// An operator wants the job on another host.
     StepDown {
         /// The fencing token of the lease to give up.
@@ -157,6 +159,8 @@ pub struct StateMachine {
     /// The current lease is being released.
     releasing: bool,
     quitting: bool,
+    /// The pause of a step-down that waits for the end of a scheduled run.
+    deferred_step_down: Option<Duration>,
     /// The child was stopped for running too long.
     overran: bool,
     code: Option<u8>,
@@ -175,6 +179,7 @@ impl StateMachine {
             token: 0,
             releasing: false,
             quitting: false,
+            deferred_step_down: None,
             overran: false,
             code: None,
             actions: Vec::new(),
@@ -205,6 +210,7 @@ impl StateMachine {
             }
             Event::Start { token } => {
                 (self.token, self.releasing) = (token, false);
+                self.deferred_step_down = None;
                 if self.policy.on_exit == OnExit::AwaitRun && self.may_spawn(now) {
                     self.await_run();
                 } else {
@@ -230,10 +236,10 @@ impl StateMachine {
                 self.spawn(now, chance)
             }
             Event::PauseOver => {}
+            Event::LeaseEnding if self.phase == ChildPhase::Pausing => self.child_gone(),
+            Event::LeaseEnding => {}
             Event::StepDown { token, pause } if token == self.token && !self.releasing => {
-                self.releasing = true;
-                self.push(Action::ReportStepDown);
-                self.push(Action::GiveUp { pause });
+                self.step_down(pause)
             }
             Event::StepDown { .. } => {}
             Event::Quit if self.quitting => {}
@@ -287,6 +293,22 @@ impl StateMachine {
     fn await_run(&mut self) {
         self.phase = ChildPhase::Pausing;
         self.push(Action::AwaitRun { token: self.token });
+
+        if let Some(pause) = self.deferred_step_down.take() {
+            self.step_down(pause);
+        }
+    }
+
+    /// A scheduled run may finish first, because no other host would repeat it.
+    fn step_down(&mut self, pause: Duration) {
+        if self.policy.on_exit == OnExit::AwaitRun && self.phase != ChildPhase::Pausing {
+            self.deferred_step_down = Some(pause);
+            return;
+        }
+
+        self.releasing = true;
+        self.push(Action::ReportStepDown);
+        self.push(Action::GiveUp { pause });
     }
 
     fn spawn(&mut self, now: Duration, chance: f64) {

@@ -127,7 +127,7 @@ impl Timetable {
                 tracing::warn!(%error, "the run's success was not stored: the next holder will take it for a failure");
             }
         } else {
-            tracing::error!(scheduled = %time, "the run has failed, and is not repeated: see its output");
+            tracing::error!(scheduled = %time, "the run has failed or was stopped, and is not repeated");
         }
 
         self.publish(&ledger);

@@ -2,7 +2,7 @@
 
 use testkit::TempDir;
 
-use crate::harness::{SOON, Setup, call, folder_lock, status};
+use crate::harness::{SOON, Setup, call, fails, folder_lock, status};
 
 #[tokio::test]
 async fn a_container_in_a_shell_line_is_refused_or_else_reported() {
@@ -19,6 +19,7 @@ async fn a_container_in_a_shell_line_is_refused_or_else_reported() {
 
     let settings = format!("id = 'job'\nlock = '{}'\ncommand = ['sh', '-c', '{line}']", folder_lock(&dir));
     let settings = dir.write("job.toml", settings);
+    fails(78, &["run", "-t", "--config", settings.to_str().unwrap()], "").await;
     let said = call(&["status", "--config", settings.to_str().unwrap()], "").await;
     assert!(said.status.success() && String::from_utf8_lossy(&said.stderr).contains("may run twice"));
 }

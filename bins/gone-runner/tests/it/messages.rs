@@ -149,7 +149,10 @@ async fn a_child_that_closes_its_stdin_takes_no_messages() {
     eventually("its stdin to be closed", SOON, async || out.exists().then_some(())).await;
     let begun = std::time::Instant::now();
     let said = fails(1, &send(&lock, &["--timeout", "600s", "x"]), "").await;
-    assert!(said.contains("is not accepting messages: the command has closed its stdin"), "{said}");
+    assert!(
+        said.contains("is not accepting messages: the command reads none, or has closed its stdin"),
+        "{said}"
+    );
     assert!(begun.elapsed() < SOON, "it fails at once");
     runner.logs("the command closed its stdin").await;
     let said = fails(1, &send(&lock, &["--timeout", "600s", "--each-line"]), "y\n").await;

@@ -1,11 +1,12 @@
 //! `run --schedule`: one run for each time, on one host.
 
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use testkit::http::get;
-use testkit::{Process, RedisServer, Store, TempDir, eventually};
+use testkit::{FaultLink, Process, RedisServer, Store, TempDir, eventually};
 
 use crate::harness::{SOON, Setup, done, fails, folder_lock, lines, record, tell_redis};
 
@@ -64,9 +65,11 @@ async fn a_missed_time_runs_once_on_a_host_that_can_start_it() {
     let setup =
         Setup::in_folder(&lock_dir).flags(&["--schedule", &expression]).env("TZ", "UTC0").env("OUT", &file);
 
-    let mut lacks_program = setup.clone().env("GONE_RUNNER_COMMAND", "no-such-program").start("first");
-    lacks_program.logs("the command was not started").await;
-    lacks_program.stop().await;
+    let script = lock_dir.write("script", "#!/no/such/interpreter\n");
+    std::fs::set_permissions(&script, PermissionsExt::from_mode(0o755)).unwrap();
+    let mut lacks_interpreter = setup.clone().env("GONE_RUNNER_COMMAND", script).start("first");
+    lacks_interpreter.logs("the command was not started").await;
+    lacks_interpreter.stop().await;
 
     let setup = setup.shell(NOTE_THE_TIME);
     let mut late = setup.start("late");
@@ -80,6 +83,23 @@ async fn a_missed_time_runs_once_on_a_host_that_can_start_it() {
     assert!(metric(&mut next, "last_success").await >= time.as_second());
     assert!(metric(&mut next, "success_due").await > Timestamp::now().as_second());
     assert!(matches!(&lines(&file)[..], [run] if run.starts_with(&time.to_string())));
+}
+
+#[tokio::test]
+async fn a_runner_that_loses_its_lease_between_runs_competes_again() {
+    let redis = RedisServer::start().await;
+    let link = FaultLink::to(redis.addr());
+    let setup = Setup::over(&format!("redis://{}", link.addr())).flags(&["--expiry", "2s", "--fresh"]);
+    let mut runner = setup.flags(&["--schedule", "@yearly"]).shell("true").start("runner");
+    runner.logs("following the schedule").await;
+    let api = runner.listening("api").await;
+    let acquisitions = async || get(api, "/status").await.json()["lease"]["acquisitions"].as_u64().unwrap();
+
+    let before = acquisitions().await;
+    link.cut();
+    runner.logs("the lease is ending").await;
+    link.heal();
+    eventually("another lease", SOON, async || (acquisitions().await > before).then_some(())).await;
 }
 
 #[tokio::test]
@@ -105,6 +125,9 @@ async fn a_schedule_that_cannot_be_kept_is_refused() {
     assert!(refusal(2, &["--schedule", "3am"]).await.contains("as in '0 3 * * *'"));
     assert!(refusal(78, &["--schedule", "@daily", "--on-exit", "exit"]).await.contains("does not work with"));
     assert!(refusal(78, &["--at-most", "1h"]).await.contains("needs --schedule"));
+
+    fails(127, &["run", "--id", "job", "--lock", &lock, "--schedule", "@daily", "--", "no-such-program"], "")
+        .await;
 
     let mut lost =
         Setup::over(&lock).flags(EVERY_SECOND).env("TZ", "Europe/Berlim").shell("true").start("lost");

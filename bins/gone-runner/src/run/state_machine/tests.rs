@@ -243,7 +243,11 @@ fn a_scheduled_job_keeps_its_lease_between_runs() {
     at(&mut runner, 1, Event::Started);
     assert_eq!(at(&mut runner, 2, EXITED), [Close, AwaitRun { token: 7 }]);
 
-    at(&mut runner, 3, Event::StepDown { token: 7, pause: s(2) });
+    at(&mut runner, 2, Event::PauseOver);
+    at(&mut runner, 2, Event::Started);
+    assert_eq!(at(&mut runner, 2, Event::StepDown { token: 7, pause: s(2) }), [], "the run may finish");
+    let moves = [Close, AwaitRun { token: 7 }, ReportStepDown, GiveUp { pause: s(2) }];
+    assert_eq!(at(&mut runner, 3, EXITED), moves);
     assert_eq!(at(&mut runner, 3, Event::PauseOver), [], "the next holder starts that run");
     assert_eq!(at(&mut runner, 3, due(3, 8)), [ChildDead]);
 }

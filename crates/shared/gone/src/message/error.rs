@@ -101,7 +101,7 @@ impl Refusal {
             Self::Newline => "a message contains a newline",
             Self::TooLarge => "a message is too large",
             Self::Version => "it uses a different protocol version",
-            Self::StdinClosed => "the command has closed its stdin",
+            Self::StdinClosed => "the command reads none, or has closed its stdin",
             Self::AcksClosed => {
                 "the command has closed file descriptor 3, which it needs for acknowledgements"
             }

@@ -220,7 +220,10 @@ async fn senders_get_the_reason_of_a_child_that_takes_no_more_until_the_next_one
     next(&mut receiver, 1).await;
     receiver.refuse_all(Refusal::StdinClosed);
     let error = outbox.send_data("job", "y", NOW).await.unwrap_err().to_string();
-    assert!(error.contains("is not accepting messages: the command has closed its stdin"), "{error}");
+    assert!(
+        error.contains("is not accepting messages: the command reads none, or has closed its stdin"),
+        "{error}"
+    );
     drop(receiver);
     let mut receiver = begin(&inbox, "job", 1, Form::Frames);
     assert_eq!(texts(&next(&mut receiver, 1).await), ["x"]);

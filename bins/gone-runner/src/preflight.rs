@@ -14,7 +14,7 @@ use crate::note;
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// Fails with a shell's exit code if this host cannot start the program.
-pub(super) fn require_program(program: &str) -> Result<(), Failure> {
+pub(crate) fn require_program(program: &str) -> Result<(), Failure> {
     let places = runner::command::places_of(program);
     let may_execute = |path: &PathBuf| path.is_file() && access(path, Access::EXEC_OK).is_ok();
 
@@ -32,7 +32,7 @@ pub(super) fn require_program(program: &str) -> Result<(), Failure> {
 }
 
 /// Fails if the store may forget a run, or has not said within `timeout` that it does not.
-pub(super) async fn require_memory(lock: &dyn Lock, timeout: Duration) -> Result<(), Failure> {
+pub(crate) async fn require_memory(lock: &dyn Lock, timeout: Duration) -> Result<(), Failure> {
     let mut problem = LockError::Silent { lock: lock.address(), within: timeout };
     let asking = async {
         loop {
