@@ -1,7 +1,5 @@
 //! Builds the typed configuration from setting values, and reports all problems at once.
 
-use std::fs::Metadata;
-use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -9,15 +7,15 @@ use daemon::Failure;
 use daemon::http::{BodyLimits, Guard, Limits, LocalUsers, Token};
 use daemon::settings::{Address, Config as DaemonConfig, Problems, Values, key};
 use daemon::tls::{ClientAuth, ListenerTls, TlsKeys};
-use reception::{Attributes, Client, Error, Options, Service, Tag};
-use rustix::process::Uid;
+use reception::{Attributes, Client, Error, Service, Tag};
 
 use crate::checks::{self, OwnCheck};
-use crate::id_file;
+use crate::data_dir::DataDir;
 use crate::render::{self, RenderSpec};
 use crate::spawn::{self, SpawnSpec};
 use crate::tags;
 use crate::term_times::TermTimes;
+use crate::{id_file, store};
 
 /// Default time between SIGTERM and SIGKILL for the command of `register`.
 const GRACE: Duration = Duration::from_secs(5);
@@ -104,7 +102,9 @@ pub struct ServeConfig {
     /// Limits on watches, long polls, streams and registrations.
     pub bounds: Bounds,
     /// State directory that records which proxy nodes this agent added.
-    pub data_dir: PathBuf,
+    pub data_dir: DataDir,
+    /// Whether the store was given, which elections require.
+    pub has_given_store: bool,
     /// Files to keep up to date.
     pub render: Vec<RenderSpec>,
     /// Proxies whose nodes follow the instances of a service.
@@ -172,8 +172,11 @@ fn terms(client: Option<&Client>, ttl: Duration, grace: Duration) -> TermTimes {
 
 impl DaemonConfig for Config {
     fn from_values(values: &Values, problems: &mut Problems) -> Option<Self> {
-        let client = client(values, problems);
+        let client = store::client(values, problems);
         let registers = values.knows(key!("on-disconnect"));
+        if values.knows(key!("attr")) && !registers {
+            store::require_for_election(values, problems);
+        }
         let instance =
             values.knows(key!("attr")).then(|| instance(values, problems, client.as_ref(), registers));
         let on_disconnect = registers.then(|| OnDisconnect::of(&values.text(key!("on-disconnect"))));
@@ -230,57 +233,6 @@ impl DaemonConfig for Config {
 /// Fails only if the subcommand has these settings and they are invalid.
 fn required<T>(value: Option<Option<T>>) -> Option<Option<T>> {
     value.map_or(Some(None), |found| found.map(Some))
-}
-
-fn client(values: &Values, problems: &mut Problems) -> Option<Client> {
-    let options = Options {
-        ttl: values.opt_duration(key!("ttl"))?,
-        timeout: values.opt_duration(key!("timeout"))?,
-        prefix: values.opt_text(key!("prefix")).map(|prefix| prefix.trim_matches('/').to_owned()),
-        consul: checks::in_consul(values, problems)?,
-    };
-    let url = values.opt_text(key!("backend")).unwrap_or_else(|| {
-        let dir = default_directory();
-        let found = std::fs::symlink_metadata(&dir).ok();
-        if found.is_some_and(|found| is_untrusted(&found, rustix::process::getuid())) {
-            let problem =
-                format!("{dir} is not a directory owned by this user: select a store with --backend");
-            problems.report(values, key!("backend"), problem);
-        }
-        format!("file:{dir}")
-    });
-    match reception::dial(&url, options) {
-        Ok(client) => Some(client),
-        Err(Error::Refused { what, .. }) => {
-            problems.report_combination(
-                values,
-                if values.is_set(key!("ttl")) { key!("ttl") } else { key!("backend") },
-                what,
-            );
-            None
-        }
-        Err(error) => {
-            problems.report(values, key!("backend"), error.to_string());
-            None
-        }
-    }
-}
-
-/// A directory that all agents of this user share and that a reboot empties.
-fn default_directory() -> String {
-    let runtime = std::env::var("XDG_RUNTIME_DIR").ok().filter(|dir| dir.starts_with('/'));
-    let user = rustix::process::getuid();
-    match runtime {
-        Some(dir) => format!("{dir}/reception-agent"),
-        None if user.is_root() => "/run/reception-agent".to_owned(),
-        None => format!("{}/reception-agent-{}", std::env::temp_dir().display(), user.as_raw()),
-    }
-}
-
-/// Whether the path is not a directory or belongs to another user. Anyone can create it in the temporary
-/// directory and then control its content. Root's default is not there, so its owner is not checked.
-fn is_untrusted(found: &Metadata, user: Uid) -> bool {
-    !found.is_dir() || !user.is_root() && found.uid() != user.as_raw()
 }
 
 fn instance(
@@ -402,7 +354,8 @@ fn serve(values: &Values, problems: &mut Problems) -> Option<ServeConfig> {
             heartbeat: values.opt_duration(key!("heartbeat"))?,
             registrations: values.opt_integer(key!("max-registrations"))?,
         },
-        data_dir: values.opt_path(key!("data-dir"))?,
+        data_dir: DataDir::choose(values),
+        has_given_store: values.is_set(key!("backend")),
         render: render?,
         spawn: spawn?,
     })
@@ -417,18 +370,5 @@ mod tests {
         assert_eq!(OnDisconnect::of("exit"), OnDisconnect::Exit);
         assert_eq!(OnDisconnect::of("log"), OnDisconnect::Log);
         assert_eq!(OnDisconnect::of("exit 1"), OnDisconnect::Command("exit 1".into()));
-    }
-
-    #[test]
-    fn a_default_directory_that_another_user_made_is_not_used() {
-        let own = tempfile::tempdir().unwrap();
-        let found = std::fs::metadata(own.path()).unwrap();
-        let (owner, another) = (Uid::from_raw(found.uid()), Uid::from_raw(found.uid() + 1));
-        assert!(
-            !is_untrusted(&found, owner) && is_untrusted(&found, another) && !is_untrusted(&found, Uid::ROOT)
-        );
-        let link = own.path().join("link");
-        std::os::unix::fs::symlink(own.path(), &link).unwrap();
-        assert!(is_untrusted(&std::fs::symlink_metadata(link).unwrap(), owner));
     }
 }

@@ -3,6 +3,7 @@
 //! | module | what it does |
 //! | --- | --- |
 //! | [`settings`], [`config`], [`checks`] | the settings table; the typed, validated configuration |
+//! | [`store`], [`data_dir`] | choose the store and the data directory |
 //! | [`app`] | the subcommands |
 //! | [`query`], [`watch`], [`output`] | `list`, `services`, `leader` and `watch`; their output formats |
 //! | [`render_now`] | `render --dry-run` and `render --once` |
@@ -26,6 +27,7 @@ pub mod app;
 pub mod checks;
 pub mod child;
 pub mod config;
+pub mod data_dir;
 pub mod elect;
 pub mod id_file;
 pub mod last_good_list;
@@ -40,6 +42,7 @@ pub mod service_views;
 pub mod settings;
 pub mod shutdown;
 pub mod spawn;
+pub mod store;
 pub mod tags;
 pub mod task_set;
 pub mod term_times;

@@ -82,7 +82,7 @@ static SETTINGS: &[Setting] = &[
     )
     .flag("backend")
     .group(STORE)
-    .default_note("file: in the user's runtime directory")
+    .default_note("file: in the user's runtime directory; none for elections")
     .at_start(),
     Setting::new("ttl", TTL, "Time without a renewal after which an instance or leader is considered dead")
         .flag("ttl")
@@ -102,6 +102,10 @@ static SETTINGS: &[Setting] = &[
         .flag("timeout")
         .group(STORE)
         .default("5s")
+        .at_start(),
+    Setting::new("fresh", Kind::Switch, "The election is new, so its first leader need not wait for a forgotten one")
+        .flag("fresh")
+        .group(STORE)
         .at_start(),
     Setting::new("check.http", Kind::Url, "List the instance only while this URL responds with 2xx")
         .flag("check-http")
@@ -156,7 +160,7 @@ static SETTINGS: &[Setting] = &[
     Setting::new(
         "api.token-file",
         Kind::Path,
-        "File with the bearer token that callers need to make changes through the API",
+        "File with the bearer token that callers need to make changes, and to read unless they are trusted local users",
     )
     .flag("api-token-file")
     .warn_if_removed("the API no longer checks a token")
@@ -340,7 +344,7 @@ const ELECT: Subcommand = Subcommand {
     name: "elect",
     about: "Join an election and run the command while this agent is the leader; without a command, \
             print each change",
-    uses: Uses::only(&[STORE_FLAGS, DRAIN_FLAGS, &["lock-delay"]]),
+    uses: Uses::only(&[STORE_FLAGS, DRAIN_FLAGS, &["lock-delay", "fresh"]]),
     settings: &[ID, ID_FILE, ADDRESS, PORT, ATTR, GRACE, WORDS],
     arguments: &[NAME, AFTER_DASHES],
 };

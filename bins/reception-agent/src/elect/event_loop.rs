@@ -11,7 +11,7 @@ use reception::{Candidate, Elector};
 use supervise::{Boottime, Child, Error, Why};
 use tokio::time::Instant;
 
-use super::state_machine::{Action, Event, Leadership, TokenRegression};
+use super::state_machine::{Action, Event, Leadership};
 use super::{cancel, failure_of};
 use crate::child::{self, Command};
 use crate::outage_log::{self, OutageLog};
@@ -45,11 +45,7 @@ struct CommandState {
 
 impl EventLoop {
     /// Takes part in the election until shutdown.
-    ///
-    /// # Errors
-    /// If the store's fencing tokens go backwards. By then the command is dead and the candidate has left the
-    /// queue.
-    pub async fn run(mut self) -> Result<(), TokenRegression> {
+    pub async fn run(mut self) {
         let what = format!("the election of {}", self.elector.service().name);
         let (mut now, mut changes) = (CommandState::default(), self.elector.changes());
         let (begin, mut failures, mut quitting) = (Instant::now(), OutageLog::default(), false);
@@ -95,15 +91,15 @@ impl EventLoop {
                 }
             };
             for action in self.leading.handle(Boottime::now(), rand::random(), event) {
-                if let Some(ended) = self.perform(&mut now, action).await {
-                    return ended;
+                self.perform(&mut now, action).await;
+                if action == Action::Leave {
+                    return;
                 }
             }
         }
     }
 
-    /// Performs an action. Returns the loop's result if it was the final one.
-    async fn perform(&self, now: &mut CommandState, action: Action) -> Option<Result<(), TokenRegression>> {
+    async fn perform(&self, now: &mut CommandState, action: Action) {
         let child = now.child.as_ref();
         match action {
             Action::Spawn { token, kill_at } => {
@@ -122,12 +118,8 @@ impl EventLoop {
                 tracing::info!(pause_ms = millis(pause), "giving up leadership");
                 self.elector.resign(pause).await;
             }
-            Action::Leave(ended) => {
-                cancel(&self.elector, self.timeout).await;
-                return Some(ended);
-            }
+            Action::Leave => cancel(&self.elector, self.timeout).await,
         }
-        None
     }
 
     /// ZooKeeper may grant a shorter session than requested, which we learn only after connecting. With a

@@ -22,12 +22,12 @@ use crate::outage_log::{self, OutageLog};
 use crate::term_times::TermTimes;
 use crate::{shutdown, timer};
 use event_loop::EventLoop;
-use state_machine::{Leadership, TokenRegression};
+use state_machine::Leadership;
 
 /// Takes part in the election until shutdown.
 ///
 /// # Errors
-/// A startup failure, or exit code 1 if the store's fencing tokens go backwards.
+/// A startup failure, or exit code 1 if the output cannot be written.
 pub fn run(start: Start<Config>, name: &str) -> anyhow::Result<()> {
     let Some(instance) = &start.config.instance else {
         return Err(Failure::usage("a name is required").into());
@@ -50,7 +50,8 @@ pub fn run(start: Start<Config>, name: &str) -> anyhow::Result<()> {
                     let leading = Leadership::new(terms);
                     let event_loop =
                         EventLoop { elector, leading, command, timeout, drain: drain.clone(), forwarded };
-                    event_loop.run().await.map_err(failed)
+                    event_loop.run().await;
+                    Ok(())
                 }
                 None => {
                     let ended = announce(&elector, terms, &drain).await;
@@ -76,15 +77,10 @@ async fn announce(elector: &Elector, terms: TermTimes, drain: &Drain) -> Result<
     let what = format!("the election of {name}");
     let (begin, mut failures) = (Instant::now(), OutageLog::default());
     let (mut changes, mut printed, mut candidate) = (elector.changes(), None, Candidate::Away(None));
-    let mut largest = 0;
     loop {
         let ends = drain.is_draining();
         let leads = terms.leads(&candidate, Boottime::now()).filter(|_| !ends);
-        let (regression, state) = match leads {
-            Some((now, _)) if now < largest => (Some(TokenRegression { before: largest, now }), None),
-            _ => (None, leads.map(|(token, _)| token)),
-        };
-        largest = state.unwrap_or(largest);
+        let state = leads.map(|(token, _)| token);
         if printed != Some(state) {
             printed = Some(state);
             let line =
@@ -99,9 +95,6 @@ async fn announce(elector: &Elector, terms: TermTimes, drain: &Drain) -> Result<
         if ends {
             return Ok(());
         }
-        if let Some(regression) = regression {
-            return Err(failed(regression));
-        }
         outage_log::log(failures.update(begin.elapsed(), failure_of(&candidate)), &what);
         let end = leads.map_or(Boottime::NEVER, |(_, end)| end);
         let due = failures.due().map(|due| begin + due);
@@ -112,12 +105,6 @@ async fn announce(elector: &Elector, terms: TermTimes, drain: &Drain) -> Result<
             () = timer::until(due) => {}
         }
     }
-}
-
-/// Fails the process. A supervisor's restart makes it forget the larger tokens.
-fn failed(regression: TokenRegression) -> Failure {
-    tracing::error!("{regression}");
-    Failure::running("the store's fencing tokens went backwards")
 }
 
 /// Leaves the queue, waiting at most `timeout` for an unreachable store.

@@ -3,8 +3,6 @@
 //! 1. The command runs only during a term whose deadline the guard knows, and starts once per term.
 //! 2. When a term ends, the command is killed, and nothing starts until it is dead.
 //! 3. The candidate gives up a term or leaves the queue only after the command is dead.
-//! 4. A token smaller than an earlier command's makes the candidate quit: it must not run anything under that
-//!    token, and nobody else can lead while it stays in the queue.
 
 use std::time::Duration;
 
@@ -58,22 +56,8 @@ pub enum Action {
         /// Time to stay out of the queue.
         pause: Duration,
     },
-    /// Leave the queue for good and exit with this result.
-    Leave(Result<(), TokenRegression>),
-}
-
-/// The store issued a smaller fencing token than before.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "the store's fencing tokens went backwards ({now} after {before}): it lost its data, or a different \
-     store now has its address. This candidate will accept the new tokens after a restart; first reset \
-     every system that compares tokens"
-)]
-pub struct TokenRegression {
-    /// The largest token so far.
-    pub before: u64,
-    /// The smaller token that followed it.
-    pub now: u64,
+    /// Leave the queue for good, and exit.
+    Leave,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,7 +86,6 @@ pub struct Leadership {
     /// Token of the latest term that was given up.
     given_up: u64,
     quitting: bool,
-    regression: Result<(), TokenRegression>,
     actions: Vec<Action>,
 }
 
@@ -117,7 +100,6 @@ impl Leadership {
             last_started: 0,
             given_up: 0,
             quitting: false,
-            regression: Ok(()),
             actions: Vec::new(),
         }
     }
@@ -126,9 +108,6 @@ impl Leadership {
     pub fn handle(&mut self, now: Boottime, chance: f64, event: Event) -> Vec<Action> {
         match event {
             Event::Candidate(candidate) => {
-                if let Candidate::Leading { token, .. } = candidate {
-                    self.compare(token);
-                }
                 self.candidate = candidate;
                 self.candidate_changed(now);
             }
@@ -152,18 +131,6 @@ impl Leadership {
     /// The term that the command may run under, with its deadline.
     fn term(&self, now: Boottime) -> Option<(u64, Boottime)> {
         self.terms.leads(&self.candidate, now)
-    }
-
-    /// Quits if the token is smaller than before. A running command is killed as at the end of any term.
-    fn compare(&mut self, token: u64) {
-        if self.quitting || token >= self.last_started {
-            return;
-        }
-        self.regression = Err(TokenRegression { before: self.last_started, now: token });
-        self.quitting = true;
-        if self.phase == Phase::Empty {
-            self.leave();
-        }
     }
 
     fn candidate_changed(&mut self, now: Boottime) {
@@ -266,7 +233,7 @@ impl Leadership {
 
     fn leave(&mut self) {
         self.phase = Phase::Left;
-        self.actions.push(Action::Leave(self.regression));
+        self.actions.push(Action::Leave);
     }
 }
 

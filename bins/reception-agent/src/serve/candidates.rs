@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use daemon::drain::Drain;
+use reception::backend::Leader;
 use reception::{Candidate, Client, Elector, Service};
 use supervise::Boottime;
 use tokio::sync::oneshot;
@@ -240,15 +241,18 @@ impl CandidateTask {
 /// Waits until a new candidate leads, is in the queue, or has failed to enter it.
 async fn first_status(elector: &Elector) {
     let mut changes = elector.changes();
-    while let Some(candidate) = changes.next().await {
-        if matches!(candidate, Candidate::Waiting) {
-            // Queued. Wait briefly to see whether it becomes the leader.
-            let _ = tokio::time::timeout(Duration::from_millis(200), changes.next()).await;
-            return;
-        }
-        if candidate != Candidate::Away(None) {
-            return;
-        }
+    while changes.next().await == Some(Candidate::Away(None)) {}
+    if elector.now() != Candidate::Waiting {
+        return;
+    }
+
+    // Queued. Wait briefly to see whether it becomes the leader.
+    let has_changed = tokio::time::timeout(Duration::from_millis(200), changes.next()).await.is_ok();
+
+    // In a new directory, it is named as the leader a little before its term begins.
+    let is_own = |leader: Leader| leader.service.id == elector.service().id;
+    if !has_changed && elector.leader().await.ok().flatten().is_some_and(is_own) {
+        changes.next().await;
     }
 }
 

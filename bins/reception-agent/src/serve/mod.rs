@@ -54,6 +54,8 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
     let Some(serve) = &start.config.serve else {
         return Err(Failure::usage("the serve subcommand is required").into());
     };
+    check_data_dir(serve)?;
+
     // Each caller needs a connection, and so does each list watched in etcd or Consul.
     daemon::files::raise_limit();
     let runtime = threads::runtime(2)?;
@@ -63,7 +65,7 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
         let lifecycle = Lifecycle::new(&start)?;
         let (guard, watched) = watch::channel(serve.guard.clone());
         let api = Arc::new(open(&start.config, serve, &lifecycle, watched));
-        let mut sync_tasks = SyncTasks::start(&api.lists, serve.data_dir.clone(), &lifecycle);
+        let mut sync_tasks = SyncTasks::start(&api.lists, serve.data_dir.path.clone(), &lifecycle);
         sync_tasks
             .apply(serve.render.clone(), serve.spawn.clone())
             .map_err(|error| Failure::code(error.exit_code(), error.to_string()))?;
@@ -77,6 +79,11 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
     });
     runtime.shutdown_background();
     ended
+}
+
+/// Only a `[[spawn]]` uses the directory.
+fn check_data_dir(serve: &ServeConfig) -> Result<(), Failure> {
+    if serve.spawn.is_empty() { Ok(()) } else { serve.data_dir.check_none_is_left_behind() }
 }
 
 fn open(config: &Config, serve: &ServeConfig, lifecycle: &Lifecycle, guard: watch::Receiver<Guard>) -> Api {
@@ -104,6 +111,7 @@ fn open(config: &Config, serve: &ServeConfig, lifecycle: &Lifecycle, guard: watc
             counters.clone(),
         ),
         client,
+        has_given_store: serve.has_given_store,
         guard,
         body: serve.body,
         buffer: Buffer::default(),
@@ -192,6 +200,7 @@ impl ReloadTargets {
     /// Fallible steps come first, so that a rejected reload changes nothing.
     fn apply(&self, new: Config) -> Result<(), String> {
         let Some(serve) = new.serve else { return Ok(()) };
+        check_data_dir(&serve).map_err(|failure| failure.to_string())?;
         Tls::can_become(self.tls.as_ref(), serve.tls.as_ref())?;
         let mut sync_tasks = self.sync_tasks.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(sync_tasks) = sync_tasks.as_mut() {

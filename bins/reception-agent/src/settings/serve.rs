@@ -26,7 +26,7 @@ pub(super) const SERVE: Subcommand = Subcommand {
         )
         .flag("data-dir")
         .group(SYNC)
-        .default("reception-data")
+        .default_note("reception-agent in the user's state directory")
         .at_start(),
         Setting::new(
             "watch-idle",

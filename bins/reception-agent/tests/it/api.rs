@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 use testkit::http::{ask, get};
 use testkit::other_user::{self, STRANGER};
-use testkit::{Pki, Raw, eventually};
+use testkit::{Pki, Program, Raw, eventually};
 
-use crate::harness::{Folder, SOON, agent, ids, json as cli, send, serve, spawn_serve};
+use crate::harness::{EXE, Folder, SOON, agent, ids, json as cli, send, serve, spawn_serve};
 
 const A: &str = r#"{"address":"10.0.0.7","port":80,"attributes":{"k":"v"},"ttl":"60s"}"#;
 
@@ -151,6 +151,7 @@ async fn remote_changes_need_a_token_a_certificate_or_insecure_api() {
     let with = |token: &str| {
         ask("PUT", "/v1/services/web/a").header("Authorization", format!("Bearer {token}")).body(A)
     };
+    assert_eq!(get(api, "/v1/services/web").await.status, 200, "a trusted local user reads");
     assert_eq!(with("0123456789abcdef").of(api).await.status, 200);
     store.dir().write("token", "fedcba9876543210\n");
     guarded.hup();
@@ -193,4 +194,27 @@ async fn another_local_user_may_read_and_changes_nothing_until_admitted() {
     assert!(status == 403 && body.contains("api.local-users"), "{status} {body}");
     assert_eq!(other_user::call(STRANGER, api, "GET", "/v1/services/web").await.0, 200);
     assert_ne!(other_user::call(4712, api, "DELETE", "/v1/leader/job/a").await.0, 403);
+}
+
+#[tokio::test]
+async fn another_local_user_and_other_hosts_need_the_token_to_read() {
+    let store = Folder::new();
+    let token = store.dir().write("token", "0123456789abcdef\n");
+    let serve = ["serve", "--api", ":7130", "--api-token-file", token.to_str().unwrap()];
+
+    let mut local = agent(&store.url(), &["serve", "--api", "127.0.0.1:0"]).args(&serve[3..]).start();
+    let api = local.listening("api").await;
+    assert_eq!(other_user::call(STRANGER, api, "GET", "/v1/services/web").await.0, 401);
+
+    // The address exists only in the namespace.
+    let script = r#"ip link set lo up; ip address add 192.0.2.5/32 dev lo
+        "$@" & trap "kill $!" EXIT
+        status() { curl -s -m 5 -o /dev/null -w '%{http_code}\n' "$@"; }
+        for _ in $(seq 200); do [ "$(status 192.0.2.5:7130/livez)" = 200 ] && break; sleep 0.1; done
+        for path in services services/web leader/job; do status "192.0.2.5:7130/v1/$path"; done
+        status -H 'Authorization: Bearer 0123456789abcdef' 192.0.2.5:7130/v1/services/web"#;
+    let in_namespace = Program::new("unshare").args(["--net", "sh", "-ec", script, "sh", EXE]);
+    let mut remote = in_namespace.args(serve).args(["--backend", &store.url()]).start();
+    assert!(remote.ended(SOON).await.success());
+    assert_eq!(remote.stdout(), ["401", "401", "401", "200"]);
 }

@@ -6,7 +6,7 @@ use etcd_gateway::{Etcd, EtcdUrl, LeaseId, Limits};
 use rustix::process::Signal;
 use testkit::beats::now;
 use testkit::http::{ask, get};
-use testkit::{Beats, EtcdServer, Share, Store, eventually};
+use testkit::{Beats, Share, Store, eventually};
 
 use crate::harness::{Folder, SOON, agent, beating, done, fails, is_gone, json, prints, signal};
 
@@ -274,38 +274,4 @@ async fn the_end_stops_the_command_with_its_grace_and_a_second_signal_does_not_w
     tokio::time::sleep(std::time::Duration::from_millis(300)).await;
     candidate.signal(Signal::TERM);
     assert_eq!(candidate.ended(SOON).await.code(), Some(1));
-}
-
-#[tokio::test]
-async fn a_store_that_lost_its_data_ends_candidates_that_know_larger_tokens() {
-    let mut etcd = EtcdServer::start().await;
-    // Each write makes the next token larger.
-    for port in ["1", "2", "3", "4", "5", "6"] {
-        let words =
-            ["register", "filler", "--address", "h", "--port", port, "--ttl", "2s", "--", "/bin/true"];
-        done(&etcd.url(), &words).await;
-    }
-    let beats = Beats::new();
-    let mut first = beating(&etcd.url(), "a", FLAGS, &beats).start();
-    let led = beats.after(0, SOON).await;
-    let mut announcer = agent(&etcd.url(), &["elect", "other", "--id", "c"]).args(FLAGS).name("c").start();
-    let state = |lines: &[String]| -> Option<serde_json::Value> { serde_json::from_str(lines.last()?).ok() };
-    prints(&announcer, "c leads", |lines| state(lines).filter(|state| state["leader"] == true)).await;
-    etcd.restart_empty().await;
-    let lost = now();
-    for candidate in [&mut first, &mut announcer] {
-        assert_eq!(candidate.ended(SOON).await.code(), Some(1));
-        let log = candidate.log();
-        assert!(
-            log.iter().any(|line| line.contains("ERROR") && line.contains("it lost its data")),
-            "{log:#?}"
-        );
-    }
-    assert!(is_gone(led.pid));
-    assert_eq!(state(&announcer.stdout()).unwrap()["leader"], false);
-    // It has left the queue. After a restart it leads again.
-    first.restart();
-    let next = beats.next(lost).await;
-    assert!(next.token < led.token, "{led:?}, then {next:?}: else nothing was tested");
-    assert!(first.stop().await.success());
 }

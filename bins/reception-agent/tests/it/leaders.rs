@@ -17,7 +17,8 @@ fn config(dir: &TempDir, election: &str) -> String {
 
 async fn candidate(store: &str, election: &str, id: &str, port: &str) -> Process {
     let candidate =
-        agent(store, &["elect", election, "--id", id, "--address", "10.0.0.7", "--port", port]).start();
+        agent(store, &["elect", election, "--fresh", "--id", id, "--address", "10.0.0.7", "--port", port])
+            .start();
     prints(&candidate, "its state", |lines| lines.first().cloned()).await;
     candidate
 }

@@ -8,6 +8,8 @@ mod checks;
 mod commands;
 mod composed;
 mod consul;
+mod data_loss;
+mod defaults;
 mod elections;
 mod faults;
 mod harness;

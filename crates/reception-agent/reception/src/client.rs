@@ -12,6 +12,7 @@ use crate::options::Options;
 use crate::outage::{Outage, Outages};
 use crate::registration::Registration;
 use crate::service::{Name, Scope, Service, Snapshot};
+use crate::terms::{self, CarefulCandidate};
 use crate::throttle::Throttle;
 use crate::watcher::Watcher;
 
@@ -108,7 +109,8 @@ impl Client {
     /// library, candidates are listed among the name's instances, and the oldest of them all leads. Needs a
     /// tokio runtime.
     pub fn elector(&self, service: Service) -> Elector {
-        let lease = Lease::Candidate(self.backend.candidate(&service));
+        let candidate = CarefulCandidate::new(self.backend.clone(), &service, self.options.fresh);
+        let lease = Lease::Candidate(Box::new(candidate));
         Elector::new(self.backend.clone(), service, self.start_holder(lease))
     }
 
@@ -138,7 +140,7 @@ impl Client {
     /// # Errors
     /// If the read fails or times out.
     pub async fn leader(&self, name: &Name) -> Result<Option<Leader>, Error> {
-        self.within(self.backend.leader(name)).await
+        Ok(terms::leader_of(&self.within(self.backend.election(name)).await?))
     }
 
     /// Watches a list. Needs a tokio runtime.
@@ -148,7 +150,7 @@ impl Client {
 
     /// Watches who leads an election. Needs a tokio runtime.
     pub fn leader_watcher(&self, name: &Name) -> Watcher<Option<Leader>> {
-        Watcher::start(self.backend.watch_leader(name), self.outages.clone())
+        Watcher::start(terms::watch_leader(self.backend.clone(), name), self.outages.clone())
     }
 
     /// Watches the names that have instances. Needs a tokio runtime.

@@ -12,6 +12,7 @@ use crate::error::Error;
 use crate::lease_holder::{LeaseCommand, LeaseHolder, LeaseStatus};
 use crate::registration_state::State;
 use crate::service::Service;
+use crate::terms;
 
 /// State of a candidate.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -91,7 +92,7 @@ impl Elector {
     /// # Errors
     /// If the read fails.
     pub async fn leader(&self) -> Result<Option<Leader>, Error> {
-        self.backend.leader(&self.service.name).await
+        Ok(terms::leader_of(&self.backend.election(&self.service.name).await?))
     }
 
     /// Ends the term, and rejoins the queue after `pause`. Call it only after the leader has stopped all

@@ -46,6 +46,7 @@ pub mod registration;
 pub mod registration_state;
 pub mod service;
 mod tags;
+mod terms;
 mod throttle;
 pub mod watcher;
 

@@ -14,6 +14,9 @@ pub struct Options {
     /// Prefix of every name in the store (in Consul, only of election keys), without a leading or trailing
     /// slash. `None` uses the path of the store's URL.
     pub prefix: Option<String>,
+    /// Whether an election without the record of a term is known to be new, so that its first leader need not
+    /// wait for one that the store has forgotten. Default false.
+    pub fresh: bool,
     /// Options for Consul only.
     pub consul: ConsulOptions,
 }
@@ -24,6 +27,7 @@ impl Default for Options {
             ttl: Duration::from_secs(10),
             timeout: Duration::from_secs(5),
             prefix: None,
+            fresh: false,
             consul: ConsulOptions::default(),
         }
     }

@@ -1,7 +1,7 @@
 //! Encodes and decodes record values in etcd, ZooKeeper and files: the legacy JSON, and other tools' formats.
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value as Json;
+use serde_json::{Value as Json, json};
 
 use crate::service::{Attributes, Name, Service, checked_address};
 
@@ -22,6 +22,21 @@ pub(crate) fn encode(service: &Service) -> Vec<u8> {
         attributes: Some(service.attributes.clone()),
     };
     serde_json::to_vec(&value).expect("strings and a number are always JSON")
+}
+
+/// Marks a candidate that records its terms. Its value is null, which no reader takes for an attribute.
+const RECORDS_TERMS: &str = "term";
+
+/// Like [`encode`], with the mark of a candidate that records its terms.
+pub(crate) fn encode_candidate(service: &Service) -> Vec<u8> {
+    let Service { address, port, attributes, .. } = service;
+    let value = json!({ "address": address, "port": port, "attributes": attributes, RECORDS_TERMS: null });
+    value.to_string().into_bytes()
+}
+
+/// Whether this is the value of a candidate that records its terms.
+pub(crate) fn records_terms(value: &[u8]) -> bool {
+    serde_json::from_slice::<Json>(value).is_ok_and(|value| value.get(RECORDS_TERMS).is_some())
 }
 
 /// Decodes the legacy JSON; `None` for any other format.

@@ -115,57 +115,20 @@ fn shutdown_stops_the_command_before_leaving_the_queue() {
     assert_eq!(leading.handle(at(2000), 0.0, Event::Quit), [Action::Stop]);
     assert_eq!(leading.handle(at(2001), 0.0, Event::Quit), []);
     assert_eq!(leading.handle(at(2002), 0.0, led(5, 12_000)), [Action::Rearm { kill_at: kill_at(12_000) }]);
-    assert_eq!(leading.handle(at(2003), 0.0, Event::Ended { why: Why::Stopped }), [Action::Leave(Ok(()))]);
+    assert_eq!(leading.handle(at(2003), 0.0, Event::Ended { why: Why::Stopped }), [Action::Leave]);
     assert_eq!(leading.handle(at(2004), 0.0, led(5, 12_000)), []);
 
-    assert_eq!(leading_idle_quit(), [Action::Leave(Ok(()))]);
+    assert_eq!(leading_idle_quit(), [Action::Leave]);
 
     let mut leading = self::leading();
     leading.handle(at(1000), 0.0, led(5, 10_000));
     assert_eq!(leading.handle(at(1001), 0.0, Event::Quit), []);
     assert_eq!(leading.handle(at(1002), 0.0, Event::Started), [Action::Stop]);
-    assert_eq!(leading.handle(at(1003), 0.0, Event::Ended { why: Why::Stopped }), [Action::Leave(Ok(()))]);
+    assert_eq!(leading.handle(at(1003), 0.0, Event::Ended { why: Why::Stopped }), [Action::Leave]);
 }
 
 fn leading_idle_quit() -> Vec<Action> {
     leading().handle(at(1), 0.0, Event::Quit)
-}
-
-#[test]
-fn a_smaller_token_ends_the_candidate_when_the_command_is_dead() {
-    let regression = Action::Leave(Err(TokenRegression { before: 5, now: 3 }));
-    let mut leading = running();
-    assert_eq!(leading.handle(at(2000), 0.0, lost()), [Action::Kill]);
-    assert_eq!(leading.handle(at(2001), 0.0, led(3, 12_000)), [Action::Kill]);
-    // A larger token does not undo the decision.
-    assert_eq!(leading.handle(at(2002), 0.0, led(9, 12_000)), [Action::Kill]);
-    assert_eq!(leading.handle(at(2003), 0.0, Event::Ended { why: Why::Stopped }), [regression]);
-    assert_eq!(leading.handle(at(2004), 0.0, led(3, 13_000)), []);
-
-    // The same without a loss event.
-    let mut leading = running();
-    assert_eq!(leading.handle(at(2000), 0.0, led(3, 12_000)), [Action::Kill]);
-    assert_eq!(leading.handle(at(2001), 0.0, Event::Ended { why: Why::Stopped }), [regression]);
-
-    // While the command starts.
-    let mut leading = self::leading();
-    leading.handle(at(1000), 0.0, led(5, 10_000));
-    assert_eq!(leading.handle(at(1001), 0.0, led(3, 11_000)), []);
-    assert_eq!(leading.handle(at(1002), 0.0, Event::Started), [Action::Kill]);
-    assert_eq!(leading.handle(at(1003), 0.0, Event::Ended { why: Why::Stopped }), [regression]);
-
-    // Without a command it leaves immediately, even within the term's margin.
-    let mut leading = running();
-    leading.handle(at(2000), 0.0, lost());
-    leading.handle(at(2001), 0.0, Event::Ended { why: Why::Stopped });
-    assert_eq!(leading.handle(at(3000), 0.0, led(3, 3001)), [regression]);
-
-    // A candidate that is already quitting exits without an error.
-    let mut leading = running();
-    assert_eq!(leading.handle(at(2000), 0.0, Event::Quit), [Action::Stop]);
-    assert_eq!(leading.handle(at(2001), 0.0, led(3, 12_000)), [Action::Kill]);
-    let ended = leading.handle(at(2002), 0.0, Event::Ended { why: Why::Stopped });
-    assert_eq!(ended, [Action::Leave(Ok(()))]);
 }
 
 #[test]

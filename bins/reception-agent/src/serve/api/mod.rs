@@ -33,6 +33,7 @@ use super::registrations::{RegistrationStatus, Registrations};
 use super::watched_lists::{ListHandle, TooManyLists, WatchedLists};
 use crate::config::Bounds;
 use crate::output::{self, millis};
+use crate::store::ELECTION_NEEDS_A_STORE;
 use answer::Content;
 use lists::{ListFormat, Query, Select};
 use route::Route;
@@ -47,6 +48,8 @@ const LEADER_FOR: &str = "leader-for-ms";
 pub struct Api {
     /// Client for the store.
     pub client: Client,
+    /// Whether that store was given, which elections require.
+    pub has_given_store: bool,
     /// The watched lists.
     pub lists: WatchedLists,
     /// Instances held for callers.
@@ -138,10 +141,12 @@ impl Api {
         if guard.certificates && !caller.has_certificate {
             return Err(Refusal::no_certificate());
         }
-        if !route::changes(method) {
-            return Ok(());
-        }
-        let checked = guard.check(headers, caller.has_certificate, caller.local, caller.connection);
+
+        let checked = if route::changes(method) {
+            guard.check(headers, caller.has_certificate, caller.local, caller.connection)
+        } else {
+            check_read(&guard, headers, caller)
+        };
         checked.map_err(|forbidden| explain(&forbidden))
     }
 
@@ -266,6 +271,11 @@ impl Api {
     }
 
     async fn enter_candidate(&self, name: &Name, body: &[u8]) -> Result<Response<Content>, Refusal> {
+        if !self.has_given_store {
+            let sentence = format!("this agent was started without a store, and {ELECTION_NEEDS_A_STORE}");
+            return Err(Refusal::new(StatusCode::CONFLICT, sentence));
+        }
+
         let (service, brief, ttl) = body::candidate(name.as_str(), body, self.ttl)?;
         let status = self.candidates.enter(service, brief, ttl).await.map_err(|LimitReached| self.full())?;
         let Some(status) = status else {
@@ -299,6 +309,18 @@ impl Api {
             "this agent already holds {} instances and candidates (--max-registrations)",
             self.bounds.registrations
         ))
+    }
+}
+
+/// Where there is a token, only trusted users on loopback may read without it.
+fn check_read(guard: &Guard, headers: &HeaderMap, caller: Caller) -> Result<(), Forbidden> {
+    let is_trusted = || {
+        caller.peer.ip().to_canonical().is_loopback() && guard.local_users.check(caller.connection).is_ok()
+    };
+
+    match guard.check_credentials(headers, caller.has_certificate) {
+        Err(_) if is_trusted() => Ok(()),
+        checked => checked,
     }
 }
 

@@ -28,7 +28,7 @@ pub(crate) async fn leader(backend: &dyn Backend, name: &Name) -> Result<Option<
     Ok(oldest(name, backend.list(&name.candidate_queue(), Scope::All).await?))
 }
 
-fn oldest(name: &Name, queue: Snapshot) -> Option<Leader> {
+pub(super) fn oldest(name: &Name, queue: Snapshot) -> Option<Leader> {
     let first = queue.instances.into_iter().next()?;
     let id = without_suffix(&first.service.id).to_owned();
     Some(Leader { service: Service { name: name.clone(), id, ..first.service }, token: first.created })

@@ -7,6 +7,7 @@
 mod candidate_queue;
 mod connections;
 pub mod consul;
+mod election;
 pub mod etcd;
 pub mod file;
 pub(crate) mod indexed_list;
@@ -20,6 +21,8 @@ use std::time::Duration;
 
 use supervise::Boottime;
 
+pub(crate) use self::election::unix_micros;
+pub use self::election::{Election, TermRecord, Waits};
 use crate::error::Error;
 use crate::service::{Name, Scope, Service, Snapshot};
 
@@ -63,8 +66,22 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     /// Reads the sorted names of all services that have instances.
     fn names(&self) -> BackendFuture<'_, Result<Names, Error>>;
 
-    /// Reads a name's current leader, if it has one.
+    /// Reads which candidate of a name is first. [`crate::Client::leader`] tells whether its term has begun.
     fn leader<'a>(&'a self, name: &'a Name) -> BackendFuture<'a, Result<Option<Leader>, Error>>;
+
+    /// Reads the state of a name's election.
+    fn election<'a>(&'a self, name: &'a Name) -> BackendFuture<'a, Result<Election, Error>>;
+
+    /// Replaces the record of the last term. Returns false if its [`Election::version`] is no longer `version`.
+    fn record_term<'a>(
+        &'a self,
+        name: &'a Name,
+        version: u64,
+        term: &'a TermRecord,
+    ) -> BackendFuture<'a, Result<bool, Error>>;
+
+    /// How long a candidate waits for a leader that the store may have forgotten.
+    fn waits(&self) -> Waits;
 
     /// Watches a name's passing instances.
     fn watch(&self, name: &Name) -> Box<dyn Source<Snapshot>>;
@@ -196,7 +213,7 @@ pub enum Renewal {
 /// Whether this candidate leads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// It leads, with this fencing token, which is larger than any earlier leader's.
+    /// It leads, with this number, which is larger than any earlier leader's while the store keeps its data.
     Leads(u64),
     /// Another candidate leads, or none does yet.
     Waits,

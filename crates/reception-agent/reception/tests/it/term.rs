@@ -8,7 +8,7 @@ use testkit::{FaultLink, Share};
 use tokio::time::timeout;
 
 fn elector(url: &str, id: &str, options: &Options) -> Elector {
-    let client = reception::dial(url, options.clone()).unwrap();
+    let client = reception::dial(url, Options { fresh: true, ..options.clone() }).unwrap();
     client.elector(Service::new("job", "h", 1).unwrap().with_id(id).unwrap())
 }
 

@@ -17,7 +17,7 @@ async fn everything_goes_through_tls(address: &str, pki: &Pki) {
         [&pki.authority, &pki.certificate, &pki.key].map(|path| path.to_str().unwrap().to_owned());
     let web = Service::new("web", "10.0.0.7", 80).unwrap().with_id("a").unwrap();
     let url = format!("{address}?tls=1&ca={ca}&cert={certificate}&key={key}");
-    let client = reception::dial(&url, Options::default()).unwrap();
+    let client = reception::dial(&url, Options { fresh: true, ..Options::default() }).unwrap();
     let mut watcher = client.watcher(&web.name);
     let registration = client.register(web.clone());
     timeout(LIMIT, registration.registered()).await.expect("it is registered");
@@ -36,7 +36,7 @@ async fn everything_goes_through_tls(address: &str, pki: &Pki) {
     let other = Pki::new(&other_dir).authority;
     let distrustful = format!("{address}?tls=1&ca={}&cert={certificate}&key={key}", other.display());
     for url in [nobody, distrustful, address.to_owned()] {
-        let answer = match reception::dial(&url, Options::default()) {
+        let answer = match reception::dial(&url, Options { fresh: true, ..Options::default() }) {
             Ok(client) => client.list_services(&web.name, Scope::Passing).await,
             Err(error) => Err(error),
         };

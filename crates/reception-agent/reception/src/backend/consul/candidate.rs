@@ -7,50 +7,21 @@ use consul_client::blocking::IndexChange;
 use consul_client::kv::{Change, Entry, Put};
 use consul_client::session::{Behavior, NewSession};
 use consul_client::{Consul, Query};
-use serde::Deserialize;
 use supervise::Boottime;
 use tokio::time::Instant;
 
-use super::Store;
 use super::blocking_query::BlockingQuery;
-use crate::backend::{BackendFuture, Candidacy, Leader, Presence, Renewal, Standing, StoredRecord, Turn};
+use super::{Store, election};
+use crate::backend::{BackendFuture, Candidacy, Presence, Renewal, Standing, StoredRecord, Turn};
 use crate::error::Error;
-use crate::record;
-use crate::service::{Name, Service};
+use crate::service::Service;
 
 /// Minimum and maximum interval between attempts to take a free lock that Consul refused. The process that
 /// created the old session chose the lock delay, so our own setting is only an estimate.
 const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
 
-#[derive(Deserialize)]
-struct Id {
-    id: String,
-}
-
 impl Store {
-    pub(super) fn leader_key(&self, name: &Name) -> String {
-        let slash = if self.url.prefix.is_empty() { "" } else { "/" };
-        format!("{}{slash}service/{name}/leader", self.url.prefix)
-    }
-
-    pub(super) async fn leader(&self, name: &Name) -> Result<Option<Leader>, Error> {
-        let (_, entry) = self.read_key(&self.leader_key(name)).await?;
-        self.leader_in(name, entry)
-    }
-
-    pub(super) fn leader_in(&self, name: &Name, entry: Option<Entry>) -> Result<Option<Leader>, Error> {
-        let Some(entry) = entry.filter(|entry| entry.session.is_some()) else { return Ok(None) };
-        let id = serde_json::from_slice::<Id>(&entry.value).map(|read| read.id).unwrap_or_default();
-        match record::decode(name, &id, &entry.value) {
-            Some(service) if !id.is_empty() => Ok(Some(Leader { service, token: entry.modify_index })),
-            _ => Err(Error::BadResponse {
-                backend: self.address(),
-                what: format!("{} is locked, but its value is not a valid candidate record", entry.key),
-            }),
-        }
-    }
-
-    async fn read_key(&self, key: &str) -> Result<(u64, Option<Entry>), Error> {
+    pub(super) async fn read_key(&self, key: &str) -> Result<(u64, Option<Entry>), Error> {
         let reply = self.ask(async |consul: Consul| consul.kv_get(key, Query::consistent()).await).await?;
         let reply = self.fresh(reply)?;
         Ok((reply.index, reply.value))
@@ -95,13 +66,15 @@ impl Candidate {
         }
     }
 
-    fn value(&self) -> Vec<u8> {
-        serde_json::to_vec(&self.service).expect("strings and a number are always JSON")
-    }
-
-    /// Tries to acquire the lock, which was free a moment ago.
-    async fn acquire(&mut self, session: String) -> Result<Standing, Error> {
-        let lock = [Change::Lock { key: self.key.clone(), value: self.value(), session }];
+    /// Tries to acquire the lock, which was free in `found`.
+    async fn acquire(&mut self, session: String, found: Option<&Entry>) -> Result<Standing, Error> {
+        let value = election::value_for(&self.service, found);
+        // The value repeats the last term, so no other term may have begun since.
+        let index = found.map_or(0, |entry| entry.modify_index);
+        let lock = [
+            Change::Cas { key: self.key.clone(), value: value.clone(), index },
+            Change::Lock { key: self.key.clone(), value, session },
+        ];
         let made = self.store.ask(async |consul: Consul| consul.change(&lock).await).await?;
         if let Some(entry) = made.as_ref().and_then(|entries| entries.last()) {
             (self.token, self.refused) = (Some(entry.modify_index), None);
@@ -198,7 +171,10 @@ impl Presence for Candidate {
     fn leave(&mut self) -> BackendFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             if let Some(session) = self.session.clone() {
-                let (store, value) = (self.store.clone(), self.value());
+                let store = self.store.clone();
+                let (_, found) = store.read_key(&self.key).await?;
+                let value = election::value_for(&self.service, found.as_ref());
+
                 // Release the lock first: if a session ends while holding it, all candidates wait out the
                 // lock delay.
                 let release =
@@ -220,9 +196,11 @@ impl Candidacy for Candidate {
             self.watch.after(index);
             self.retry = None;
             let modified = entry.as_ref().map_or(0, |entry| entry.modify_index);
-            match entry.and_then(|entry| entry.session) {
+            match entry.as_ref().and_then(|entry| entry.session.as_ref()) {
                 // We may have acquired it with a request whose response was lost.
-                Some(holder) if holder == session => Ok(Standing::Leads(*self.token.get_or_insert(modified))),
+                Some(holder) if *holder == session => {
+                    Ok(Standing::Leads(*self.token.get_or_insert(modified)))
+                }
                 Some(_) => {
                     (self.token, self.refused) = (None, None);
                     Ok(Standing::Waits)
@@ -232,7 +210,7 @@ impl Candidacy for Candidate {
                     self.watch.restart();
                     Ok(Standing::Waits)
                 }
-                None => self.acquire(session).await,
+                None => self.acquire(session, entry.as_ref()).await,
             }
         })
     }

@@ -5,10 +5,11 @@
 //! | --- | --- |
 //! | a record | an agent service: id, name, address, port; its first tag is its attributes as JSON, unless another tool registered it |
 //! | its check | `service:ID` |
-//! | the leader | the key `[PREFIX/]service/NAME/leader`, locked by the leader's session; its value is the candidate as JSON |
+//! | the leader | the key `[PREFIX/]service/NAME/leader`, locked by the leader's session; its value is the candidate as JSON, with the record of the last term |
 
 mod blocking_query;
 mod candidate;
+mod election;
 mod health_server;
 mod presence;
 mod query_limits;
@@ -33,7 +34,9 @@ use self::presence::ConsulRecord;
 use self::query_limits::QueryLimits;
 use super::connections::Connections;
 use super::unreadable::UnreadableRecords;
-use super::{Backend, BackendFuture, Bounds, Candidacy, Leader, Listed, Names, Source};
+use super::{
+    Backend, BackendFuture, Bounds, Candidacy, Election, Leader, Listed, Names, Source, TermRecord, Waits,
+};
 use crate::error::Error;
 use crate::options::{ConsulCheck, Options};
 use crate::service::{Name, Scope, Service, Snapshot};
@@ -188,7 +191,25 @@ impl Backend for ConsulBackend {
     }
 
     fn leader<'a>(&'a self, name: &'a Name) -> BackendFuture<'a, Result<Option<Leader>, Error>> {
-        Box::pin(self.0.leader(name))
+        Box::pin(async move { Ok(self.0.election(name).await?.first) })
+    }
+
+    fn election<'a>(&'a self, name: &'a Name) -> BackendFuture<'a, Result<Election, Error>> {
+        Box::pin(self.0.election(name))
+    }
+
+    fn record_term<'a>(
+        &'a self,
+        name: &'a Name,
+        version: u64,
+        term: &'a TermRecord,
+    ) -> BackendFuture<'a, Result<bool, Error>> {
+        Box::pin(self.0.record_term(name, version, term))
+    }
+
+    fn waits(&self) -> Waits {
+        let term = self.0.options.ttl;
+        Waits { with_record: term, without_record: term }
     }
 
     fn watch(&self, name: &Name) -> Box<dyn Source<Snapshot>> {
@@ -211,7 +232,7 @@ impl Backend for ConsulBackend {
             Box::pin(async move {
                 let reply = store.connections.client().kv_get(&store.leader_key(&name), query).await;
                 let reply = store.fresh(reply.map_err(|error| store.failed(error))?)?;
-                Ok((reply.index, store.leader_in(&name, reply.value)?))
+                Ok((reply.index, store.leader_in(&name, reply.value.as_ref())?))
             })
         }))
     }

@@ -4,8 +4,10 @@
 //! | --- | --- |
 //! | `/[PREFIX/]NAME/ID` | the legacy JSON, deleted with its lease; or another tool's format |
 //! | `/[PREFIX/]NAME/leader/ID~SUFFIX` | the same JSON for a candidate; the oldest leads |
+//! | `/[PREFIX/]NAME/leader/term/last` | the record of the last term |
 
 mod alarm;
+mod election;
 mod prefix_watch;
 mod presence;
 mod shared_watch;
@@ -23,7 +25,10 @@ use self::shared_watch::SharedWatch;
 use super::candidate_queue::{self, QueuedCandidate};
 use super::connections::Connections;
 use super::unreadable::UnreadableRecords;
-use super::{Backend, BackendFuture, Bounds, Candidacy, Leader, Listed, Names, Source, indexed_list};
+use super::{
+    Backend, BackendFuture, Bounds, Candidacy, Election, Leader, Listed, Names, Source, TermRecord, Waits,
+    indexed_list,
+};
 use crate::error::Error;
 use crate::options::Options;
 use crate::record;
@@ -137,6 +142,23 @@ impl Backend for EtcdBackend {
 
     fn leader<'a>(&'a self, name: &'a Name) -> BackendFuture<'a, Result<Option<Leader>, Error>> {
         Box::pin(candidate_queue::leader(self, name))
+    }
+
+    fn election<'a>(&'a self, name: &'a Name) -> BackendFuture<'a, Result<Election, Error>> {
+        Box::pin(self.0.election(name))
+    }
+
+    fn record_term<'a>(
+        &'a self,
+        name: &'a Name,
+        version: u64,
+        term: &'a TermRecord,
+    ) -> BackendFuture<'a, Result<bool, Error>> {
+        Box::pin(self.0.record_term(name, version, term))
+    }
+
+    fn waits(&self) -> Waits {
+        Waits::in_queue(self.0.options.ttl)
     }
 
     fn watch(&self, name: &Name) -> Box<dyn Source<Snapshot>> {

@@ -31,7 +31,12 @@ pub(super) struct EtcdRecord {
 impl EtcdRecord {
     pub(super) fn new(store: Arc<Store>, service: &Service) -> Self {
         let key = format!("{}{}", store.folder(&service.name), service.id).into_bytes();
-        let (id, value) = (without_suffix(&service.id).to_owned(), record::encode(service));
+        let id = without_suffix(&service.id).to_owned();
+        let value = if service.name.is_candidate_queue() {
+            record::encode_candidate(service)
+        } else {
+            record::encode(service)
+        };
         Self { store, id, key, value, lease: None, alarm: None }
     }
 

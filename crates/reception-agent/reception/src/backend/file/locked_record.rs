@@ -15,6 +15,7 @@ use super::tree::{
     SEQUENCE, Tree, file_of_record, is_at, is_held, newer_values, open_record, record_of_file, remove,
     remove_files, unless_gone,
 };
+use crate::backend::unix_micros;
 use crate::error::Error;
 use crate::record;
 use crate::service::Service;
@@ -51,6 +52,10 @@ impl Tree {
             if id == service.id {
                 replaced.push(folder.join(&file));
             }
+        }
+        if service.name.is_candidate_queue() {
+            // This number becomes a token, which must grow even if all files and processes were lost.
+            last = last.max(unix_micros());
         }
         let created = last.checked_add(1).ok_or_else(|| Error::Refused {
             backend: self.address(),

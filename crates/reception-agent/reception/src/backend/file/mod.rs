@@ -4,6 +4,7 @@
 //! descriptor is open. After an update, `.SEQUENCE-ID.json` beside it holds the new values. See
 //! `docs/reference/reception-agent-stores.md` for the limits.
 
+mod election;
 mod locked_record;
 mod presence;
 mod tree;
@@ -13,7 +14,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Backend, BackendFuture, Bounds, Candidacy, Leader, Listed, Names, Source, candidate_queue};
+use super::{
+    Backend, BackendFuture, Bounds, Candidacy, Election, Leader, Listed, Names, Source, TermRecord, Waits,
+    candidate_queue,
+};
 use crate::error::Error;
 use crate::options::Options;
 use crate::service::{Name, Scope, Service, Snapshot};
@@ -92,6 +96,27 @@ impl Backend for FileStore {
 
     fn leader<'a>(&'a self, name: &'a Name) -> BackendFuture<'a, Result<Option<Leader>, Error>> {
         Box::pin(candidate_queue::leader(self, name))
+    }
+
+    fn election<'a>(&'a self, name: &'a Name) -> BackendFuture<'a, Result<Election, Error>> {
+        let name = name.clone();
+        Box::pin(self.tree.run(move |tree| tree.election(&name)))
+    }
+
+    fn record_term<'a>(
+        &'a self,
+        name: &'a Name,
+        _: u64,
+        term: &'a TermRecord,
+    ) -> BackendFuture<'a, Result<bool, Error>> {
+        let name = name.clone();
+        let term = term.clone();
+        Box::pin(self.tree.run(move |tree| tree.record_term(&name, &term).map(|()| true)))
+    }
+
+    fn waits(&self) -> Waits {
+        // A leader notices at its next renewal that its record was deleted.
+        Waits { with_record: Duration::ZERO, without_record: 2 * presence::RENEW_EVERY }
     }
 
     fn watch(&self, name: &Name) -> Box<dyn Source<Snapshot>> {

@@ -7,10 +7,12 @@
 //! | `session`, `exhibitor` | the shared session, and discovery of its servers |
 //! | `client_task` | lets a runtime shut down while the client has watchers |
 //! | `presence` | registers and renews records |
+//! | `election` | the record of the last term |
 //! | `read`, `watch` | read lists and watch them for changes |
 
 mod address;
 mod client_task;
+mod election;
 mod exhibitor;
 mod node;
 mod presence;
@@ -28,7 +30,9 @@ use self::read::{DuplicateIds, Records};
 use self::session::{Sessions, promised};
 use self::watch::{ListWatch, NameIndex, NamesWatch};
 use super::candidate_queue::{self, QueuedCandidate};
-use super::{Backend, BackendFuture, Bounds, Candidacy, Leader, Listed, Names, Source};
+use super::{
+    Backend, BackendFuture, Bounds, Candidacy, Election, Leader, Listed, Names, Source, TermRecord, Waits,
+};
 use crate::error::Error;
 use crate::options::Options;
 use crate::service::{Name, Scope, Service, Snapshot};
@@ -136,6 +140,24 @@ impl Backend for ZooKeeper {
             let first = list.instances.into_iter().next();
             Ok(first.map(|first| Leader { service: first.service, token: first.created }))
         })
+    }
+
+    fn election<'a>(&'a self, name: &'a Name) -> BackendFuture<'a, Result<Election, Error>> {
+        Box::pin(self.read_election(name))
+    }
+
+    fn record_term<'a>(
+        &'a self,
+        name: &'a Name,
+        version: u64,
+        term: &'a TermRecord,
+    ) -> BackendFuture<'a, Result<bool, Error>> {
+        Box::pin(self.write_term(name, version, term))
+    }
+
+    fn waits(&self) -> Waits {
+        let (requested, given) = self.sessions.times();
+        Waits::in_queue(promised(given.unwrap_or(requested)))
     }
 
     fn watch(&self, name: &Name) -> Box<dyn Source<Snapshot>> {

@@ -74,6 +74,13 @@ impl Record {
         Self { own, service: service.clone(), proof, perhaps: false, held: None }
     }
 
+    fn value(&self) -> Vec<u8> {
+        match self.proof {
+            RenewalProof::Synced => record::encode(&self.service),
+            RenewalProof::Committed => record::encode_candidate(&self.service),
+        }
+    }
+
     async fn put(&mut self) -> Result<StoredRecord, Error> {
         let attached = self.own.sessions.attached().await?;
         let mut before = if self.perhaps { self.own.nodes(&attached.client).await? } else { Vec::new() };
@@ -118,7 +125,7 @@ impl Record {
 
     async fn create(&self, client: &Client) -> Result<(String, Stat), Error> {
         let stem = format!("{}/{}", self.own.parent, stem(&self.own.guid, &escaped(&self.service.id)));
-        let value = record::encode(&self.service);
+        let value = self.value();
         let sessions = &self.own.sessions;
         let record = CreateMode::EphemeralSequential.with_acls(sessions.acls());
         let parent = CreateMode::Persistent.with_acls(sessions.acls());
@@ -137,7 +144,7 @@ impl Record {
     /// Writes the current values to one of our nodes. The version check stops a delayed request from
     /// overwriting a later one.
     async fn write(&self, client: &Client, path: &str) -> Result<(), Error> {
-        let (sessions, value) = (&self.own.sessions, record::encode(&self.service));
+        let (sessions, value) = (&self.own.sessions, self.value());
         let found = sessions.ask(client.get_data(path)).await?;
         let (data, stat) = found.ok_or_else(|| sessions.disconnected(format!("{path} is gone")))?;
         if data != value {

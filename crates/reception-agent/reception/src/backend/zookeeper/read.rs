@@ -25,6 +25,8 @@ struct NodeValue {
     service: Option<Service>,
     /// The value is not an instance, or we lack permission to read it.
     unreadable: bool,
+    /// See [`record::records_terms`]. Only read in elections.
+    records_terms: bool,
 }
 
 /// Which of several nodes with one id are listed.
@@ -121,7 +123,13 @@ impl Records {
                     continue;
                 }
                 // Usually denied by the node's ACL. An immediate retry would fail too.
-                _ => NodeValue { sequence: 0, created: 0, service: None, unreadable: true },
+                _ => NodeValue {
+                    sequence: 0,
+                    created: 0,
+                    service: None,
+                    unreadable: true,
+                    records_terms: false,
+                },
             };
             self.values.insert((*node).to_owned(), value);
         }
@@ -136,7 +144,14 @@ impl Records {
         let service = read(&self.name, &unescaped(id), data);
         // A node without a value is just a parent of other nodes.
         let unreadable = service.is_none() && !data.is_empty();
-        NodeValue { sequence, created, service, unreadable }
+        let records_terms = !self.others && record::records_terms(data);
+        NodeValue { sequence, created, service, unreadable, records_terms }
+    }
+
+    /// The numbers of the candidates that do not record their terms.
+    pub(super) fn leading_at_once(&self) -> Vec<u64> {
+        let candidates = self.values.values().filter(|value| value.service.is_some());
+        candidates.filter(|value| !value.records_terms).map(|value| value.created).collect()
     }
 
     /// The list in the order of creation.

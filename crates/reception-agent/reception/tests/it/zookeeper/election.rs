@@ -15,7 +15,8 @@ struct Candidate {
 
 fn stand(server: &Share, id: &str, options: &Options) -> Candidate {
     let link = FaultLink::to(server.addr());
-    let client = reception::dial(&server.url_at(link.addr()), options.clone()).unwrap();
+    let client =
+        reception::dial(&server.url_at(link.addr()), Options { fresh: true, ..options.clone() }).unwrap();
     Candidate { link, elector: client.elector(service(id)) }
 }
 

@@ -1,0 +1,131 @@
+//! A store's candidate that leads only as [`Succession`] allows, and records its term first.
+
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::time::Duration;
+
+use supervise::Boottime;
+
+use super::succession::Succession;
+use crate::backend::{
+    Backend, BackendFuture, Candidacy, Election, Presence, Renewal, Standing, StoredRecord, Turn, unix_micros,
+};
+use crate::error::Error;
+use crate::service::{Name, Service};
+
+/// The pause after the election has changed between two requests.
+const RETRY: Duration = Duration::from_millis(100);
+
+pub(crate) struct CarefulCandidate {
+    backend: Arc<dyn Backend>,
+    name: Name,
+    in_store: Box<dyn Candidacy>,
+    succession: Succession,
+    /// When to ask again, although the queue has not changed.
+    wake_at: Boottime,
+    has_logged_wait: bool,
+}
+
+impl CarefulCandidate {
+    pub(crate) fn new(backend: Arc<dyn Backend>, service: &Service, is_fresh: bool) -> Self {
+        Self {
+            in_store: backend.candidate(service),
+            backend,
+            name: service.name.clone(),
+            succession: Succession::new(is_fresh, Boottime::now()),
+            wake_at: Boottime::NEVER,
+            has_logged_wait: false,
+        }
+    }
+
+    /// Begins the term of this candidate, which is first with the store's `number`.
+    async fn begin(&mut self, number: u64, election: &Election) -> Result<Standing, Error> {
+        // The response to an earlier attempt was lost.
+        if let Some(term) = election.running_term() {
+            return Ok(Standing::Leads(term.token));
+        }
+
+        let may_lead_at = self.succession.may_lead_at(self.backend.waits());
+        if Boottime::now() < may_lead_at {
+            self.wait_until(may_lead_at);
+            return Ok(Standing::Waits);
+        }
+
+        let term = self.succession.next_term(unix_micros(), number, election.last_term.as_ref());
+        if !self.backend.record_term(&self.name, election.version, &term).await? {
+            return Ok(self.retry());
+        }
+        self.succession.began(&term);
+        Ok(Standing::Leads(term.token))
+    }
+
+    fn wait_until(&mut self, may_lead_at: Boottime) {
+        self.wake_at = may_lead_at;
+        if !std::mem::replace(&mut self.has_logged_wait, true) {
+            let left = may_lead_at.since(Boottime::now());
+            tracing::info!(name = %self.name, ?left, "first in the queue; waiting until any earlier term is over");
+        }
+    }
+
+    fn retry(&mut self) -> Standing {
+        self.wake_at = Boottime::now() + RETRY;
+        Standing::Waits
+    }
+}
+
+impl Presence for CarefulCandidate {
+    fn enter(&mut self) -> BackendFuture<'_, Result<StoredRecord, Error>> {
+        Box::pin(async move {
+            let stored = self.in_store.enter().await?;
+            self.succession.entered(Boottime::now(), stored.created);
+            self.has_logged_wait = false;
+            Ok(stored)
+        })
+    }
+
+    fn renew(&mut self) -> BackendFuture<'_, Result<Renewal, Error>> {
+        self.in_store.renew()
+    }
+
+    fn renew_every(&self) -> Duration {
+        self.in_store.renew_every()
+    }
+
+    fn alarm(&mut self) -> BackendFuture<'_, ()> {
+        self.in_store.alarm()
+    }
+
+    fn leave(&mut self) -> BackendFuture<'_, Result<(), Error>> {
+        self.in_store.leave()
+    }
+
+    fn kept(&self) -> Option<OwnedFd> {
+        self.in_store.kept()
+    }
+}
+
+impl Candidacy for CarefulCandidate {
+    fn standing(&mut self) -> BackendFuture<'_, Result<Standing, Error>> {
+        Box::pin(async move {
+            self.wake_at = Boottime::NEVER;
+            let standing = self.in_store.standing().await?;
+            let election = self.backend.election(&self.name).await?;
+            self.succession.observe(Boottime::now(), unix_micros(), &election);
+
+            let Standing::Leads(number) = standing else { return Ok(Standing::Waits) };
+            if election.first.as_ref().is_none_or(|first| first.token != number) {
+                return Ok(self.retry());
+            }
+            self.begin(number, &election).await
+        })
+    }
+
+    fn turned(&mut self) -> BackendFuture<'_, Result<Turn, Error>> {
+        Box::pin(async move {
+            tokio::select! {
+                turn = self.in_store.turned() => turn,
+                () = self.wake_at.reached() => Ok(Turn::Moved),
+            }
+        })
+    }
+}
