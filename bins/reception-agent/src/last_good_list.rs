@@ -3,18 +3,23 @@
 //! An unreadable or stale list changes nothing. An empty list after a non-empty one may mean that the store
 //! lost its data or its leader, so it is accepted only after the store has confirmed it for the whole grace
 //! period. A list with fewer than the minimum number of instances is never accepted.
+//!
+//! A store that has just returned learns of the instances one by one. So for the grace period after an outage,
+//! instances are added and changed, but none is removed.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use reception::Service;
+use reception::{Service, is_missing_from};
 
 /// When an empty or shorter list replaces the last good one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rule {
     /// A list with fewer instances is never accepted; 0 allows all.
     pub min_instances: usize,
-    /// How long a list must be confirmed as empty before it replaces a non-empty one.
+    /// How long a list must be confirmed as empty before it replaces a non-empty one, and how long instances
+    /// are kept after an outage.
     pub empty_grace: Duration,
 }
 
@@ -27,11 +32,13 @@ pub enum HoldReason {
     Empty,
     /// It has too few instances.
     Few,
+    /// It may lack instances, because the store has just returned.
+    Partial,
 }
 
 impl HoldReason {
     /// Every variant.
-    pub const ALL: [Self; 3] = [Self::Unconfirmed, Self::Empty, Self::Few];
+    pub const ALL: [Self; 4] = [Self::Unconfirmed, Self::Empty, Self::Few, Self::Partial];
 
     /// The value for metric labels and log fields.
     pub const fn word(self) -> &'static str {
@@ -39,8 +46,19 @@ impl HoldReason {
             Self::Unconfirmed => "unconfirmed",
             Self::Empty => "empty",
             Self::Few => "few",
+            Self::Partial => "partial",
         }
     }
+}
+
+/// How far the store has recovered from its last outage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Recovery {
+    Complete,
+    /// It has confirmed no list since.
+    Awaited,
+    /// It has confirmed lists since this time.
+    Since(Duration),
 }
 
 /// The accepted list of one service.
@@ -50,7 +68,11 @@ pub struct LastGoodList {
     /// The list may have been non-empty before the agent started.
     full_before: bool,
     list: Option<Arc<Vec<Service>>>,
-    empty_since: Option<Duration>,
+    /// The latest list, if it is only waiting for its time, and since when the grace period runs.
+    doubted: Option<(Vec<Service>, Duration)>,
+    recovery: Recovery,
+    /// The last value of [`Self::count_outages`].
+    outages: Option<u64>,
     why: Option<HoldReason>,
     /// The store has confirmed a list since the agent started.
     answered: bool,
@@ -64,7 +86,9 @@ impl LastGoodList {
             rule,
             full_before,
             list: None,
-            empty_since: None,
+            doubted: None,
+            recovery: Recovery::Complete,
+            outages: None,
             why: Some(HoldReason::Unconfirmed),
             answered: false,
         }
@@ -80,39 +104,82 @@ impl LastGoodList {
         self.rule = rule;
     }
 
+    /// Takes the number of the store's outages so far. Call it before [`Self::update`], which may never get to see
+    /// a short outage, nor one that ended before the first list.
+    pub fn count_outages(&mut self, outages: u64) {
+        if self.outages.replace(outages).is_some_and(|before| before != outages) {
+            self.recovery = Recovery::Awaited;
+        }
+    }
+
     /// Records the latest list, or `None` if it is unreadable or stale. `now` must be monotonic.
     pub fn update(&mut self, now: Duration, list: Option<&[Service]>) {
-        let since = self.empty_since.take();
-        self.answered |= list.is_some();
-        self.why = match list {
-            None => Some(HoldReason::Unconfirmed),
-            Some(list) if list.len() < self.rule.min_instances => Some(HoldReason::Few),
-            Some([]) if self.may_have_been_full() => {
-                self.empty_since = Some(since.unwrap_or(now));
-                Some(HoldReason::Empty)
+        let doubted = self.doubted.take();
+        let Some(list) = list else {
+            if self.answered {
+                self.recovery = Recovery::Awaited;
             }
-            Some(list) => {
-                if self.list() != Some(list) {
-                    self.list = Some(Arc::new(list.to_vec()));
-                }
-                None
-            }
+            self.why = Some(HoldReason::Unconfirmed);
+            return;
+        };
+
+        self.answered = true;
+        if self.recovery == Recovery::Awaited {
+            self.recovery = Recovery::Since(now);
+        }
+
+        self.why = if list.len() < self.rule.min_instances {
+            Some(HoldReason::Few)
+        } else if list.is_empty() && self.may_have_been_full() {
+            let empty_since = doubted.filter(|(list, _)| list.is_empty()).map_or(now, |(_, since)| since);
+            self.doubted = Some((Vec::new(), empty_since));
+            Some(HoldReason::Empty)
+        } else {
+            self.accept_unless_partial(now, list)
         };
         self.tick(now);
     }
 
-    /// Accepts an empty list whose grace period has passed.
+    fn accept_unless_partial(&mut self, now: Duration, latest: &[Service]) -> Option<HoldReason> {
+        let returned_at = match self.recovery {
+            Recovery::Since(at) if now < at + self.rule.empty_grace => at,
+            _ => {
+                self.accept(latest.to_vec());
+                return None;
+            }
+        };
+
+        // If the earlier list is unknown, so is what this one lacks.
+        if self.list.is_some() || !self.full_before {
+            let widened = widened(self.list().unwrap_or_default(), latest);
+            if widened.len() == latest.len() {
+                self.accept(latest.to_vec());
+                return None;
+            }
+            self.accept(widened);
+        }
+        self.doubted = Some((latest.to_vec(), returned_at));
+        Some(HoldReason::Partial)
+    }
+
+    fn accept(&mut self, list: Vec<Service>) {
+        if self.list() != Some(&list) {
+            self.list = Some(Arc::new(list));
+        }
+    }
+
+    /// Accepts a list whose grace period has passed.
     pub fn tick(&mut self, now: Duration) {
-        if self.certain_at().is_some_and(|at| at <= now) {
-            self.list = Some(Arc::default());
-            self.empty_since = None;
+        let grace = self.rule.empty_grace;
+        if let Some((list, _)) = self.doubted.take_if(|(_, since)| *since + grace <= now) {
+            self.accept(list);
             self.why = None;
         }
     }
 
-    /// When the empty list will be accepted, if it stays confirmed.
+    /// When the latest list will be accepted, if it stays confirmed.
     pub fn certain_at(&self) -> Option<Duration> {
-        self.empty_since.map(|since| since + self.rule.empty_grace)
+        self.doubted.as_ref().map(|(_, since)| *since + self.rule.empty_grace)
     }
 
     /// The accepted list; `None` until there is one.
@@ -138,6 +205,18 @@ impl LastGoodList {
     fn may_have_been_full(&self) -> bool {
         self.list.as_ref().map_or(self.full_before, |list| !list.is_empty())
     }
+}
+
+/// The latest instances, and those earlier ones that they do not replace.
+fn widened(earlier: &[Service], latest: &[Service]) -> Vec<Service> {
+    let is_missing = is_missing_from(latest.iter());
+    let mut all: Vec<Service> =
+        earlier.iter().filter(|instance| is_missing(instance)).chain(latest).cloned().collect();
+
+    // The earlier order stays, so that a file does not change with each instance that returns.
+    let places: HashMap<_, usize> = earlier.iter().map(Service::identity).zip(0..).collect();
+    all.sort_by_key(|instance| places.get(&instance.identity()).copied().unwrap_or(usize::MAX));
+    all
 }
 
 #[cfg(test)]
@@ -188,6 +267,40 @@ mod tests {
         assert_eq!((count(&held), held.why(), held.certain_at()), (Some(0), None, None));
         held.update(at(81), Some(&[]));
         assert_eq!((count(&held), held.why()), (Some(0), None));
+    }
+
+    #[test]
+    fn after_an_outage_instances_are_only_added_until_the_grace_has_passed() {
+        let mut held = LastGoodList::new(RULE, false);
+        held.update(at(0), Some(&[web(1), web(2), web(3)]));
+        held.update(at(1), None);
+
+        let moved = Service { port: 30, ..web(3) };
+        let renamed = Service { port: 2, ..web(20) };
+        let latest = [web(4), moved.clone(), renamed.clone()];
+        held.update(at(10), Some(&latest));
+        held.tick(at(39));
+        assert_eq!(held.list().unwrap(), [web(1), moved, web(4), renamed]);
+        assert_eq!((held.why(), held.certain_at()), (Some(HoldReason::Partial), Some(at(40))));
+
+        held.tick(at(40));
+        assert_eq!((held.list().unwrap(), held.why()), (&latest[..], None));
+        held.update(at(41), Some(&[web(4)]));
+        assert_eq!(count(&held), Some(1));
+    }
+
+    #[test]
+    fn an_outage_counts_even_if_no_update_saw_it() {
+        let remembering = LastGoodList::remembering(RULE, Arc::new(vec![web(1), web(2)]));
+        for (mut held, expected) in [(remembering, Some(2)), (LastGoodList::new(RULE, true), None)] {
+            held.count_outages(0);
+            held.count_outages(1);
+            held.update(at(0), Some(&[web(1)]));
+            assert_eq!((count(&held), held.why()), (expected, Some(HoldReason::Partial)));
+
+            held.tick(at(30));
+            assert_eq!(count(&held), Some(1));
+        }
     }
 
     #[test]

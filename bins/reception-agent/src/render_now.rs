@@ -159,7 +159,7 @@ async fn read(client: &Client, specs: &[&RenderSpec]) -> Result<ServiceViews, Fa
         let leader = client.leader(&name).await.map_err(failed(Query::Leader(name.clone())))?;
         leaders.insert(name.to_string(), ServiceView::of_leader(leader, true));
     }
-    Ok(ServiceViews { names, services, leaders })
+    Ok(ServiceViews { names, services, leaders, outages: 0 })
 }
 
 /// Has the rules of `serve`, without its debouncing.
@@ -181,6 +181,7 @@ fn held(spec: &RenderSpec, schedule: &RenderSchedule) -> Vec<String> {
             HoldReason::Empty => {
                 format!("has no instances (an empty list is accepted after {:?})", spec.rule.held.empty_grace)
             }
+            HoldReason::Partial => "may lack instances, because the store has just returned".to_owned(),
             HoldReason::Unconfirmed => "could not be read".to_owned(),
         };
         format!("{name} {why}")

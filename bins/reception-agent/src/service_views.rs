@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use reception::backend::Leader;
 use reception::{Service, Tag};
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 /// The latest known instances of one service.
@@ -45,6 +46,8 @@ pub struct ServiceViews {
     pub services: BTreeMap<String, Arc<ServiceView>>,
     /// Views by the name of an election.
     pub leaders: BTreeMap<String, ServiceView>,
+    /// How often the store has become unreachable.
+    pub outages: u64,
 }
 
 impl ServiceViews {
@@ -77,7 +80,7 @@ impl ServiceViews {
 pub type ServiceViewsReceiver = watch::Receiver<Arc<ServiceViews>>;
 
 /// Which services to watch.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ServiceSelection {
     /// Every service in the store.
     All,

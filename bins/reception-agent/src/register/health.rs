@@ -31,6 +31,20 @@ pub fn watch(check: Option<OwnCheck>, service: &Service) -> watch::Receiver<bool
     is_healthy
 }
 
+/// The instance is healthy from the moment its port is open.
+pub fn once_port_is_open(service: &Service) -> watch::Receiver<bool> {
+    let (sender, is_healthy) = watch::channel(false);
+    let Service { address, port, .. } = service.clone();
+
+    tokio::spawn(async move {
+        tokio::select! {
+            () = super::port::until_open(&address, port) => drop(sender.send_replace(true)),
+            () = sender.closed() => {}
+        }
+    });
+    is_healthy
+}
+
 async fn keep_checking(check: &OwnCheck, shell: &Spec, is_healthy: &watch::Sender<bool>) {
     let mut interval = check.interval.min(STARTUP_INTERVAL);
     let mut logged = None;

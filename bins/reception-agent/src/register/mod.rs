@@ -4,6 +4,7 @@ pub mod disconnect;
 pub mod event_loop;
 pub mod health;
 pub mod listing;
+mod port;
 
 use anyhow::Context;
 use daemon::drain::Drain;
@@ -53,7 +54,13 @@ pub fn run(start: Start<Config>, name: &str) -> anyhow::Result<()> {
         if let Some(child) = &child {
             tracing::info!(pid = child.pid(), guard = child.guard_pid(), "the command is running");
         }
-        let is_healthy = health::watch(start.config.own_check.clone(), &service);
+        // Without a command, the service runs elsewhere, where this host may not reach it.
+        let is_checked = start.config.own_check.is_some() || start.loaded.values().is_set(key!("check.http"));
+        let is_healthy = if child.is_some() && service.port != 0 && !is_checked {
+            health::once_port_is_open(&service)
+        } else {
+            health::watch(start.config.own_check.clone(), &service)
+        };
         let listing = Listing::new(start.config.client.clone(), service, is_healthy);
         // The drain is over when the registration is removed and the command is dead.
         lifecycle.own_end = shutdown::longest(command.as_ref(), timeout * 2 + drain_delay);

@@ -23,20 +23,13 @@ impl Check {
     /// Checks the file `new`, which holds the new content for `path`.
     ///
     /// # Errors
-    /// How the command failed, with its output.
+    /// How the command failed. That names neither its line nor its output, which may have secrets.
     pub async fn run(&self, new: &Path, path: &Path) -> Result<(), String> {
         let line = self.line.replace(FILE, &word(new));
         let words = ["sh", "-c", &line].map(str::to_owned);
         let ran = command::run(&words, self.timeout, &[("RENDER_PATH", path.into())]).await?;
         ran.result.map_err(|how| {
-            let output = ran
-                .output
-                .iter()
-                .flat_map(|text| text.lines())
-                .map(str::trim)
-                .filter(|line| !line.is_empty());
-            let output = output.collect::<Vec<_>>().join("; ");
-            format!("the check `{line}` {how}{}{output}", if output.is_empty() { "" } else { ": " })
+            format!("the check {how}; to see why, run it on the output of `reception-agent render --dry-run`")
         })
     }
 }

@@ -2,20 +2,23 @@
 //! pending notification, and a copy of the rendered lists.
 
 use std::ffi::OsString;
-use std::fs::{self, File, OpenOptions, Permissions};
+use std::fs::{self, File, Metadata, OpenOptions, Permissions};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use rustix::fs::{Access, XattrFlags, access, fremovexattr, fsetxattr, getxattr};
 
+use super::readers::{ACL, Readers, for_another_group};
 use super::rights::Rights;
 
 /// Mode of a newly created file, before the umask.
 const MODE: u32 = 0o644;
-/// The extended attribute that holds a Linux access control list, and its maximum size.
-const ACL: &str = "system.posix_acl_access";
+/// Whoever opens a file while its mode allows that can read it later, so each one starts closed.
+const CLOSED: u32 = 0o600;
+/// The maximum size of an access control list.
 const LONGEST_ACL: usize = 65_536;
 
 /// The file of one `[[render]]`, and the hidden files beside it.
@@ -24,6 +27,8 @@ pub struct TargetFile {
     path: PathBuf,
     in_place: bool,
     rights: Rights,
+    /// The file as it was last seen, so that one that was removed comes back no wider than it was.
+    last_seen: Arc<Mutex<Option<Metadata>>>,
 }
 
 /// A temporary file with the new content, which has not replaced the target yet. Deleted on drop.
@@ -53,7 +58,7 @@ impl TargetFile {
     /// Targets `path`, following symlinks without replacing them. `in_place` keeps the inode, as a
     /// single-file mount requires; a reader may then see a partial write.
     pub fn new(path: &Path, in_place: bool) -> Self {
-        Self { path: path.to_owned(), in_place, rights: Rights::default() }
+        Self { path: path.to_owned(), in_place, rights: Rights::default(), last_seen: Arc::default() }
     }
 
     /// Every write gives the file these rights, or fails.
@@ -67,7 +72,45 @@ impl TargetFile {
     /// # Errors
     /// Any I/O error but a missing file.
     pub fn is_current(&self, content: &[u8]) -> io::Result<bool> {
-        Ok(self.read()?.as_deref() == Some(content) && self.rights.hold_for(&fs::metadata(&self.path)?))
+        let has_rights = self.look()?.is_some_and(|found| self.rights.hold_for(&found));
+        Ok(has_rights && self.read()?.as_deref() == Some(content))
+    }
+
+    /// The file's rights, or its last ones if it was removed.
+    fn look(&self) -> io::Result<Option<Metadata>> {
+        let mut last_seen = self.last_seen.lock().unwrap_or_else(PoisonError::into_inner);
+        match fs::metadata(&self.path) {
+            Ok(found) => *last_seen = Some(found),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => return Err(error),
+        }
+        Ok(last_seen.clone())
+    }
+
+    /// Creates a file with this content and the target's rights. Returns what could not be preserved.
+    fn create(&self, path: &Path, bytes: &[u8]) -> io::Result<Option<String>> {
+        let found = self.look()?;
+        let mut file = OpenOptions::new().write(true).create_new(true).mode(CLOSED).open(path)?;
+
+        let lost = match found {
+            Some(found) => keep_rights(&self.path, &found, &file, self.rights),
+            None => give_first_rights(&file, self.rights).map(|()| None),
+        };
+        let written = lost.and_then(|lost| {
+            file.write_all(bytes)?;
+            file.sync_all()?;
+            Ok(lost)
+        });
+        if written.is_err() {
+            let _ = fs::remove_file(path);
+        }
+        written
+    }
+
+    fn create_temporary(&self, path: &Path, bytes: &[u8]) -> io::Result<Option<String>> {
+        // Remove a leftover from a crash, or a planted symlink.
+        let _ = fs::remove_file(path);
+        self.create(path, bytes)
     }
 
     /// Whether there is a file at all.
@@ -95,7 +138,7 @@ impl TargetFile {
     pub fn prepare(&self, bytes: &[u8]) -> io::Result<PreparedFile> {
         let target = self.real();
         let beside = hidden(&target, "new");
-        let made = write_new(&beside, &target, bytes, self.rights);
+        let made = self.create_temporary(&beside, bytes);
         // The directory of a single-file mount may be read-only, so fall back to the temporary directory. The
         // hash separates files with the same name in different directories.
         let mut hasher = DefaultHasher::new();
@@ -103,9 +146,7 @@ impl TargetFile {
         let name = hidden(&target, &format!("{:x}.new", hasher.finish()));
         let elsewhere = std::env::temp_dir().join(name.file_name().unwrap_or_default());
         let (path, lost) = match made {
-            Err(_) if self.in_place => {
-                (elsewhere.clone(), write_new(&elsewhere, &target, bytes, self.rights)?)
-            }
+            Err(_) if self.in_place => (elsewhere.clone(), self.create_temporary(&elsewhere, bytes)?),
             made => (beside, made?),
         };
         Ok(PreparedFile { path, target, lost })
@@ -138,9 +179,11 @@ impl TargetFile {
         if notifies && let Err(error) = self.set_pending() {
             tracing::debug!(path = %self.path.display(), %error, "cannot create the marker file for a pending notification");
         }
-        let mode = initial_mode(self.rights);
-        let mut file =
-            OpenOptions::new().write(true).create(true).truncate(false).mode(mode).open(&self.path)?;
+        if !self.exists() {
+            return self.create(&self.real(), bytes).map(drop);
+        }
+
+        let mut file = OpenOptions::new().write(true).open(&self.path)?;
         self.rights.apply(&file)?;
         file.write_all(bytes)?;
         file.set_len(bytes.len() as u64)?;
@@ -215,37 +258,29 @@ fn hidden(path: &Path, suffix: &str) -> PathBuf {
     path.with_file_name(name)
 }
 
-/// Whoever opens a file while its mode allows that can read it later, so one with a mode of its own starts closed.
-fn initial_mode(rights: Rights) -> u32 {
-    if rights.mode.is_some() { 0o600 } else { MODE }
+/// The umask, which no system call reads without changing it. If it is unknown, files are private.
+fn umask() -> u32 {
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let octal = status.lines().find_map(|line| line.strip_prefix("Umask:"));
+    octal.and_then(|octal| u32::from_str_radix(octal.trim(), 8).ok()).unwrap_or(0o077)
 }
 
-/// Writes a new file with `rights`, and otherwise with the old one's. Returns what could not be preserved.
-fn write_new(path: &Path, old: &Path, bytes: &[u8], rights: Rights) -> io::Result<Option<String>> {
-    // Remove a leftover from a crash, or a planted symlink.
-    let _ = fs::remove_file(path);
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(initial_mode(rights)).open(path)?;
-    let written = keep_rights(old, &file, rights).and_then(|lost| {
-        rights.apply(&file)?;
-        file.write_all(bytes)?;
-        file.sync_all()?;
-        Ok(lost)
-    });
-    if written.is_err() {
-        let _ = fs::remove_file(path);
+/// Gives the very first file the usual mode, and the group that may read its template.
+fn give_first_rights(new: &File, set: Rights) -> io::Result<()> {
+    if let Readers::Group(group) = set.readers {
+        // If the agent's user is not a member, the group's rights are left out below.
+        let _ = fchown(new, None, Some(group));
     }
-    written
+
+    let group = set.group.unwrap_or(new.metadata()?.gid());
+    set.apply(new)?;
+    new.set_permissions(Permissions::from_mode(set.mode_for(MODE & !umask(), group)))
 }
 
-fn keep_rights(old: &Path, new: &File, set: Rights) -> io::Result<Option<String>> {
-    let found = match fs::metadata(old) {
-        Ok(found) => found,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(error),
-    };
+/// Gives `new` the rights that the file at `old` was `found` with. Returns what could not be preserved.
+fn keep_rights(old: &Path, found: &Metadata, new: &File, set: Rights) -> io::Result<Option<String>> {
     let own = new.metadata()?;
     let was = (set.owner.unwrap_or(found.uid()), set.group.unwrap_or(found.gid()));
-    let mode = set.mode.unwrap_or(found.mode() & 0o7777);
 
     // Only root can change the owner. Ignore a failure: the new content matters more.
     if own.uid() != was.0 {
@@ -254,6 +289,10 @@ fn keep_rights(old: &Path, new: &File, set: Rights) -> io::Result<Option<String>
     if own.gid() != was.1 {
         let _ = fchown(new, None, Some(was.1));
     }
+    set.apply(new)?;
+    let own = new.metadata()?;
+    let is = (own.uid(), own.gid());
+
     let mut list = vec![0; LONGEST_ACL];
     let kept = match getxattr(old, ACL, &mut list) {
         Ok(length) => fsetxattr(new, ACL, &list[..length], XattrFlags::empty()).is_ok(),
@@ -263,10 +302,12 @@ fn keep_rights(old: &Path, new: &File, set: Rights) -> io::Result<Option<String>
             true
         }
     };
+
+    let has_same_group_rights = is.1 == was.1 && kept;
+    let mode = if has_same_group_rights { found.mode() } else { for_another_group(found.mode()) };
+    let mode = set.mode_for(mode, is.1);
     new.set_permissions(Permissions::from_mode(mode))?;
 
-    let own = new.metadata()?;
-    let is = (own.uid(), own.gid());
     let owner = (was != is)
         .then(|| format!("its owner changed from {}:{} to {}:{}, mode {mode:o}", was.0, was.1, is.0, is.1));
     let list = (!kept).then(|| "its access control list could not be preserved".to_owned());
@@ -312,6 +353,36 @@ mod tests {
         write(&path, b"two", false).unwrap();
         assert_eq!((target.read().unwrap().unwrap(), mode(&path)), (b"two".to_vec(), 0o640));
         assert_eq!(names(dir.path()), ["services.toml"]);
+    }
+
+    #[test]
+    fn a_file_is_never_wider_than_its_template_or_than_it_was() {
+        for in_place in [false, true] {
+            let dir = tempfile::tempdir().unwrap();
+            let path = dir.path().join("f");
+            let mode_after_write = |target: &TargetFile| {
+                match in_place {
+                    true => target.overwrite(b"x", false).unwrap(),
+                    false => target.put(target.prepare(b"x").unwrap(), false).unwrap(),
+                }
+                mode(&path)
+            };
+
+            let private = Rights { readers: Readers::Nobody, ..Rights::default() };
+            let of_private_template = TargetFile::new(&path, in_place).with_rights(private);
+            assert_eq!(mode_after_write(&of_private_template), 0o600);
+            fs::set_permissions(&path, Permissions::from_mode(0o644)).unwrap();
+            assert!(!of_private_template.is_current(b"x").unwrap());
+            assert_eq!(mode_after_write(&of_private_template), 0o600);
+
+            let of_public_template = TargetFile::new(&path, in_place);
+            assert!(of_public_template.is_current(b"x").unwrap());
+            fs::remove_file(&path).unwrap();
+            assert_eq!(mode_after_write(&of_public_template), 0o600);
+
+            let chosen = Rights { mode: Some(0o644), ..private };
+            assert_eq!(mode_after_write(&TargetFile::new(&path, in_place).with_rights(chosen)), 0o644);
+        }
     }
 
     #[test]

@@ -38,7 +38,7 @@ pub fn render(snapshot: &ServicesSnapshot, names: bool) -> (String, Vec<String>)
         let mut ids: BTreeMap<String, String> = BTreeMap::new();
         let mut zones: BTreeMap<String, &str> = BTreeMap::new();
         for service in instances.iter() {
-            let weight = weight(service, names).unwrap_or_else(|problem| {
+            let weight = weight(service).unwrap_or_else(|problem| {
                 odd.push(problem);
                 1.0
             });
@@ -65,6 +65,7 @@ pub fn render(snapshot: &ServicesSnapshot, names: bool) -> (String, Vec<String>)
             let heaviest = nodes.entry(node).or_insert(weight);
             *heaviest = heaviest.max(weight);
         }
+        fit_weights(&mut nodes, if names { MAX_WEIGHT } else { MAX_WEIGHT_WITHOUT_NAMES });
         nodes.retain(|_, weight| names || *weight > 0.0);
         let mut ids: BTreeMap<String, String> = ids.into_iter().map(|(id, node)| (node, id)).collect();
         ids.retain(|node, id| {
@@ -97,17 +98,30 @@ fn unique_id(service: &Service) -> String {
     service.attributes.get(NODE).map_or_else(|| service.id.clone(), |node| format!("{node}/{}", service.id))
 }
 
-fn weight(service: &Service, names: bool) -> Result<f64, String> {
+fn weight(service: &Service) -> Result<f64, String> {
     let Some(text) = service.attributes.get(WEIGHT) else { return Ok(1.0) };
-    let most = if names { MAX_WEIGHT } else { MAX_WEIGHT_WITHOUT_NAMES };
-    let is_weight = |number: &f64| *number == 0.0 || (MIN_WEIGHT..=most).contains(number);
+    let is_weight = |number: &f64| number.is_finite() && *number >= 0.0;
     let number = text.trim().parse().ok().filter(is_weight).map(f64::abs);
     number.ok_or_else(|| {
         format!(
-            "the weight {text:?} of {} {} is neither 0 nor a number from {MIN_WEIGHT} to {most}: using 1",
+            "the weight {text:?} of {} {} is not a number of 0 or more: using 1",
             service.name, service.id
         )
     })
+}
+
+/// Brings the weights of one service into keyrouter's range, and keeps their ratios as far as that range allows.
+/// The factor is a power of ten, so it rarely changes when nodes come and go.
+fn fit_weights(nodes: &mut BTreeMap<String, f64>, most: f64) {
+    let heaviest = nodes.values().copied().fold(0.0, f64::max);
+    let mut divisor = 1.0;
+    while heaviest / divisor > most {
+        divisor *= 10.0;
+    }
+
+    for weight in nodes.values_mut().filter(|weight| **weight > 0.0) {
+        *weight = (*weight / divisor).max(MIN_WEIGHT);
+    }
 }
 
 /// Quotes a TOML string. JSON's escapes are valid in TOML, which also requires DEL to be escaped.
@@ -208,9 +222,25 @@ mod tests {
 
     #[test]
     fn an_invalid_weight_is_reported_and_counts_as_one() {
-        for bad in ["", "many", "-1", "NaN", "inf", "1001"] {
+        for bad in ["", "many", "-1", "NaN", "inf"] {
             let (text, odd) = render(&snapshot("web", vec![instance("web", "a", 1, Some(bad))]), false);
             assert!(text.contains("\n    \"a:1\",\n") && odd.len() == 1, "{bad}: {text} {odd:?}");
+        }
+    }
+
+    #[test]
+    fn weights_beyond_the_range_keep_their_ratio() {
+        for (names, given, written) in [
+            (false, ["512", "4096"], ["51.2", "409.6"]),
+            (true, ["200000", "8000000"], ["200", "8000"]),
+            (false, ["0.00001", "2"], ["0.001", "2"]),
+        ] {
+            let instances =
+                vec![instance("web", "a", 1, Some(given[0])), instance("web", "b", 1, Some(given[1]))];
+            let (text, odd) = render(&snapshot("web", instances), names);
+            for (node, weight) in ["a:1", "b:1"].into_iter().zip(written) {
+                assert!(text.contains(&format!("{node}\", Weight = {weight} ")) && odd.is_empty(), "{text}");
+            }
         }
     }
 

@@ -74,7 +74,7 @@ impl Counters {
         for (name, help, counter) in counters {
             registry.register(name, help, counter.clone());
         }
-        let help = "Services whose latest list is ignored, by reason: unconfirmed, empty or few";
+        let help = "Services whose latest list is ignored, by reason: unconfirmed, empty, few or partial";
         registry.register("render_held_services", help, self.held.clone());
         let help = "Whether a file or its readers are out of date";
         registry.register("render_behind", help, self.behind.clone());

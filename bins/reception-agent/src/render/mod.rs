@@ -6,6 +6,9 @@
 //! | [`schedule`] | when to render what; pure |
 //! | [`keyrouter`], [`template`], `address` | the two output formats, and address formatting; pure |
 //! | [`template_newlines`], [`filters`] | whitespace control; escaping of attributes; pure |
+//! | `control_characters` | keeps line breaks in attributes out of files; pure |
+//! | [`template_process`] | evaluates a template where it cannot end the agent |
+//! | [`readers`] | who may read a template |
 //! | [`template_check`] | tests a template with sample instances |
 //! | [`file`](mod@file), [`rights`], [`saved_lists`] | atomic file replacement; owner and mode; lists saved for the next start |
 //! | [`check`](mod@check), [`notify`], [`command`] | the check before a write, the signal or command after it |
@@ -16,12 +19,14 @@
 mod address;
 pub mod check;
 pub mod command;
+mod control_characters;
 pub mod file;
 pub mod filters;
 pub mod input_files;
 pub mod keyrouter;
 pub mod metrics;
 pub mod notify;
+pub mod readers;
 pub mod rights;
 pub mod run;
 pub mod saved_lists;
@@ -31,6 +36,7 @@ pub mod shared_readers;
 pub mod template;
 pub mod template_check;
 pub mod template_newlines;
+pub mod template_process;
 
 use std::path::PathBuf;
 

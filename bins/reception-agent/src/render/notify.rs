@@ -102,8 +102,7 @@ fn send(pid_file: &Path, name: &str) -> Result<(), String> {
 fn send_one(line: &str, shown: &str, name: &str) -> Result<(), String> {
     let number = line.parse().ok().filter(|number| *number > 0).and_then(Pid::from_raw);
     let Some(pid) = number else {
-        let text: String = line.chars().take(20).collect();
-        return Err(format!("the pid file {shown} contains no process id: {text:?}"));
+        return Err(format!("the pid file {shown} contains no process id"));
     };
     if pid == rustix::process::getpid() {
         return Err(format!("the pid file {shown} contains the process id of this agent"));
@@ -150,21 +149,15 @@ fn handles(pid: Pid, signal: Signal) -> bool {
 async fn run(words: &[String], timeout: Duration, path: &Path) -> Result<(), String> {
     let words = with_path(words, path);
     let ran = command::run(&words, timeout, &[(PATH_VARIABLE, path.into())]).await?;
-    let shown = words.join(" ");
-    for (stream, text) in ["stdout", "stderr"].into_iter().zip(ran.output) {
-        if !text.is_empty() {
-            tracing::info!(command = shown, stream, "command output: {text}");
-        }
-    }
     if ran.left > 0 && std::env::var_os("INVOCATION_ID").is_some() {
         tracing::warn!(
-            command = shown,
+            path = %path.display(),
             processes = ran.left,
             "the command left processes running, which systemd will kill when this service stops; reload \
              the reader's own service instead, for example with `systemctl reload haproxy`"
         );
     }
-    ran.result.map_err(|how| format!("`{shown}` {how}"))
+    ran.result.map_err(|how| format!("the command {how}; to see why, run it as the agent's user"))
 }
 
 #[cfg(test)]

@@ -7,6 +7,8 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use daemon::settings::{Key, Problems, Values, key};
 use nix::unistd::{Group, User};
 
+use super::readers::Readers;
+
 /// What is not set stays as the file has it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rights {
@@ -16,6 +18,8 @@ pub struct Rights {
     pub group: Option<u32>,
     /// The permission bits.
     pub mode: Option<u32>,
+    /// Who may read the template. Unless `mode` is set, nobody else may read the file.
+    pub readers: Readers,
 }
 
 impl Rights {
@@ -29,14 +33,28 @@ impl Rights {
         let owner = read(key!("owner"), user_id);
         let group = read(key!("group"), group_id);
         let mode = read(key!("mode"), permission_bits);
-        Some(Self { owner: owner?, group: group?, mode: mode? })
+        let readers = match (row.opt_path(key!("template")), row.opt_path(key!("path"))) {
+            // A template that cannot be read is reported where it is loaded.
+            (Some(template), Some(path)) => Readers::of_template(&template, &path).unwrap_or(Readers::Nobody),
+            _ => Readers::Everybody,
+        };
+        Some(Self { owner: owner?, group: group?, mode: mode?, readers })
+    }
+
+    /// The mode that a file should have in place of `mode`, if it belongs to `group`.
+    pub fn mode_for(self, mode: u32, group: u32) -> u32 {
+        let readers = match (self.readers, self.group) {
+            (Readers::Group(_), Some(chosen)) => Readers::Group(chosen),
+            (readers, _) => readers,
+        };
+        self.mode.unwrap_or_else(|| readers.limit(mode & 0o7777, group))
     }
 
     /// Whether the file has them.
     pub fn hold_for(self, file: &Metadata) -> bool {
         self.owner.is_none_or(|owner| owner == file.uid())
             && self.group.is_none_or(|group| group == file.gid())
-            && self.mode.is_none_or(|mode| mode == file.mode() & 0o7777)
+            && self.mode_for(file.mode(), file.gid()) == file.mode() & 0o7777
     }
 
     /// Gives them to the file.
@@ -56,10 +74,16 @@ impl Rights {
             })?;
         }
 
-        match self.mode.filter(|mode| *mode != found.mode() & 0o7777) {
-            Some(mode) => file.set_permissions(Permissions::from_mode(mode)),
-            None => Ok(()),
+        let mode = self.mode_for(found.mode(), self.group.unwrap_or(found.gid()));
+        if mode == found.mode() & 0o7777 {
+            return Ok(());
         }
+        file.set_permissions(Permissions::from_mode(mode)).map_err(|error| {
+            io::Error::other(format!(
+                "cannot set its mode to {mode:04o}: {error}; let the agent's user own the file, or set `mode` to \
+                 the one that it has"
+            ))
+        })
     }
 }
 

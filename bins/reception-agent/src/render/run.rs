@@ -12,6 +12,7 @@ use super::metrics::{Counters, FileMetrics};
 use super::notify::OnChange;
 use super::schedule::{Action, PreviousFile, RenderOutcome, RenderSchedule, ServicesSnapshot};
 use super::shared_readers::{FileReaders, SharedReaders};
+use super::template::TemplateError;
 use super::{Format, RenderSpec, keyrouter, saved_lists};
 use crate::last_good_list::HoldReason;
 use crate::service_views::ServiceViewsReceiver;
@@ -93,7 +94,7 @@ pub async fn run(
 /// Why the file was not written.
 pub async fn write_once(spec: RenderSpec, snapshot: &ServicesSnapshot) -> Result<(), String> {
     let mut task = FileTask::new(spec, &Counters::default(), &SharedReaders::default()).await;
-    let text = task.text(snapshot).await?;
+    let text = task.text(snapshot).await.map_err(|error| error.to_string())?;
     task.write(text.as_bytes()).await?;
     task.remember(snapshot).await;
     Ok(())
@@ -164,14 +165,17 @@ impl FileTask {
         let bytes = match self.text(snapshot).await {
             Ok(text) => text.into_bytes(),
             Err(error) => {
-                self.failed(format!("cannot render the template: {error}"));
-                return RenderOutcome::Refused;
+                // The error may quote the template or an attribute, and `/readyz` is open to all.
+                self.log_failure(format!("cannot render the template: {error}"));
+                self.metrics.set_problem(Some("cannot render the template; the log says why"));
+                return if error.may_pass { RenderOutcome::Failed } else { RenderOutcome::Refused };
             }
         };
         let written = match self.write(&bytes).await {
             Ok(written) => written,
             Err(why) => {
-                self.failed(why);
+                self.metrics.set_problem(Some(&why));
+                self.log_failure(why);
                 return RenderOutcome::Failed;
             }
         };
@@ -236,15 +240,14 @@ impl FileTask {
     }
 
     /// Logs why the file was not updated, immediately and then at intervals.
-    fn failed(&mut self, why: String) {
+    fn log_failure(&mut self, why: String) {
         self.metrics.failed();
         let now = Instant::now();
         if self.logged_failure.as_ref().is_none_or(|(logged, at)| *logged != why || now - *at >= LOG_INTERVAL)
         {
             tracing::error!(path = %self.spec.path.display(), "the file was not updated: {why}");
-            self.logged_failure = Some((why.clone(), now));
+            self.logged_failure = Some((why, now));
         }
-        self.metrics.set_problem(Some(&why));
     }
 
     /// Saves the lists for the next start. A failure is harmless for now: that start would just wait for
@@ -264,7 +267,7 @@ impl FileTask {
         self.remembered = Some(snapshot.clone());
     }
 
-    async fn text(&mut self, snapshot: &ServicesSnapshot) -> Result<String, String> {
+    async fn text(&mut self, snapshot: &ServicesSnapshot) -> Result<String, TemplateError> {
         match &self.spec.format {
             Format::Keyrouter { names } => {
                 let (text, odd) = keyrouter::render(snapshot, *names);
@@ -276,8 +279,7 @@ impl FileTask {
             }
             Format::Template(template) => {
                 let (template, snapshot) = (template.clone(), snapshot.clone());
-                let rendered = tokio::task::spawn_blocking(move || template.render(&snapshot)).await;
-                rendered.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+                threads::blocking(move || template.render(&snapshot)).await
             }
         }
     }
@@ -398,6 +400,10 @@ fn log_held(spec: &RenderSpec, why: HoldReason, names: &[String]) {
         HoldReason::Empty => tracing::warn!(
             %path, count, services, grace_ms = spec.rule.held.empty_grace.as_millis() as u64,
             "lists are empty; keeping the last good ones until empty_grace has passed"
+        ),
+        HoldReason::Partial => tracing::warn!(
+            %path, count, services,
+            "the store has just returned; keeping missing instances until empty_grace has passed"
         ),
         HoldReason::Few => tracing::warn!(
             %path, count, services, min_instances = spec.rule.held.min_instances,

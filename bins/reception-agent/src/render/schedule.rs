@@ -186,6 +186,7 @@ impl RenderSchedule {
         let names = views.names.as_ref().filter(|_| self.rule.selection == ServiceSelection::All);
         for (name, held) in &mut self.services {
             let gone = names.is_some_and(|names| !names.contains(name));
+            held.count_outages(views.outages);
             held.update(now, if gone { Some(&[]) } else { views.certain(name) });
         }
         self.tick(now);

@@ -2,26 +2,29 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use minijinja::syntax::SyntaxConfig;
 use minijinja::value::Serde;
 use minijinja::{AutoEscape, Environment, UndefinedBehavior};
 use reception::Service;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::address::authority;
 use super::schedule::{ServicesSnapshot, election_of};
-use super::{filters, template_newlines};
+use super::template_process::{self, Job};
+use super::{control_characters, filters, saved_lists, template_newlines};
 
 /// Maximum template size, in bytes.
 const LARGEST: u64 = 1 << 20;
+/// Maximum size of the output, in bytes.
+const LARGEST_OUTPUT: usize = 64 << 20;
 /// Maximum number of evaluation steps: 10,000 instances in 10 loops of 100 steps each.
 const STEPS: u64 = 10_000_000;
 
 /// An error in a template, with its location.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{file}{}: {what}", if *line == 0 { String::new() } else { format!(":{line}") })]
 pub struct TemplateError {
     /// The template's file.
@@ -30,13 +33,23 @@ pub struct TemplateError {
     pub line: usize,
     /// The error message.
     pub what: String,
+    /// The template is not the cause, so another attempt may succeed.
+    pub may_pass: bool,
+}
+
+/// The content of a file.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Rendered {
+    text: String,
+    /// If control characters had to be escaped, an instance that has some.
+    escaped_for: Option<String>,
 }
 
 /// A template with valid syntax.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Template {
-    file: Arc<str>,
-    source: Arc<str>,
+    file: String,
+    source: String,
 }
 
 /// The variables of a template.
@@ -54,8 +67,8 @@ struct Instance<'a> {
     port: u16,
     /// Address and port in URL form.
     authority: String,
-    attributes: &'a BTreeMap<String, String>,
-    tags: Vec<&'a str>,
+    attributes: BTreeMap<String, String>,
+    tags: Vec<String>,
 }
 
 impl Template {
@@ -64,15 +77,15 @@ impl Template {
     /// # Errors
     /// [`TemplateError`], with the line.
     pub fn read(path: &Path) -> Result<Self, TemplateError> {
-        let file: Arc<str> = path.display().to_string().into();
-        let wrong = |what: String| TemplateError { file: file.to_string(), line: 0, what };
+        let file = path.display().to_string();
+        let wrong = |what: String| Self::of(&file, "").error(what);
         let size = std::fs::metadata(path).map_err(|error| wrong(error.to_string()))?.len();
         if size > LARGEST {
             return Err(wrong(format!("the template is {size} bytes; the limit is {LARGEST}")));
         }
         let source = std::fs::read_to_string(path).map_err(|error| wrong(error.to_string()))?;
         let template = Self::of(&file, &source);
-        template.environment()?;
+        template_process::run::<Result<(), _>>(&template, &Job::Parse)??;
         Ok(template)
     }
 
@@ -81,25 +94,74 @@ impl Template {
         Self { file: file.into(), source: template_newlines::keep_lines(source).into() }
     }
 
-    /// Renders the file's content.
+    pub(super) fn parse_here(&self) -> Result<(), TemplateError> {
+        self.environment().map(drop)
+    }
+
+    /// Renders the file's content. Blocks until that is done.
     ///
     /// # Errors
     /// [`TemplateError`], for example for an undefined field.
     pub fn render(&self, snapshot: &ServicesSnapshot) -> Result<String, TemplateError> {
-        let environment = self.environment()?;
+        let lists = String::from_utf8_lossy(&saved_lists::encode(snapshot)).into_owned();
+        let rendered: Rendered = template_process::run::<Result<_, _>>(self, &Job::Render { lists })??;
+
+        if let Some(instance) = rendered.escaped_for {
+            tracing::warn!(
+                template = self.file,
+                instance,
+                "an attribute or tag with a control character is printed without a filter; writing it as an escape"
+            );
+        }
+        Ok(rendered.text)
+    }
+
+    /// Filters get the text of attributes as it is. Only if a control character reaches the output is the file made
+    /// from escaped text. That shows in a comparison, because a template may print line breaks of its own.
+    pub(super) fn render_here(&self, snapshot: &ServicesSnapshot) -> Result<Rendered, TemplateError> {
+        let (text, printed) = self.evaluate(snapshot, str::to_owned)?;
+        let mut instances = snapshot.values().flat_map(|list| list.iter());
+        let Some(suspect) = instances.find(|instance| printed > 0 && control_characters::has_any(instance))
+        else {
+            return Ok(Rendered { text, escaped_for: None });
+        };
+
+        let (escaped_text, printed_anyway) = self.evaluate(snapshot, control_characters::escaped)?;
+        if printed <= printed_anyway {
+            return Ok(Rendered { text, escaped_for: None });
+        }
+        Ok(Rendered { text: escaped_text, escaped_for: Some(format!("{} of {}", suspect.id, suspect.name)) })
+    }
+
+    /// Returns the output, and the number of control characters in the printed values. Attributes and tags pass
+    /// through `prepare`.
+    fn evaluate(
+        &self,
+        snapshot: &ServicesSnapshot,
+        prepare: fn(&str) -> String,
+    ) -> Result<(String, usize), TemplateError> {
+        let mut environment = self.environment()?;
+        let printed = control_characters::count_printed(&mut environment);
         let template = self.compiled(&environment)?;
 
         let index = if self.source.contains("index") { index(snapshot) } else { 0 };
         let mut context = Context { services: BTreeMap::new(), leaders: BTreeMap::new(), index };
         for (key, list) in snapshot {
+            let mut instances = list.iter().map(|service| instance(service, prepare));
             if let Some(election) = election_of(key) {
-                context.leaders.insert(election, list.first().map(instance));
+                context.leaders.insert(election, instances.next());
             } else {
-                context.services.insert(key, list.iter().map(instance).collect());
+                context.services.insert(key, instances.collect());
             }
         }
 
-        template.render(Serde(context)).map_err(|error| self.wrong(&error))
+        let text = template.render(Serde(context)).map_err(|error| self.wrong(&error))?;
+        if text.len() > LARGEST_OUTPUT {
+            return Err(
+                self.error(format!("the output is {} bytes; the limit is {LARGEST_OUTPUT}", text.len()))
+            );
+        }
+        Ok((text, printed.load(Ordering::Relaxed)))
     }
 
     pub(super) fn compiled<'a>(
@@ -135,30 +197,37 @@ impl Template {
         if let Some(detail) = error.detail() {
             what = format!("{what}: {detail}");
         }
-        TemplateError { file: self.file.to_string(), line: error.line().unwrap_or(0), what }
+        TemplateError { line: error.line().unwrap_or(0), ..self.error(what) }
+    }
+
+    /// An error of the template as a whole.
+    pub(super) fn error(&self, what: String) -> TemplateError {
+        TemplateError { file: self.file.clone(), line: 0, what, may_pass: false }
     }
 }
 
-fn instance(service: &Service) -> Instance<'_> {
+fn instance(service: &Service, prepare: fn(&str) -> String) -> Instance<'_> {
     Instance {
         id: &service.id,
         address: &service.address,
         port: service.port,
         authority: authority(service),
-        attributes: &service.attributes,
-        tags: service.tags().collect(),
+        attributes: service.attributes.iter().map(|(key, value)| (prepare(key), prepare(value))).collect(),
+        tags: service.tags().iter().map(|tag| prepare(tag)).collect(),
     }
 }
 
 /// A hash of the snapshot, below 2^48 so that it fits any reader's number type.
 fn index(snapshot: &ServicesSnapshot) -> u64 {
-    Sha256::digest(super::saved_lists::encode(snapshot))[..6]
+    Sha256::digest(saved_lists::encode(snapshot))[..6]
         .iter()
         .fold(0, |number, byte| number << 8 | u64::from(*byte))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
 
     fn template(source: &str) -> Template {
@@ -203,6 +272,27 @@ mod tests {
         let source =
             "{{ services['items'] | length }} {% for name, _ in services.items() %}{{ name }} {% endfor %}";
         assert_eq!(template(source).render(&named).unwrap(), "2 db items web ");
+    }
+
+    #[test]
+    fn a_line_break_in_an_attribute_adds_no_line_unless_the_template_asks_for_it() {
+        let attributes = [("v", "a\r\nb"), ("k\n", "1"), ("tags_json", r#"["t\nu"]"#)];
+        let attributes = attributes.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+        let web = Service::new("web", "h", 80).unwrap().with_attributes(attributes).unwrap();
+        let snapshot = [("web".to_owned(), Arc::new(vec![web]))].into();
+
+        for (source, expected) in [
+            ("{{ i.attributes.v }}", r"a\r\nb"),
+            ("{{ ['x', i.attributes.v ~ '!'] | join('\\n') }}", "x\na\\r\\nb!"),
+            ("{% macro m(v) %}{{ v }}\n{% endmacro %}{{ m(i.attributes.v) }}", "a\\r\\nb\n"),
+            ("{{ i.attributes | first }}{{ i.tags[0] }}", r"k\nt\nu"),
+            ("{{ i.attributes.v | tojson }}{{ '\\n' }}", "\"a\\r\\nb\"\n"),
+            ("{{ i.attributes.v.splitlines() | join(',') }}", "a,b"),
+            ("{{ i.attributes.v | safe }}", "a\r\nb"),
+        ] {
+            let text = template(&format!("{{% set i = services.web[0] %}}{source}")).render(&snapshot);
+            assert_eq!(text.unwrap(), expected, "{source}");
+        }
     }
 
     #[test]

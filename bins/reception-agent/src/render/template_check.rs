@@ -7,8 +7,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use minijinja::value::{Enumerator, Object, Value};
 use minijinja::{ErrorKind, context};
+use serde::{Deserialize, Serialize};
 
 use super::template::{Template, TemplateError};
+use super::template_process::{self, Job};
 use crate::service_views::ServiceSelection;
 
 /// The methods of every map.
@@ -17,7 +19,7 @@ const METHODS: [&str; 4] = ["get", "items", "keys", "values"];
 const FIELDS: [&str; 6] = ["id", "address", "port", "authority", "attributes", "tags"];
 
 /// Why a template could not be rendered with sample instances.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckFailure {
     /// What is wrong, and where.
     pub error: TemplateError,
@@ -30,6 +32,15 @@ pub struct CheckFailure {
 /// # Errors
 /// The error that `serve` would hit later, with its line.
 pub fn check(
+    template: &Template,
+    selection: &ServiceSelection,
+    elections: &[String],
+) -> Result<(), CheckFailure> {
+    let job = Job::Check { selection: selection.clone(), elections: elections.to_vec() };
+    template_process::run(template, &job).map_err(|error| CheckFailure { error, certain: true })?
+}
+
+pub(super) fn check_here(
     template: &Template,
     selection: &ServiceSelection,
     elections: &[String],

@@ -166,7 +166,7 @@ impl CandidateTask {
         let held = held.get_or_insert_with(|| {
             tracing::info!(name = %service.name, id = service.id, "added a candidate for an API caller");
             HeldCandidate {
-                elector: self.client.elector(service.clone()),
+                elector: self.client.elector_for_another_process(service.clone()),
                 ends: begin + ttl,
                 promised: Boottime::BOOT,
             }
@@ -183,8 +183,11 @@ impl CandidateTask {
         }
         let (candidate, now) = (held.elector.now(), Boottime::now());
         held.ends = now + ttl;
-        let leads =
-            self.terms.leads(&candidate, now).map(|(token, kill_at)| (token, kill_at.since(now).min(ttl)));
+        let longest = self.client.longest_promise().map_or(ttl, |longest| longest.min(ttl));
+        let leads = self
+            .terms
+            .leads(&candidate, now)
+            .map(|(token, kill_at)| (token, kill_at.since(now).min(longest)));
         if let Some((_, time)) = leads {
             // The caller may be relying on an earlier response that promised a later end.
             held.promised = held.promised.max(now + time);
@@ -249,7 +252,7 @@ async fn first_status(elector: &Elector) {
     // Queued. Wait briefly to see whether it becomes the leader.
     let has_changed = tokio::time::timeout(Duration::from_millis(200), changes.next()).await.is_ok();
 
-    // In a new directory, it is named as the leader a little before its term begins.
+    // In a directory, it may be named as the leader a little before its term begins.
     let is_own = |leader: Leader| leader.service.id == elector.service().id;
     if !has_changed && elector.leader().await.ok().flatten().is_some_and(is_own) {
         changes.next().await;

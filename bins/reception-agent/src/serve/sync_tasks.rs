@@ -148,6 +148,7 @@ async fn follow(
         }
         subscriptions.update_names(known.as_ref());
         subscriptions.now.leaders = leaders.views();
+        subscriptions.now.outages = subscriptions.lists.client().outages().borrow().count;
         missing
             .update(begin.elapsed(), &names_of(&all.services), &subscriptions.now)
             .iter()

@@ -144,6 +144,7 @@ impl ProxyTask {
     }
 
     fn update(&mut self, views: &ServiceViews) {
+        self.held.count_outages(views.outages);
         self.held.update(self.now(), views.with_tags(&self.spec.tags).certain(&self.spec.service));
         let why = self.held.why();
         self.metrics.held(why);

@@ -2,7 +2,7 @@
 
 use testkit::{RecorderNode, TempDir, eventually};
 
-use crate::harness::{Folder, SOON, done, registering, served_stores};
+use crate::harness::{Folder, SOON, agent, done, registering, served_stores};
 
 const QUICKLY: [&str; 4] = ["--check-interval", "100ms", "--on-disconnect", "exit"];
 
@@ -71,4 +71,20 @@ async fn a_check_that_hangs_has_failed() {
 
     store.dir().write("hang", "");
     is_listed(&store.url(), "web", false).await;
+}
+
+#[tokio::test]
+async fn without_a_check_a_command_is_listed_once_its_port_is_open() {
+    let store = Folder::new();
+    let mut service = RecorderNode::start("web");
+    service.stop();
+
+    let port = service.addr().port().to_string();
+    let words = ["register", "web", "--address", "127.0.0.1", "--port", &port];
+    let mut instance = agent(&store.url(), &words).args(["--", "sleep", "100"]).start();
+    instance.logs("the port is not open yet").await;
+    assert_eq!(done(&store.url(), &["list", "web"]).await, "");
+
+    service.restart();
+    is_listed(&store.url(), "web", true).await;
 }

@@ -4,7 +4,7 @@ use rustix::process::Signal;
 use serde_json::json;
 use testkit::{ConsulServer, Store, eventually};
 
-use crate::harness::{EXE, Folder, SOON, agent, call, done, fails, ids, is_gone, json, prints};
+use crate::harness::{EXE, Folder, NO_PORT, SOON, agent, call, done, fails, ids, is_gone, json, prints};
 
 const WEB: &[&str] =
     &["register", "web", "--id", "a", "--address", "10.0.0.7", "--port", "80", "--attr", "k=v=w"];
@@ -81,7 +81,8 @@ async fn agent_exits_with_its_command_and_forwards_signals() {
     let store = Folder::new();
     let script = "trap 'exit 7' USR1; echo $RECEPTION_NAME $RECEPTION_ID $RECEPTION_ADDRESS $RECEPTION_PORT
                   while :; do sleep 0.02; done";
-    let mut web = agent(&store.url(), WEB).args(["--", "/bin/sh", "-c", script]).name("web").start();
+    let mut web =
+        agent(&store.url(), WEB).args(NO_PORT).args(["--", "/bin/sh", "-c", script]).name("web").start();
     let both = |lines: &[String]| {
         (lines.contains(&"a".to_owned()) && lines.contains(&"web a 10.0.0.7 80".to_owned())).then_some(())
     };
@@ -95,7 +96,7 @@ async fn agent_exits_with_its_command_and_forwards_signals() {
 async fn a_quiet_agent_leaves_stdout_to_the_command() {
     let store = Folder::new();
     let list = format!("until {EXE} list web --backend {} | grep -q ^a; do :; done; echo done", store.url());
-    let words = [WEB, &["--quiet", "--", "/bin/sh", "-c", &list]].concat();
+    let words = [WEB, &NO_PORT, &["--quiet", "--", "/bin/sh", "-c", &list]].concat();
     assert_eq!(done(&store.url(), &words).await, "done\n");
 }
 
@@ -112,7 +113,8 @@ async fn a_command_that_cannot_be_started_is_never_registered() {
 async fn a_killed_agent_takes_command_and_registration_along() {
     let store = Folder::new();
     let script = "echo pid $$; exec sleep 100";
-    let mut web = agent(&store.url(), WEB).args(["--", "/bin/sh", "-c", script]).name("web").start();
+    let mut web =
+        agent(&store.url(), WEB).args(NO_PORT).args(["--", "/bin/sh", "-c", script]).name("web").start();
     let pid = prints(&web, "the pid", |lines| {
         lines.iter().find_map(|line| line.strip_prefix("pid ")?.parse::<i32>().ok())
     })
@@ -130,7 +132,8 @@ async fn a_killed_agent_takes_command_and_registration_along() {
 async fn a_clean_stop_gives_the_command_its_grace() {
     let store = Folder::new();
     let script = "trap 'echo term; sleep 0.1; echo bye; exit 0' TERM; echo up; while :; do sleep 0.02; done";
-    let mut web = agent(&store.url(), WEB).args(["--", "/bin/sh", "-c", script]).name("web").start();
+    let mut web =
+        agent(&store.url(), WEB).args(NO_PORT).args(["--", "/bin/sh", "-c", script]).name("web").start();
     prints(&web, "both", |lines| (lines.len() == 2).then_some(())).await;
     assert!(web.stop().await.success());
     assert_eq!(web.stdout()[2..], ["term", "bye"]);
@@ -226,7 +229,7 @@ async fn check_config_prints_how_long_dead_instances_stay_listed() {
 async fn with_a_drain_delay_the_command_outlives_its_registration() {
     let store = Folder::new();
     let words = ["register", "web", "--address", "h", "--port", "80", "--drain-delay", "4s"];
-    let mut web = agent(&store.url(), &words).args(["--", "sleep", "100"]).start();
+    let mut web = agent(&store.url(), &words).args(NO_PORT).args(["--", "sleep", "100"]).start();
     prints(&web, "the id", |lines| lines.first().cloned()).await;
     let stopped = std::time::Instant::now();
     web.signal(rustix::process::Signal::TERM);

@@ -86,3 +86,23 @@ async fn a_warning_of_the_machine_keeps_its_instances_and_a_failure_does_not() {
     disk_becomes("critical").await;
     assert_eq!(done(&store, &["list", "web"]).await, "");
 }
+
+#[tokio::test]
+async fn tags_and_weights_in_consul_keep_their_meaning() {
+    let consul = ConsulServer::start().await;
+    for (id, tags) in [("foreign", r#"["on=a,b"]"#), ("legacy", r#"["{\"k\":\"v\"}","blue"]"#)] {
+        let weights = r#"{"Passing":10,"Warning":1}"#;
+        let body = format!(
+            r#"{{"Name":"web","ID":"{id}","Address":"h","Port":1,"Tags":{tags},"Weights":{weights}}}"#
+        );
+        assert_eq!(ask("PUT", "/v1/agent/service/register").body(body).of(consul.addr()).await.status, 200);
+    }
+    let with_tag = async |tag: &str| done(&consul.url(), &["list", "web", "--tag", tag]).await;
+
+    for (tag, id) in [("on=a,b", "foreign"), ("blue", "legacy")] {
+        let line =
+            eventually(id, SOON, async || Some(with_tag(tag).await).filter(|list| !list.is_empty())).await;
+        assert!(line.starts_with(id) && line.contains(r#""weight":"10""#), "{line}");
+    }
+    assert_eq!(with_tag("b").await, "");
+}

@@ -7,7 +7,7 @@ use testkit::beats::now;
 use testkit::http::ask;
 use testkit::{Beats, ConsulServer, EtcdServer, Process, Store, ZooKeeperServer};
 
-use crate::harness::{Folder, SOON, agent, beating, json};
+use crate::harness::{Folder, SOON, agent, beating, json, send, spawn_serve};
 use crate::role;
 
 /// Longer than the wait of an election without a record.
@@ -124,4 +124,22 @@ async fn in_consul_a_candidate_of_0_6_can_follow_with_a_larger_token() {
 
     let token_after = old_candidate_writes().await;
     assert!(token_before < token && token < token_after, "{token_before}, {token}, {token_after}");
+}
+
+#[tokio::test]
+async fn in_a_directory_a_promise_outlasts_the_agent_that_made_it() {
+    let store = Folder::new();
+    let (mut promising, api) = spawn_serve(&store.url(), &["--fresh"]).await;
+    let stand = async || send(api, "POST", "/v1/leader/job", r#"{"id":"a","ttl":"60s"}"#).await;
+    testkit::eventually("a to lead", SOON, async || (stand().await.json()["leader"] == true).then_some(()))
+        .await;
+    let beats = Beats::new();
+    let mut second = cautious(&store.url(), "b", &beats);
+    second.logs("in the candidate queue").await;
+
+    let sent = now();
+    let promised_ms: u64 = stand().await.header("leader-for-ms").unwrap().parse().unwrap();
+    promising.kill9();
+
+    assert!(beats.after(0, SOON).await.first > sent + promised_ms * 1_000_000);
 }

@@ -20,6 +20,9 @@ pub(crate) const SOON: Duration = Duration::from_secs(30);
 /// Tick of a fast ZooKeeper, which allows sessions as short as 400 ms.
 pub(crate) const TICK: Duration = Duration::from_millis(200);
 
+/// For a command of `register` that never listens, so that the agent neither waits for its port nor dials it.
+pub(crate) const NO_PORT: [&str; 2] = ["--check-cmd", "true"];
+
 pub(crate) const EXE: &str = env!("CARGO_BIN_EXE_reception-agent");
 
 /// A store in a local directory.

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use testkit::http::get;
 use testkit::{ConsulServer, EtcdServer, FaultLink, Process, Store, TempDir, ZooKeeperServer, eventually};
 
-use crate::harness::{SOON, TICK, agent, done, ids, is_gone, prints, send, serve, spawn_serve};
+use crate::harness::{NO_PORT, SOON, TICK, agent, done, ids, is_gone, prints, send, serve, spawn_serve};
 
 const FLAGS: &[&str] = &["--ttl", "2s", "--timeout", "500ms"];
 
@@ -117,6 +117,7 @@ async fn a_lost_registration_can_end_the_agent_and_its_command() {
     let etcd = Store::Etcd.share().await;
     let link = FaultLink::to(etcd.addr());
     let mut web = register(&etcd.url_at(link.addr()), &["--on-disconnect", "exit"])
+        .args(NO_PORT)
         .args(["--", "/bin/sh", "-c", "echo pid $$; exec sleep 100"])
         .start();
     let pid = prints(&web, "the pid", |lines| {
@@ -136,7 +137,8 @@ async fn a_hung_store_does_not_keep_a_registered_command_running() {
     // Far longer than any timeout here.
     let timeout = ["--ttl", "60s", "--timeout", "20s"];
     let script = "trap 'echo term; exit 0' TERM; echo up; while :; do sleep 0.02; done";
-    let mut web = register(&etcd.url(), &[]).args(timeout).args(["--", "/bin/sh", "-c", script]).start();
+    let mut web =
+        register(&etcd.url(), &[]).args(timeout).args(NO_PORT).args(["--", "/bin/sh", "-c", script]).start();
     prints(&web, "the id", |lines| lines.contains(&"a".to_owned()).then_some(())).await;
     prints(&web, "up", |lines| lines.contains(&"up".to_owned()).then_some(())).await;
     etcd.process().sigstop();

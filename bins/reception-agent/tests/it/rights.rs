@@ -64,3 +64,22 @@ async fn as_root_without_the_right_to_chown_nothing_is_written() {
     assert!(agent.log().concat().contains("only root can give a file"), "{:?}", agent.log());
     assert_eq!(std::fs::read_to_string(file).unwrap(), "old");
 }
+
+#[tokio::test]
+async fn as_root_only_the_readers_of_a_template_can_read_its_file() {
+    needs::root();
+    let store = Folder::new();
+    let _web = registered(&store.url(), "web", 1, &[]).await;
+    let (file, template) = (store.dir().join("out"), store.dir().write("t", "secret"));
+    let config = store.dir().write(
+        "agent.toml",
+        format!("[[render]]\npath = {file:?}\nservices = ['web']\ntemplate = {template:?}"),
+    );
+    std::fs::set_permissions(&template, Permissions::from_mode(0o640)).unwrap();
+
+    for (group, expected) in [(34, (0, 34, 0o640)), (56, (0, 34, 0o600))] {
+        std::os::unix::fs::chown(&template, None, Some(group)).unwrap();
+        done(&store.url(), &["render", "--once", "--config", config.to_str().unwrap()]).await;
+        assert_eq!(rights(&file), Some(expected));
+    }
+}

@@ -1,9 +1,10 @@
 //! Secrets stay out of the log, the open routes, and files that other users can read.
 
+use testkit::http::get;
 use testkit::leaks::{MARK, SECRET, Search, secret_file};
 use testkit::{Program, RecorderNode, TempDir};
 
-use crate::harness::EXE;
+use crate::harness::{EXE, Folder, spawn_serve};
 
 #[tokio::test]
 async fn no_secret_leaks() {
@@ -34,4 +35,25 @@ async fn no_secret_leaks() {
         search(format!("etcd://ann:{MARK}@{at}")),
         search(format!("zk://ann:{MARK}@{at}")),
     );
+}
+
+#[tokio::test]
+async fn a_failed_command_shows_neither_its_arguments_nor_its_output() {
+    let line = format!("echo {MARK}; echo {MARK} >&2; false %s");
+    for (step, logged) in [
+        (format!("check = '{line}'"), "the check ended with 1"),
+        (format!("on_change = 'command'\ncommand = ['sh', '-c', '{line}']"), "the command ended with 1"),
+    ] {
+        let store = Folder::new();
+        let path = store.dir().join("out");
+        let render = format!("[[render]]\npath = {path:?}\nservices = ['web']\nformat = 'keyrouter'\n{step}");
+        let config = store.dir().write("agent.toml", render);
+
+        let flags = ["--log-level", "debug", "--config", config.to_str().unwrap()];
+        let (mut agent, api) = spawn_serve(&store.url(), &flags).await;
+        agent.logs(logged).await;
+
+        let shown = get(api, "/readyz").await.text() + &agent.log().concat();
+        assert!(!shown.contains(MARK), "{shown}");
+    }
 }

@@ -1,6 +1,7 @@
 //! Client of a store: registration, elections, lists and watches.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::watch;
 
@@ -10,6 +11,7 @@ use crate::error::Error;
 use crate::lease_holder::{Lease, LeaseHolder};
 use crate::options::Options;
 use crate::outage::{Outage, Outages};
+use crate::recovery::RecoveringWatch;
 use crate::registration::Registration;
 use crate::service::{Name, Scope, Service, Snapshot};
 use crate::terms::{self, CarefulCandidate};
@@ -109,7 +111,23 @@ impl Client {
     /// library, candidates are listed among the name's instances, and the oldest of them all leads. Needs a
     /// tokio runtime.
     pub fn elector(&self, service: Service) -> Elector {
-        let candidate = CarefulCandidate::new(self.backend.clone(), &service, self.options.fresh);
+        self.start_elector(service, false)
+    }
+
+    /// Like [`Self::elector`], for a leader that works in another process, and so may outlive this one. That
+    /// process may rely on its term for [`Self::longest_promise`] at a time.
+    pub fn elector_for_another_process(&self, service: Service) -> Elector {
+        self.start_elector(service, self.longest_promise().is_some())
+    }
+
+    /// The limit for a store whose terms have no end of their own, but end with their process.
+    pub fn longest_promise(&self) -> Option<Duration> {
+        self.bounds().term.is_none().then(|| self.backend.waits().without_record)
+    }
+
+    fn start_elector(&self, service: Service, makes_promises: bool) -> Elector {
+        let candidate =
+            CarefulCandidate::new(self.backend.clone(), &service, self.options.fresh, makes_promises);
         let lease = Lease::Candidate(Box::new(candidate));
         Elector::new(self.backend.clone(), service, self.start_holder(lease))
     }
@@ -143,9 +161,11 @@ impl Client {
         Ok(terms::leader_of(&self.within(self.backend.election(name)).await?))
     }
 
-    /// Watches a list. Needs a tokio runtime.
+    /// Watches a list. For two ttls after a failure no instance leaves it, because the store may have to learn of
+    /// them again. Needs a tokio runtime.
     pub fn watcher(&self, name: &Name) -> Watcher<Snapshot> {
-        Watcher::start(self.backend.watch(name), self.outages.clone())
+        let list = RecoveringWatch::new(self.backend.watch(name), 2 * self.options.ttl);
+        Watcher::start(Box::new(list), self.outages.clone())
     }
 
     /// Watches who leads an election. Needs a tokio runtime.

@@ -42,6 +42,7 @@ mod lease_holder;
 mod options;
 mod outage;
 mod record;
+mod recovery;
 pub mod registration;
 pub mod registration_state;
 pub mod service;
@@ -55,6 +56,7 @@ pub use elector::{Candidate, Elector, Term};
 pub use error::Error;
 pub use options::{ConsulCheck, ConsulOptions, Options};
 pub use outage::Outage;
+pub use recovery::is_missing_from;
 pub use registration::{Presence, Registration};
 #[deprecated(note = "renamed to `registration_state`")]
 pub use registration_state as course;

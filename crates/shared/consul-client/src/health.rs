@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use http::Method;
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use crate::agent::Status;
 use crate::catalog::or_default;
@@ -30,6 +31,8 @@ pub struct Instance {
     pub node: String,
     /// The worst status of its own checks and its node's; passing if there are none.
     pub status: Status,
+    /// Its weight in this status; `None` if it has the default weights.
+    pub weight: Option<u64>,
     /// The Raft index at which it was registered.
     pub created: u64,
 }
@@ -66,8 +69,25 @@ struct ServicePart {
     tags: Vec<String>,
     #[serde(default, deserialize_with = "or_default")]
     meta: BTreeMap<String, String>,
+    weights: Option<Weights>,
     #[serde(default)]
     create_index: u64,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Weights {
+    passing: u64,
+    warning: u64,
+}
+
+impl Weights {
+    fn in_status(&self, status: Status) -> Option<u64> {
+        // Consul demands a passing weight above 0, so 0 means that none was set.
+        let is_default = self.passing == 0 || (self.passing, self.warning) == (1, 1);
+        let weight = if status == Status::Warning { self.warning } else { self.passing };
+        (!is_default).then_some(weight)
+    }
 }
 
 #[derive(Deserialize)]
@@ -89,6 +109,7 @@ impl From<Entry> for Instance {
             meta: service.meta,
             node: node.node,
             status,
+            weight: service.weights.and_then(|weights| weights.in_status(status)),
             created: service.create_index,
         }
     }
@@ -121,5 +142,28 @@ impl Consul {
             self.list::<Vec<Entry>>(call, query).await?;
         let value = value.into_iter().map(Instance::from).collect();
         Ok(Reply { value, index, known_leader, hidden, last_contact, date })
+    }
+
+    /// Checks that the token could see instances of this service. Before 1.11, Consul answers with an empty
+    /// list if it cannot, and does not say so.
+    ///
+    /// # Errors
+    /// [`ConsulError::Denied`] if it may not read the service or any node, and any other failure to find out.
+    pub async fn check_may_see(&self, name: &str) -> Result<(), ConsulError> {
+        const DOING: &str = "checking the permission to list a service's instances";
+
+        // Every datacenter has the nodes of its servers.
+        let nodes = self.call(Method::GET, DOING, "/v1/catalog/nodes");
+        if self.list::<Vec<IgnoredAny>>(nodes, Query::consistent()).await?.value.is_empty() {
+            return Err(self.denied(DOING, "the token may not read any node: give it node:read".to_owned()));
+        }
+
+        // Unlike the list, this route refuses a token that may not read the service. Its other statuses tell
+        // the health of the agent's own instances.
+        let path = format!("/v1/agent/health/service/name/{}", part(name)?);
+        match self.send(self.call(Method::GET, DOING, path)).await {
+            Ok(_) | Err(ConsulError::Refused { .. }) => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 }

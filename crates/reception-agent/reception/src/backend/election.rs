@@ -41,6 +41,8 @@ pub struct TermRecord {
     pub number: u64,
     /// When [`Election::needs_store_numbers`] was last seen to hold, in Unix microseconds.
     pub numbers_needed_us: Option<u64>,
+    /// Its leader may go on after its candidate is gone, for up to [`Waits::without_record`].
+    pub is_promised: bool,
 }
 
 impl TermRecord {

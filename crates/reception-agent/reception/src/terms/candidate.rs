@@ -8,7 +8,8 @@ use supervise::Boottime;
 
 use super::succession::Succession;
 use crate::backend::{
-    Backend, BackendFuture, Candidacy, Election, Presence, Renewal, Standing, StoredRecord, Turn, unix_micros,
+    Backend, BackendFuture, Candidacy, Election, Presence, Renewal, Standing, StoredRecord, TermRecord, Turn,
+    unix_micros,
 };
 use crate::error::Error;
 use crate::service::{Name, Service};
@@ -21,18 +22,29 @@ pub(crate) struct CarefulCandidate {
     name: Name,
     in_store: Box<dyn Candidacy>,
     succession: Succession,
+    /// See [`TermRecord::is_promised`].
+    makes_promises: bool,
+    /// The token of its last term.
+    token: Option<u64>,
     /// When to ask again, although the queue has not changed.
     wake_at: Boottime,
     has_logged_wait: bool,
 }
 
 impl CarefulCandidate {
-    pub(crate) fn new(backend: Arc<dyn Backend>, service: &Service, is_fresh: bool) -> Self {
+    pub(crate) fn new(
+        backend: Arc<dyn Backend>,
+        service: &Service,
+        is_fresh: bool,
+        makes_promises: bool,
+    ) -> Self {
         Self {
             in_store: backend.candidate(service),
             backend,
             name: service.name.clone(),
             succession: Succession::new(is_fresh, Boottime::now()),
+            makes_promises,
+            token: None,
             wake_at: Boottime::NEVER,
             has_logged_wait: false,
         }
@@ -52,11 +64,24 @@ impl CarefulCandidate {
         }
 
         let term = self.succession.next_term(unix_micros(), number, election.last_term.as_ref());
+        let term = TermRecord { is_promised: self.makes_promises, ..term };
         if !self.backend.record_term(&self.name, election.version, &term).await? {
             return Ok(self.retry());
         }
         self.succession.began(&term);
+        self.token = Some(term.token);
         Ok(Standing::Leads(term.token))
+    }
+
+    /// Spares the next leader the wait, because this one leaves only after it has stopped its work.
+    async fn end_promises(&mut self) -> Result<(), Error> {
+        let election = self.backend.election(&self.name).await?;
+        let Some(own) = election.running_term().filter(|term| Some(term.token) == self.token) else {
+            return Ok(());
+        };
+
+        let ended = TermRecord { is_promised: false, ..own.clone() };
+        self.backend.record_term(&self.name, election.version, &ended).await.map(drop)
     }
 
     fn wait_until(&mut self, may_lead_at: Boottime) {
@@ -96,7 +121,13 @@ impl Presence for CarefulCandidate {
     }
 
     fn leave(&mut self) -> BackendFuture<'_, Result<(), Error>> {
-        self.in_store.leave()
+        Box::pin(async move {
+            if self.makes_promises {
+                // After a failure, the next leader only waits longer.
+                let _ = self.end_promises().await;
+            }
+            self.in_store.leave().await
+        })
     }
 
     fn kept(&self) -> Option<OwnedFd> {

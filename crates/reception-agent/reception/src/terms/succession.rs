@@ -30,17 +30,25 @@ struct Queued {
     last_token: Option<u64>,
     /// A recorded term was running. Its leader has waited for all earlier ones, and the store knows its end.
     saw_a_term: bool,
+    /// Since when the candidate has been first after a leader that may still rely on a promise.
+    first_after_promise: Option<Boottime>,
+}
+
+impl Queued {
+    fn new(since: Boottime, number: u64) -> Self {
+        Self { since, number, last_token: None, saw_a_term: false, first_after_promise: None }
+    }
 }
 
 impl Succession {
     pub(super) fn new(is_fresh: bool, now: Boottime) -> Self {
-        let queued = Queued { since: now, number: 0, last_token: None, saw_a_term: false };
+        let queued = Queued::new(now, 0);
         Self { is_fresh, highest_token: 0, numbers_needed_us: None, queued }
     }
 
     /// The store has accepted a new record of this candidate.
     pub(super) fn entered(&mut self, now: Boottime, number: u64) {
-        self.queued = Queued { since: now, number, last_token: None, saw_a_term: false };
+        self.queued = Queued::new(now, number);
     }
 
     /// Takes note of what the store says.
@@ -56,6 +64,11 @@ impl Succession {
         let other_leader = super::leader_of(election).filter(|leader| leader.token != self.queued.number);
         let tokens = [last_token, other_leader.map(|leader| leader.token)];
         self.highest_token = tokens.into_iter().flatten().fold(self.highest_token, u64::max);
+
+        let is_first = election.first.as_ref().is_some_and(|first| first.token == self.queued.number);
+        if is_first && election.last_term.as_ref().is_some_and(|term| term.is_promised) {
+            self.queued.first_after_promise.get_or_insert(now);
+        }
 
         if election.needs_store_numbers {
             self.numbers_needed_us = Some(unix_us);
@@ -74,7 +87,9 @@ impl Succession {
             None if self.is_fresh && !knows_a_leader => Duration::ZERO,
             None => waits.without_record,
         };
-        self.queued.since + wait
+        let promise_ends =
+            self.queued.first_after_promise.map_or(Boottime::BOOT, |since| since + waits.without_record);
+        (self.queued.since + wait).max(promise_ends)
     }
 
     /// The term of the candidate that is first with the store's `number`.
@@ -89,7 +104,7 @@ impl Succession {
         } else {
             unix_us.max(number).max(self.highest_token.saturating_add(1))
         };
-        TermRecord { token, number, numbers_needed_us }
+        TermRecord { token, number, numbers_needed_us, is_promised: false }
     }
 
     /// The store has recorded this candidate's term.
@@ -113,7 +128,7 @@ mod tests {
     }
 
     fn term(number: u64, token: u64) -> TermRecord {
-        TermRecord { token, number, numbers_needed_us: None }
+        TermRecord { token, number, numbers_needed_us: None, is_promised: false }
     }
 
     fn election(first: u64, last_term: Option<TermRecord>) -> Election {

@@ -36,7 +36,7 @@ async fn everything_goes_through_tls(address: &str, pki: &Pki) {
     let other = Pki::new(&other_dir).authority;
     let distrustful = format!("{address}?tls=1&ca={}&cert={certificate}&key={key}", other.display());
     for url in [nobody, distrustful, address.to_owned()] {
-        let answer = match reception::dial(&url, Options { fresh: true, ..Options::default() }) {
+        let answer = match reception::dial(&url, Options::default()) {
             Ok(client) => client.list_services(&web.name, Scope::Passing).await,
             Err(error) => Err(error),
         };

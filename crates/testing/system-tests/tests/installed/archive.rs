@@ -70,7 +70,7 @@ async fn keyrouter_names_an_owner(machine: &Machine) {
 
 async fn reception_agent_lists_an_instance(machine: &Machine) {
     start(machine, "reception-agent", r#"backend = "etcd://127.0.0.1""#);
-    machine.sh("systemd-run /usr/local/bin/reception-agent register web --backend etcd://127.0.0.1 --address 10.0.0.7 --port 80 -- sleep 1h");
+    machine.sh("systemd-run /usr/local/bin/reception-agent register web --backend etcd://127.0.0.1 --address 10.0.0.7 --port 80 --check-cmd true -- sleep 1h");
     machine.until(&format!("{} | grep 10.0.0.7", get("http://127.0.0.1:7130/v1/services/web"))).await;
 }
 

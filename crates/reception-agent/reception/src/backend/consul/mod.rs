@@ -18,7 +18,7 @@ mod record;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use consul_client::blocking::Cursor;
@@ -178,6 +178,7 @@ impl Backend for ConsulBackend {
             let ask =
                 async |consul: Consul| consul.health_service(name.as_str(), false, Query::consistent()).await;
             let reply = self.0.fresh(self.0.ask(ask).await?)?;
+            self.0.check_is_whole(name, &reply, &AtomicU64::new(0)).await?;
             Ok(self.0.instances(name, scope, reply.value))
         })
     }
@@ -214,11 +215,14 @@ impl Backend for ConsulBackend {
 
     fn watch(&self, name: &Name) -> Box<dyn Source<Snapshot>> {
         let (store, of) = (self.0.clone(), name.clone());
+        let empty_at = Arc::new(AtomicU64::new(0));
         let passing = BlockingQuery::new(self.0.clone(), move |query| {
             let (store, name) = (store.clone(), of.clone());
+            let empty_at = empty_at.clone();
             Box::pin(async move {
                 let reply = store.connections.client().health_service(name.as_str(), false, query).await;
                 let reply = store.fresh(reply.map_err(|error| store.failed(error))?)?;
+                store.check_is_whole(&name, &reply, &empty_at).await?;
                 Ok((reply.index, store.instances(&name, Scope::Passing, reply.value)))
             })
         });
@@ -273,9 +277,35 @@ impl Store {
     }
 
     fn names(&self, reply: Reply<BTreeMap<String, Vec<String>>>) -> Names {
+        // Every catalog has Consul's own service, so an empty one is filtered, even if Consul does not say so.
+        let is_filtered = reply.hidden || reply.value.is_empty();
         let names = record::names(reply.value);
-        self.blind.store(reply.hidden && names.names.is_empty(), Ordering::Relaxed);
+        self.blind.store(is_filtered && names.names.is_empty(), Ordering::Relaxed);
         names
+    }
+
+    /// Fails if ACLs have hidden instances from this list. `empty_at` keeps the index at which the list was last
+    /// found to be really empty, which saves asking again.
+    async fn check_is_whole(
+        &self,
+        name: &Name,
+        reply: &Reply<Vec<health::Instance>>,
+        empty_at: &AtomicU64,
+    ) -> Result<(), Error> {
+        if reply.hidden {
+            let what = format!("ACLs hide some instances of {name}: give the token node:read on all nodes");
+            return Err(Error::Refused { backend: self.address(), what });
+        }
+
+        let known_empty_at = empty_at.swap(0, Ordering::Relaxed);
+        if !reply.value.is_empty() {
+            return Ok(());
+        }
+        if known_empty_at != reply.index {
+            self.ask(async |consul: Consul| consul.check_may_see(name.as_str()).await).await?;
+        }
+        empty_at.store(reply.index, Ordering::Relaxed);
+        Ok(())
     }
 
     fn instances(&self, name: &Name, scope: Scope, mut found: Vec<health::Instance>) -> Snapshot {

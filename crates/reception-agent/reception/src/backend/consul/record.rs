@@ -1,5 +1,6 @@
 //! Converts Consul services to instances, both in the legacy format and as other tools register them.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use consul_client::agent::Status;
@@ -12,10 +13,12 @@ use crate::{record, tags};
 /// Attribute that holds the Consul node of a service that another tool registered: by default, those use the
 /// same id on every host.
 const NODE: &str = "node";
+/// Attribute that holds an instance's share of the work.
+const WEIGHT: &str = "weight";
 
 /// All tags for Consul. The instance's own follow the first, so that Consul's DNS and templates see them.
 pub(super) fn all_tags(service: &Service) -> Vec<String> {
-    std::iter::once(tag(service)).chain(service.tags().map(str::to_owned)).collect()
+    std::iter::once(tag(service)).chain(service.tags().into_iter().map(Cow::into_owned)).collect()
 }
 
 /// Consul's own filter `passing` would also drop an instance for a warning, such as its machine's disk filling up.
@@ -34,22 +37,35 @@ fn attributes(tag: &str) -> Option<Attributes> {
     serde_json::from_str::<Option<Attributes>>(tag).ok().map(Option::unwrap_or_default)
 }
 
-/// The instances of a name, and the ids of invalid ones. A service whose first tag holds no attributes was
-/// registered by another tool; its attributes are then its metadata, its comma-separated tags and its node.
+/// The instances of a name, and the ids of invalid ones.
 pub(super) fn snapshot(name: &Name, found: Vec<health::Instance>) -> (Snapshot, Vec<String>) {
     let (mut instances, mut left_out) = (Vec::new(), Vec::new());
-    for health::Instance { id, address, port, tags, meta, node, created, .. } in found {
-        let attributes = tags.first().and_then(|tag| attributes(tag)).unwrap_or_else(|| {
-            let tags = (!tags.is_empty()).then(|| (tags::ATTRIBUTE.to_owned(), tags.join(",")));
-            meta.into_iter().chain(tags).chain([(NODE.to_owned(), node)]).collect()
-        });
-        let port = u16::try_from(port).ok();
-        match port.and_then(|port| record::foreign(name, &id, &address, port, attributes)) {
-            Some(service) => instances.push(Instance { service, created }),
-            None => left_out.push(id),
+    for found in found {
+        let port = u16::try_from(found.port).ok();
+        match port
+            .and_then(|port| record::foreign(name, &found.id, &found.address, port, attributes_of(&found)))
+        {
+            Some(service) => instances.push(Instance { service, created: found.created }),
+            None => left_out.push(found.id),
         }
     }
     (indexed_list::snapshot(instances), left_out)
+}
+
+/// A service whose first tag holds no attributes was registered by another tool. Its attributes are then its
+/// metadata and its node. Either kind keeps its other tags, and Consul's weight unless it states its own.
+fn attributes_of(found: &health::Instance) -> Attributes {
+    let in_first_tag = found.tags.first().and_then(|tag| attributes(tag));
+    let other_tags = &found.tags[usize::from(in_first_tag.is_some())..];
+
+    let mut attributes = in_first_tag.unwrap_or_else(|| {
+        found.meta.clone().into_iter().chain([(NODE.to_owned(), found.node.clone())]).collect()
+    });
+    tags::add_foreign(&mut attributes, other_tags);
+    if let Some(weight) = found.weight {
+        attributes.entry(WEIGHT.to_owned()).or_insert_with(|| weight.to_string());
+    }
+    attributes
 }
 
 /// Whether `found` matches the registered service. A service without an address inherits its node's.

@@ -30,6 +30,10 @@ use watch::Watch;
 /// lost.
 const RESCAN_INTERVAL: Duration = Duration::from_millis(500);
 
+/// How long a leader may go on after its record is gone. One in this process notices at its next renewal, and one in
+/// another process is promised no more than this.
+const UNKNOWN_TERM: Duration = Duration::from_secs(4);
+
 /// Creates a backend for the directory in `file:DIR` or `file:///DIR`. Touches nothing yet; the first
 /// registration creates the directory.
 ///
@@ -115,8 +119,7 @@ impl Backend for FileStore {
     }
 
     fn waits(&self) -> Waits {
-        // A leader notices at its next renewal that its record was deleted.
-        Waits { with_record: Duration::ZERO, without_record: 2 * presence::RENEW_EVERY }
+        Waits { with_record: Duration::ZERO, without_record: UNKNOWN_TERM }
     }
 
     fn watch(&self, name: &Name) -> Box<dyn Source<Snapshot>> {

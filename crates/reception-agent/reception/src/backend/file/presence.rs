@@ -13,7 +13,7 @@ use crate::error::Error;
 use crate::service::Service;
 
 /// Interval between checks that the record still exists.
-pub(super) const RENEW_EVERY: Duration = Duration::from_secs(1);
+const RENEW_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) struct FilePresence {
     tree: Arc<Tree>,
