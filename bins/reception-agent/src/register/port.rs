@@ -15,7 +15,7 @@ const TCP_LISTEN: &str = "0A";
 const UDP_UNCONNECTED: &str = "07";
 
 /// Returns once the port takes clients.
-pub async fn until_open(address: &str, port: u16) {
+pub(super) async fn until_open(address: &str, port: u16) {
     let mut warn_at = Some(Instant::now() + PATIENCE);
     while !is_open(address, port).await {
         if warn_at.take_if(|at| *at <= Instant::now()).is_some() {

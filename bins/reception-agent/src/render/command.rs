@@ -11,7 +11,7 @@ const GRACE: Duration = Duration::from_secs(2);
 /// The result of a command.
 #[derive(Debug)]
 pub struct CommandResult {
-    /// An error says how it failed, as in `ended with 1`.
+    /// An error says how it failed, as in `exited with code 1`.
     pub result: Result<(), String>,
     /// How many processes it left running.
     pub left: u32,

@@ -7,23 +7,18 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use minijinja::{Environment, escape_formatter};
 use reception::Service;
 
-/// Includes the line and paragraph separators of Unicode, at which YAML and Python end a line.
-fn is_control(c: char) -> bool {
-    c.is_control() || matches!(c, '\u{2028}' | '\u{2029}')
-}
-
 /// Whether an attribute or a tag of the instance has a control character.
 pub(super) fn has_any(instance: &Service) -> bool {
     let mut attributes = instance.attributes.iter().flat_map(|(key, value)| [key, value]);
-    attributes.any(|text| text.contains(is_control))
-        || instance.tags().iter().any(|tag| tag.contains(is_control))
+    attributes.any(|text| text.contains(char::is_control))
+        || instance.tags().iter().any(|tag| tag.contains(char::is_control))
 }
 
 /// Writes each control character as an escape, such as `\n`.
 pub(super) fn escaped(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
-        if is_control(c) {
+        if c.is_control() {
             escaped.extend(c.escape_default());
         } else {
             escaped.push(c);
@@ -39,7 +34,7 @@ pub(super) fn count_printed(environment: &mut Environment<'_>) -> Arc<AtomicUsiz
 
     environment.set_formatter(move |output, state, value| {
         if let Some(text) = value.as_str().filter(|_| !value.is_safe()) {
-            counter.fetch_add(text.matches(is_control).count(), Ordering::Relaxed);
+            counter.fetch_add(text.matches(char::is_control).count(), Ordering::Relaxed);
         }
         escape_formatter(output, state, value)
     });

@@ -124,9 +124,18 @@ fn fit_weights(nodes: &mut BTreeMap<String, f64>, most: f64) {
     }
 }
 
-/// Quotes a TOML string. JSON's escapes are valid in TOML, which also requires DEL to be escaped.
+/// Quotes a TOML string. JSON's escapes are valid in TOML, but JSON leaves DEL and the control characters above it.
 pub(super) fn quoted(text: &str) -> String {
-    serde_json::Value::from(text).to_string().replace('\u{7f}', "\\u007f")
+    let mut quoted = String::new();
+    for c in serde_json::Value::from(text).to_string().chars() {
+        if c.is_control() {
+            // Writing to a string cannot fail.
+            let _ = write!(quoted, "\\u{:04x}", u32::from(c));
+        } else {
+            quoted.push(c);
+        }
+    }
+    quoted
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ const MIN_INSTANCES: Setting = Setting::new(
 const EMPTY_GRACE: Setting = Setting::new(
     "empty_grace",
     Kind::DURATION,
-    "How long to keep using a service's last good list after all its instances have gone",
+    "How long to keep using a service's last good list after all its instances have gone, or after an outage",
 )
 .default("30s");
 const TAGS: Setting = Setting::new("tags", Kind::Texts, "Use only the instances that have all of these tags");

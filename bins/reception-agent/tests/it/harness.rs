@@ -47,7 +47,8 @@ pub(crate) fn agent(store: &str, words: &[&str]) -> Program {
     Program::new(EXE).args(words).args(["--backend", store])
 }
 
-/// A candidate for the new election `job`, whose command records heartbeats. The command must stay last in the arguments.
+/// A candidate for the new election `job`, whose command records heartbeats.
+/// The command must stay last in the arguments.
 pub(crate) fn beating(store: &str, id: &str, flags: &[&str], beats: &Beats) -> Program {
     let program = agent(store, &["elect", "job", "--fresh", "--id", id]).name(id).args(flags);
     program.env(testkit::beats::FOLDER, beats.folder()).arg("--").args(role::words())

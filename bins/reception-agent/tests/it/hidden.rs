@@ -12,7 +12,10 @@ use crate::harness::{SOON, call, file_becomes, ids, serve};
 async fn no_instance_leaves_while_a_restarted_consul_checks_them_anew() {
     let node = RecorderNode::start("web");
     let check = json!({ "http": format!("http://{}/", node.addr()), "interval": "5s" });
-    let service = |port: u16| json!({ "Name": "web", "ID": port.to_string(), "Address": "h", "Port": port, "Check": check });
+    let service = |port: u16| {
+        let id = port.to_string();
+        json!({ "Name": "web", "ID": id, "Address": "h", "Port": port, "Check": check })
+    };
     let mut consul = ConsulServer::start().await;
     let register = async |consul: &ConsulServer, port| {
         let put = ask("PUT", "/v1/agent/service/register").body(service(port).to_string());

@@ -108,7 +108,7 @@ async fn a_file_that_fails_its_check_stays_and_readyz_says_why() {
     let store = Folder::new();
     store.dir().write("t.j2", "{{ services.web | length }}\n");
     let text = "[[render]]\npath = 'HERE/web'\nservices = ['web']\ntemplate = 'HERE/t.j2'\n\
-                check = 'grep -q 1 %s || { echo only one will do; false; }'\n";
+                check = 'grep -q 1 %s'\n";
     let file = config(&store, text);
     let (_agent, api) = spawn_serve(&store.url(), &["--config", &file]).await;
     let path = store.dir().join("web");
@@ -123,7 +123,7 @@ async fn a_file_that_fails_its_check_stays_and_readyz_says_why() {
     eventually("the reason in /readyz", SOON, async || {
         let ready = get(api, "/readyz").await;
         assert_eq!(ready.status, 200);
-        ready.text().contains("only one will do").then_some(())
+        ready.text().contains("the check exited with code 1").then_some(())
     })
     .await;
     eventually("the file to count as behind", SOON, async || {

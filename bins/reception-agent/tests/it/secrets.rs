@@ -41,8 +41,11 @@ async fn no_secret_leaks() {
 async fn a_failed_command_shows_neither_its_arguments_nor_its_output() {
     let line = format!("echo {MARK}; echo {MARK} >&2; false %s");
     for (step, logged) in [
-        (format!("check = '{line}'"), "the check ended with 1"),
-        (format!("on_change = 'command'\ncommand = ['sh', '-c', '{line}']"), "the command ended with 1"),
+        (format!("check = '{line}'"), "the check exited with code 1"),
+        (
+            format!("on_change = 'command'\ncommand = ['sh', '-c', '{line}']"),
+            "the command exited with code 1",
+        ),
     ] {
         let store = Folder::new();
         let path = store.dir().join("out");

@@ -54,9 +54,13 @@ async fn a_leader_that_goes_is_followed_at_once_and_tokens_grow() {
     let entry =
         client(server.addr()).kv_get(&server.leader_key(), Query::consistent()).await.unwrap().value.unwrap();
     assert_eq!(entry.modify_index, first);
+    let terms = r#"{"last":null,"has_begun":false,"needs_store_numbers":false}"#;
     assert_eq!(
         String::from_utf8(entry.value).unwrap(),
-        format!(r#"{{"id":"{}","address":"10.0.0.7","port":80,"attributes":{{"k":"v"}}}}"#, server.id("a"))
+        format!(
+            r#"{{"id":"{}","address":"10.0.0.7","port":80,"attributes":{{"k":"v"}},"terms":{terms}}}"#,
+            server.id("a")
+        )
     );
     assert!(server.ids(&*backend, Scope::All).await.is_empty(), "a candidate is not an instance");
     a.leave().await.unwrap();
