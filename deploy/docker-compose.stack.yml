@@ -161,6 +161,7 @@ services:
     image: muster/reception-agent:${MUSTER_TAG:-latest}
     environment:
       RECEPTION_AGENT_BACKEND: consul://consul:8500?token-file=/run/secrets/consul-token
+      # To admit an application, give it this secret. It sends `Authorization: Bearer TOKEN`, also to read lists.
       RECEPTION_AGENT_API_TOKEN_FILE: /run/secrets/reception-agent-token
     volumes: ["reception-agent-data:/var/lib/reception-agent"]
     secrets: [consul-token, reception-agent-token]

@@ -151,6 +151,7 @@ services:
     environment:
       RECEPTION_AGENT_BACKEND: consul://consul:8500?token-file=/run/secrets/consul-token
       RECEPTION_AGENT_CONFIG: /etc/muster/reception-agent.toml
+      # To admit an application, give it this secret. It sends `Authorization: Bearer TOKEN`, also to read lists.
       RECEPTION_AGENT_API_TOKEN_FILE: /run/secrets/reception-agent-token
     depends_on:
       consul: { condition: service_healthy }

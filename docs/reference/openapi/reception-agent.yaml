@@ -26,6 +26,9 @@ paths:
           schema:
             type: integer
             format: int64
+      security:
+        - {}
+        - token: []
       responses:
         '200':
           description: The names
@@ -35,6 +38,12 @@ paths:
                 $ref: '#/components/schemas/Names'
         '503':
           description: The store has not responded yet, or a limit was reached; Retry-After says when to retry
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Error'
+        '401':
+          description: The agent has a token, and the caller is not a trusted local user
           content:
             application/json:
               schema:
@@ -74,6 +83,9 @@ paths:
           schema:
             type: integer
             format: int64
+      security:
+        - {}
+        - token: []
       responses:
         '200':
           description: The list
@@ -83,6 +95,12 @@ paths:
                 $ref: '#/components/schemas/List'
         '503':
           description: The store has not responded yet, or a limit was reached; Retry-After says when to retry
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Error'
+        '401':
+          description: The agent has a token, and the caller is not a trusted local user
           content:
             application/json:
               schema:
@@ -282,6 +300,9 @@ paths:
           description: The name of the service
           schema:
             type: string
+      security:
+        - {}
+        - token: []
       responses:
         '200':
           description: The leader, or null
@@ -291,6 +312,12 @@ paths:
                 $ref: '#/components/schemas/Leader'
         '503':
           description: The store has not responded yet, or a limit was reached; Retry-After says when to retry
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Error'
+        '401':
+          description: The agent has a token, and the caller is not a trusted local user
           content:
             application/json:
               schema:
@@ -337,7 +364,7 @@ paths:
                     type: integer
                     format: int64
         '409':
-          description: The candidate has already joined with different values
+          description: The candidate has already joined with different values, or the agent was started without `--backend`
           content:
             application/json:
               schema:
