@@ -224,7 +224,8 @@ async fn foreign_nodes_and_operator_changes_stay() {
 #[tokio::test]
 async fn node_with_pending_writes_is_kept_until_they_are_delivered() {
     let mut nodes = RecorderNode::start_many(2);
-    let proxy = Proxy::start(&[]).await;
+    // The second node has to serve when the first has stopped.
+    let proxy = Proxy::start(&["--trust-new-nodes"]).await;
     let agent = Agent::start(spec(&proxy, OnLeave::Delete { after: Duration::ZERO }), &proxy.dir);
     let both: Vec<_> = nodes.iter().map(instance).collect();
     agent.sees(&both);
