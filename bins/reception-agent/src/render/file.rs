@@ -16,7 +16,7 @@ use super::rights::Rights;
 
 /// Mode of a newly created file, before the umask.
 const MODE: u32 = 0o644;
-/// Whoever opens a file while its mode allows that can read it later, so each one starts closed.
+/// Anyone who opens a file while its mode allows that can read it later, so each one starts closed.
 const CLOSED: u32 = 0o600;
 /// The maximum size of an access control list.
 const LONGEST_ACL: usize = 65_536;

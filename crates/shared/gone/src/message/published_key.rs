@@ -1,6 +1,6 @@
 //! The key that a holder without a key file puts into its lease's record.
 //!
-//! So whoever may read the store may send messages, and nobody else. The key is a part of the record's owner, which
+//! So anyone who may read the store may send messages, and nobody else. The key is a part of the record's owner, which
 //! every store keeps as it is, and which no command prints.
 
 use std::fmt;
