@@ -196,7 +196,8 @@ impl Source {
     pub fn check_writers(&self) -> Result<(), Error> {
         let mut slot = self.writers.lock().unwrap_or_else(PoisonError::into_inner);
         let writers = slot.take().map_or_else(Writers::new, Ok).map_err(Error::Watch)?;
-        let is_writing = slot.insert(writers).is_writing(&self.path).map_err(Error::Watch)?;
+        let open_file = || open(&self.path).ok().map(|(file, _)| file);
+        let is_writing = slot.insert(writers).is_writing(&self.path, open_file).map_err(Error::Watch)?;
 
         if is_writing { Err(Error::BeingWritten) } else { Ok(()) }
     }
@@ -211,7 +212,7 @@ pub fn read(path: &Path, max: u64) -> Result<Content, Error> {
     read_content(&file, &metadata, max)
 }
 
-pub(super) fn open(path: &Path) -> Result<(File, Metadata), Error> {
+fn open(path: &Path) -> Result<(File, Metadata), Error> {
     // Check before opening: opening some devices has side effects.
     regular(std::fs::metadata(path)?)?;
     // Check again after opening, in case the file was replaced. NONBLOCK keeps a pipe from blocking the open.

@@ -7,9 +7,9 @@ use common::ring::Algorithm;
 use daemon::Failure;
 use daemon::settings::{Place, Problems};
 
+use super::cut::check_is_whole;
 use super::error::Error;
 use super::file::{self, Content};
-use super::reloader::check_is_whole;
 use super::spec::{Sections, Spec};
 
 const REPLACED: &str = "the file is a single-file bind mount and was replaced on the host, so the new \

@@ -10,12 +10,14 @@
 //! | [`load()`] | reads and parses the file |
 //! | [`reloader`] | reloads the file and keeps the last good catalog published |
 //! | [`watch`] | detects content changes |
+//! | `cut` | recognises a file that has lost its end. Pure |
 //! | `writers` | knows whether the file is being written |
 //! | `quote` | quotes untrusted text in messages |
 //! | [`json`] | JSON escaping compatible with keyrouter 0.2 |
 
 pub mod catalog;
 pub mod changes;
+mod cut;
 mod error;
 pub mod file;
 pub mod json;

@@ -1,6 +1,5 @@
 //! Reloads the services file and publishes the current catalog.
 
-mod cut;
 mod hold_empty;
 mod outcome;
 #[cfg(test)]
@@ -13,11 +12,11 @@ use arc_swap::ArcSwapOption;
 use daemon::settings::{Problem, Problems};
 use jiff::Timestamp;
 
-pub(crate) use cut::check_is_whole;
 pub use outcome::{Applied, ReloadOutcome, ServicesStatus};
 
 use super::catalog::Catalog;
 use super::changes::Changes;
+use super::cut::check_is_whole;
 use super::error::Error;
 use super::file::{self, Content, Observed, SharedLastRead, Source};
 use super::load::{LoadOptions, interpret, report};

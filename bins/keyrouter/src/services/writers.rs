@@ -14,8 +14,6 @@ use std::path::Path;
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 use rustix::io::Errno;
 
-use super::file;
-
 /// Follows the writes to one path.
 #[derive(Debug)]
 pub(super) struct Writers {
@@ -46,13 +44,17 @@ impl Writers {
     ///
     /// # Errors
     /// The user's inotify watches are used up.
-    pub(super) fn is_writing(&mut self, path: &Path) -> io::Result<bool> {
+    pub(super) fn is_writing(
+        &mut self,
+        path: &Path,
+        open: impl FnOnce() -> Option<File>,
+    ) -> io::Result<bool> {
         let current = self.watch(path)?;
         let previous = std::mem::replace(&mut self.watched, current);
         self.unwatch(&previous);
 
         if (previous.directory, &previous.name) != (self.watched.directory, &self.watched.name) {
-            self.is_writing = file::open(path).is_ok_and(|(file, _)| is_open_for_writing(&file));
+            self.is_writing = open().is_some_and(|file| is_open_for_writing(&file));
         }
         self.read_events();
         Ok(self.is_writing)
@@ -141,7 +143,7 @@ mod tests {
     use super::*;
 
     fn is_writing(writers: &mut Writers, path: &Path) -> bool {
-        writers.is_writing(path).unwrap()
+        writers.is_writing(path, || File::open(path).ok()).unwrap()
     }
 
     fn begin_to_write(path: &Path) -> File {

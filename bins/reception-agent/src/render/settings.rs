@@ -267,7 +267,7 @@ fn check_template(row: &Values, problems: &mut Problems) {
         (Problems::default(), row.opt_path(key!("template")).map(|path| Template::read(&path)));
     let (Some(Ok(template)), Some(selection)) = (template, selection(row, &mut ignored)) else { return };
     let Err(template_check::CheckFailure { error, certain }) =
-        template_check::check(&template, &selection, &row.texts(key!("elections")))
+        super::template_process::check(&template, &selection, &row.texts(key!("elections")))
     else {
         return;
     };

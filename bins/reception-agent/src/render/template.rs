@@ -13,7 +13,6 @@ use sha2::{Digest, Sha256};
 
 use super::address::authority;
 use super::schedule::{ServicesSnapshot, election_of};
-use super::template_process::{self, Job};
 use super::{control_characters, filters, saved_lists, template_newlines};
 
 /// Maximum template size, in bytes.
@@ -40,15 +39,15 @@ pub struct TemplateError {
 /// The content of a file.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Rendered {
-    text: String,
+    pub(super) text: String,
     /// If control characters had to be escaped, an instance that has some.
-    escaped_for: Option<String>,
+    pub(super) escaped_for: Option<String>,
 }
 
 /// A template with valid syntax.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Template {
-    file: String,
+    pub(super) file: String,
     source: String,
 }
 
@@ -72,11 +71,8 @@ struct Instance<'a> {
 }
 
 impl Template {
-    /// Reads a template and checks its syntax.
-    ///
-    /// # Errors
-    /// [`TemplateError`], with the line.
-    pub fn read(path: &Path) -> Result<Self, TemplateError> {
+    /// Reads a template without checking it.
+    pub(super) fn read_unchecked(path: &Path) -> Result<Self, TemplateError> {
         let file = path.display().to_string();
         let wrong = |what: String| Self::of(&file, "").error(what);
         let size = std::fs::metadata(path).map_err(|error| wrong(error.to_string()))?.len();
@@ -84,9 +80,7 @@ impl Template {
             return Err(wrong(format!("the template is {size} bytes; the limit is {LARGEST}")));
         }
         let source = std::fs::read_to_string(path).map_err(|error| wrong(error.to_string()))?;
-        let template = Self::of(&file, &source);
-        template_process::run::<Result<(), _>>(&template, &Job::Parse)??;
-        Ok(template)
+        Ok(Self::of(&file, &source))
     }
 
     /// Creates a template from source text without checking it.
@@ -96,24 +90,6 @@ impl Template {
 
     pub(super) fn parse_here(&self) -> Result<(), TemplateError> {
         self.environment().map(drop)
-    }
-
-    /// Renders the file's content. Blocks until that is done.
-    ///
-    /// # Errors
-    /// [`TemplateError`], for example for an undefined field.
-    pub fn render(&self, snapshot: &ServicesSnapshot) -> Result<String, TemplateError> {
-        let lists = String::from_utf8_lossy(&saved_lists::encode(snapshot)).into_owned();
-        let rendered: Rendered = template_process::run::<Result<_, _>>(self, &Job::Render { lists })??;
-
-        if let Some(instance) = rendered.escaped_for {
-            tracing::warn!(
-                template = self.file,
-                instance,
-                "an attribute or tag with a control character is printed without a filter; writing it as an escape"
-            );
-        }
-        Ok(rendered.text)
     }
 
     /// Filters get the text of attributes as it is. Only if a control character reaches the output is the file made

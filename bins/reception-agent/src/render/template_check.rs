@@ -10,7 +10,6 @@ use minijinja::{ErrorKind, context};
 use serde::{Deserialize, Serialize};
 
 use super::template::{Template, TemplateError};
-use super::template_process::{self, Job};
 use crate::service_views::ServiceSelection;
 
 /// The methods of every map.
@@ -25,19 +24,6 @@ pub struct CheckFailure {
     pub error: TemplateError,
     /// The template fails with any instances. If false, it may work with real attributes.
     pub certain: bool,
-}
-
-/// Renders the template once with sample instances.
-///
-/// # Errors
-/// The error that `serve` would hit later, with its line.
-pub fn check(
-    template: &Template,
-    selection: &ServiceSelection,
-    elections: &[String],
-) -> Result<(), CheckFailure> {
-    let job = Job::Check { selection: selection.clone(), elections: elections.to_vec() };
-    template_process::run(template, &job).map_err(|error| CheckFailure { error, certain: true })?
 }
 
 pub(super) fn check_here(
@@ -199,7 +185,7 @@ mod tests {
 
     fn tried(source: &str) -> Result<(), (bool, usize, String)> {
         let selection = ServiceSelection::Named(vec!["web".to_owned()]);
-        let failed = check(&Template::of("t", source), &selection, &["db".to_owned()]);
+        let failed = check_here(&Template::of("t", source), &selection, &["db".to_owned()]);
         failed.map_err(|CheckFailure { error, certain }| (certain, error.line, error.what))
     }
 
@@ -256,6 +242,6 @@ mod tests {
     #[test]
     fn any_service_may_be_used_where_all_are_selected() {
         let source = "{% for name, list in services.items() %}{{ name }}{{ list[1].port }}{% endfor %}{{ services.db[0].id }}";
-        assert_eq!(check(&Template::of("t", source), &ServiceSelection::All, &[]), Ok(()));
+        assert_eq!(check_here(&Template::of("t", source), &ServiceSelection::All, &[]), Ok(()));
     }
 }

@@ -5,6 +5,7 @@
 
 use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -12,7 +13,9 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::template::{Template, TemplateError};
+use super::schedule::ServicesSnapshot;
+use super::template::{Rendered, Template, TemplateError};
+use super::template_check::CheckFailure;
 use super::{saved_lists, template_check};
 use crate::service_views::ServiceSelection;
 
@@ -26,7 +29,7 @@ static CAN_TAKE_ROLE: AtomicBool = AtomicBool::new(false);
 
 /// What to do with a template.
 #[derive(Serialize, Deserialize)]
-pub(super) enum Job {
+enum Job {
     /// See [`Template::parse_here`].
     Parse,
     /// See [`Template::render_here`]. The lists are encoded by [`saved_lists`].
@@ -45,8 +48,51 @@ pub fn enter() -> Option<ExitCode> {
     None
 }
 
+impl Template {
+    /// Reads a template and checks its syntax.
+    ///
+    /// # Errors
+    /// [`TemplateError`], with the line.
+    pub fn read(path: &Path) -> Result<Self, TemplateError> {
+        let template = Self::read_unchecked(path)?;
+        run::<Result<(), _>>(&template, &Job::Parse)??;
+        Ok(template)
+    }
+
+    /// Renders the file's content. Blocks until that is done.
+    ///
+    /// # Errors
+    /// [`TemplateError`], for example for an undefined field.
+    pub fn render(&self, snapshot: &ServicesSnapshot) -> Result<String, TemplateError> {
+        let lists = String::from_utf8_lossy(&saved_lists::encode(snapshot)).into_owned();
+        let rendered: Rendered = run::<Result<_, _>>(self, &Job::Render { lists })??;
+
+        if let Some(instance) = rendered.escaped_for {
+            tracing::warn!(
+                template = self.file,
+                instance,
+                "an attribute or tag with a control character is printed without a filter; writing it as an escape"
+            );
+        }
+        Ok(rendered.text)
+    }
+}
+
+/// Renders the template once with sample instances.
+///
+/// # Errors
+/// The error that `serve` would hit later, with its line.
+pub fn check(
+    template: &Template,
+    selection: &ServiceSelection,
+    elections: &[String],
+) -> Result<(), CheckFailure> {
+    let job = Job::Check { selection: selection.clone(), elections: elections.to_vec() };
+    run(template, &job).map_err(|error| CheckFailure { error, certain: true })?
+}
+
 /// Blocks until the job is done. `T` is the result of the function that the job names.
-pub(super) fn run<T: DeserializeOwned>(template: &Template, job: &Job) -> Result<T, TemplateError> {
+fn run<T: DeserializeOwned>(template: &Template, job: &Job) -> Result<T, TemplateError> {
     let answer = if CAN_TAKE_ROLE.load(Ordering::Relaxed) {
         in_new_process(template, job)
     } else {

@@ -37,6 +37,8 @@ pub mod lock;
 pub mod message;
 #[cfg(feature = "messages")]
 pub mod node;
+#[cfg(feature = "messages")]
+mod published_key;
 
 pub use error::{LockError, UrlError};
 pub use keeper::{Handle, Keeper, KeeperError, Options, Order};

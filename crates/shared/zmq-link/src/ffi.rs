@@ -10,7 +10,7 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use zeroize::Zeroizing;
 
-use crate::message::TcpEnds;
+use crate::tcp_ends::TcpEnds;
 
 pub(crate) use zmq_sys::{
     ZMQ_EVENT_ACCEPT_FAILED, ZMQ_EVENT_ACCEPTED, ZMQ_EVENT_CONNECT_RETRIED, ZMQ_EVENT_CONNECTED,

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::key::PublicKey;
+use crate::tcp_ends::TcpEnds;
 
 /// Overhead charged per frame, so that the byte limit also bounds a queue of empty frames.
 const FRAME_COST: usize = 64;
@@ -131,17 +132,6 @@ pub struct Peer {
     pub address: Option<Arc<str>>,
     /// Its connection, if that is plain TCP and still open.
     pub tcp: Option<TcpEnds>,
-}
-
-/// Identifies a TCP connection, for asking the kernel about it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TcpEnds {
-    /// Our address.
-    pub own: std::net::SocketAddr,
-    /// The peer's address.
-    pub other: std::net::SocketAddr,
-    /// The kernel's unique number of our socket.
-    pub cookie: u64,
 }
 
 /// An inbound message.

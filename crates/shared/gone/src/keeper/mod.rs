@@ -42,7 +42,7 @@ use crate::lease::rules::Contender;
 use crate::lease::{Lease, Terms, Timing, Unsafe};
 use crate::lock::{Id, Lock};
 #[cfg(feature = "messages")]
-use crate::message::PublishedKey;
+use crate::published_key::PublishedKey;
 
 #[cfg(test)]
 use paused_clock as clock;

@@ -22,19 +22,18 @@ mod inbox;
 pub mod inquiry;
 mod lookup;
 mod outbox;
-mod published_key;
 mod request;
 mod send_task;
 pub mod sender;
 pub mod stdin;
 pub mod step_down;
 
+pub use crate::published_key::PublishedKey;
 pub use error::{LinkUpError, SendError};
 pub use holder::{Delivery, HolderLimits, NotGiven, Origin};
 pub use inbox::{Held, Inbox, InboxCounts, InboxOptions, Turn};
 pub use lookup::{InLock, Lookup, LookupFuture, whereabouts};
 pub use outbox::{Outbox, Receipt};
-pub use published_key::PublishedKey;
 #[expect(deprecated, reason = "re-exported for existing users")]
 pub use sender::Patience;
 pub use sender::{Delivered, SendOptions, Whereabouts};

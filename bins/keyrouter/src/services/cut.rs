@@ -2,9 +2,9 @@
 
 use common::ring::Router as _;
 
-use super::super::catalog::Catalog;
-use super::super::error::Error;
-use super::super::spec::Spec;
+use super::catalog::Catalog;
+use super::error::Error;
+use super::spec::Spec;
 
 /// Checks that the file does not simply stop before its services, or before the nodes of a service that has some.
 /// An explicit empty list says that there are none.
