@@ -152,7 +152,8 @@ async fn every_command_of_the_page_holds_through_changes_a_restart_of_consul_and
     let mut consul = ConsulServer::start().await;
     let folder = TempDir::new();
     let secret = folder.write("secret", "a secret of more than sixteen bytes\n");
-    std::fs::create_dir(folder.join("deploy")).unwrap();
+    std::fs::create_dir_all(folder.join("deploy/etc")).unwrap();
+    folder.write("deploy/etc/keyrouter.toml", read("deploy/etc/keyrouter.toml"));
     std::fs::set_permissions(secret, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
     change(consul.addr(), 0).await;
     let address = consul.addr().to_string();
