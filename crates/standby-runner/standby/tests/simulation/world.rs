@@ -117,8 +117,13 @@ impl World {
             seen: Files::new(),
             resumptions: 0,
         };
-        world.hosts[0].marks.integrity = Integrity::Intact;
-        world.hosts[0].marks.stop(Some(Position { epoch: 0, number: 0 }));
+
+        // As `init` does.
+        let first = &mut world.hosts[0].marks;
+        first.integrity = Integrity::Intact;
+        first.accept(&world.record);
+        first.stop(Some(Position { epoch: 0, number: 0 }));
+
         (0..3).for_each(|machine| world.repair(machine));
         world
     }
