@@ -127,13 +127,40 @@ async fn a_runner_that_is_killed_while_it_waits_for_its_own_mount_ends() {
     writer.ended(SOON).await;
 }
 
+/// systemd and Docker kill it together with the runner.
+async fn kill_watchdog(group: &mut Group) {
+    let runner = group.runner(0).pid().to_string();
+    let mut pkill = Program::new("pkill").args(["-KILL", "--parent", &runner, "mount-watchdog"]).start();
+    assert!(pkill.ended(SOON).await.success());
+}
+
+#[tokio::test]
+async fn a_runner_that_writes_mapped_pages_back_ends_without_its_watchdog() {
+    testkit::needs::root();
+    let mut group = Group::new().up().await;
+    kill_watchdog(&mut group).await;
+
+    let script = "import mmap, os, sys
+file = os.open(sys.argv[1] + '/table', os.O_RDWR | os.O_CREAT)
+os.ftruncate(file, 1 << 20)
+pages = mmap.mmap(file, 0)
+while True:
+    pages[:] = b'x' * len(pages)";
+    let mut writer = python(&group, script);
+    let file = group.data(0).join("table");
+    eventually("the first pages", SOON, async || (file.metadata().ok()?.blocks() > 0).then_some(())).await;
+
+    group.runner(0).signal(Signal::KILL);
+    group.runner(0).ended(SOON).await;
+    writer.signal(Signal::KILL);
+    writer.ended(SOON).await;
+}
+
 #[tokio::test]
 async fn the_next_runner_frees_one_that_was_killed_with_its_watchdog() {
     testkit::needs::root();
     let mut group = Group::new().up().await;
-    let runner = group.runner(0).pid().to_string();
-    let mut pkill = Program::new("pkill").args(["-KILL", "--parent", &runner, "mount-watchdog"]).start();
-    assert!(pkill.ended(SOON).await.success());
+    kill_watchdog(&mut group).await;
     let mut writer = make_runner_wait_for_its_mount(&group).await;
 
     let mut killed = group.take_runner(0);

@@ -7,7 +7,7 @@
 //!
 //! `docs/design/standby.md` gives the reasons.
 
-#![forbid(unsafe_code)]
+#![deny(unsafe_code)]
 
 mod apply;
 mod aside;

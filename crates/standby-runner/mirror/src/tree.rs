@@ -42,6 +42,11 @@ pub(crate) fn is_unreadable(error: &io::Error) -> bool {
     matches!(Errno::from_io_error(error), Some(Errno::IO | Errno::BADMSG | Errno::UCLEAN))
 }
 
+/// Whether an error of [`resolve`] means that nothing is at the path.
+pub(crate) fn is_absent(error: &io::Error) -> bool {
+    matches!(Errno::from_io_error(error), Some(Errno::NOENT | Errno::NOTDIR | Errno::LOOP))
+}
+
 /// An open directory. No path given to it follows a symbolic link or enters another mount.
 #[derive(Clone, Debug)]
 pub struct Tree(Arc<File>);
@@ -119,10 +124,8 @@ impl Tree {
     pub(crate) fn find(&self, path: &RelativePath) -> io::Result<Option<Inode>> {
         match self.inode(path) {
             Ok(inode) => Ok(Some(inode)),
-            Err(error) => match Errno::from_io_error(&error) {
-                Some(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => Ok(None),
-                _ => Err(path.blame(error)),
-            },
+            Err(error) if is_absent(&error) => Ok(None),
+            Err(error) => Err(path.blame(error)),
         }
     }
 
@@ -176,7 +179,8 @@ fn own_descriptors() -> io::Result<&'static OwnedFd> {
     Ok(DIRECTORY.get_or_init(|| directory))
 }
 
-fn resolve(from: BorrowedFd<'_>, path: &[u8]) -> io::Result<File> {
+/// Opens a path below a directory with `O_PATH`, through no link and no other mount.
+pub(crate) fn resolve(from: BorrowedFd<'_>, path: &[u8]) -> io::Result<File> {
     if path.len() > LONGEST_PATH {
         let slash = path[..LONGEST_PATH].iter().rposition(|byte| *byte == b'/').ok_or(Errno::NAMETOOLONG)?;
         return resolve(resolve(from, &path[..slash])?.as_fd(), &path[slash + 1..]);
@@ -223,10 +227,6 @@ pub(crate) struct InodeId {
 }
 
 impl InodeId {
-    pub(crate) fn is(self, device: u64, number: u64) -> bool {
-        (self.device, self.number) == (device, number)
-    }
-
     pub(crate) fn is_directory(self) -> bool {
         FileType::from_raw_mode(self.kind).is_dir()
     }

@@ -8,26 +8,23 @@
 //! - The kernel [announces](Announcements) each mapping. That takes privileges, and costs other services nothing.
 //! - The mount answers `open`, and notes each file that is opened for reading and writing.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
+use std::collections::BTreeSet;
 use std::io;
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use fuser::INodeNo;
-use mmap_watch::{Announcements, has_writer};
+use mmap_watch::Announcements;
 use parking_lot::{Condvar, Mutex};
 use rustix::fs::{AtFlags, CWD, StatxFlags};
 use rustix::io::Errno;
 use tokio::sync::oneshot;
 
-use crate::identity::with_uid;
+use super::held_files::{HeldFiles, Opening};
 use crate::path::RelativePath;
-use crate::tree::Tree;
 
 /// How often the files are written back unasked, and those are dropped that nobody can write to any more.
 const REVIEW_EVERY: Duration = Duration::from_millis(250);
@@ -90,7 +87,8 @@ impl MappedFiles {
         thread::Builder::new().name("announcements".into()).spawn(move || listener.keep_listening())?;
 
         let device = rustix::fs::makedev(found.stx_dev_major, found.stx_dev_minor);
-        let rounds = Rounds { top: top.to_owned(), device, files, open: BTreeMap::new() };
+        let held = HeldFiles::start(top.to_owned(), device)?;
+        let rounds = Rounds { files, held, open: BTreeSet::new(), unopened: BTreeSet::new() };
         let writer = self.clone();
         thread::Builder::new().name("write-back".into()).spawn(move || writer.keep_writing_back(rounds))?;
         Ok(())
@@ -169,7 +167,7 @@ impl MappedFiles {
         let mut review_due = Instant::now() + REVIEW_EVERY;
         loop {
             let mut state = self.state.lock();
-            state.is_busy = !rounds.open.is_empty();
+            state.is_busy = rounds.has_files();
             let is_idle = |state: &mut State| state.waiting.is_empty() && !state.has_ended;
             self.is_wanted.wait_while_until(&mut state, is_idle, review_due);
             if state.has_ended {
@@ -182,14 +180,16 @@ impl MappedFiles {
             let may_be_any = std::mem::take(&mut state.may_be_any);
             drop(state);
 
-            rounds.add(if may_be_any { rounds.files.all() } else { Vec::from_iter(new) });
+            let added = rounds.add(if may_be_any { rounds.files.all() } else { Vec::from_iter(new) });
             if may_be_any || Instant::now() >= review_due {
                 rounds.review();
                 review_due = Instant::now() + REVIEW_EVERY;
             }
 
+            // A page that the mount refuses is no error here: see `has_lost_pages`.
+            let written = rounds.held.write_back();
             let result =
-                rounds.write_back().map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO));
+                added.and(written).map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO));
             for tell in waiting {
                 let _ = tell.send(result);
             }
@@ -199,75 +199,55 @@ impl MappedFiles {
 
 /// The work of the thread that writes back.
 struct Rounds<F> {
-    top: PathBuf,
-    device: u64,
     files: Arc<F>,
-    /// Each file as the service sees it, once it has been opened.
-    open: BTreeMap<INodeNo, Option<File>>,
+    held: HeldFiles,
+    /// The files that `held` has.
+    open: BTreeSet<INodeNo>,
+    /// Those that it is still to open.
+    unopened: BTreeSet<INodeNo>,
 }
 
 impl<F: Files> Rounds<F> {
-    fn add(&mut self, nodes: Vec<INodeNo>) {
-        for node in nodes {
-            self.open.entry(node).or_default();
-        }
+    fn has_files(&self) -> bool {
+        !self.open.is_empty() || !self.unopened.is_empty()
     }
 
-    /// Drops the files that cannot get further pages. Closing each writes back its last ones.
-    fn review(&mut self) {
-        let mut files = std::mem::take(&mut self.open);
-        files.retain(|node, file| match self.opened(*node, file) {
-            Ok(Some(file)) => may_be_mapped(file) && !matches!(self.files.path_of_needed(*node), Ok(None)),
-            Ok(None) => false,
-            Err(_) => true,
-        });
-        self.open = files;
-    }
+    /// A file that cannot be opened is tried again in the next round.
+    fn add(&mut self, nodes: Vec<INodeNo>) -> io::Result<()> {
+        self.unopened.extend(nodes.into_iter().filter(|node| !self.open.contains(node)));
 
-    /// A page that the mount refuses is no error here: see [`MappedFiles::has_lost_pages`].
-    fn write_back(&mut self) -> io::Result<()> {
         let mut result = Ok(());
-        let mut files = std::mem::take(&mut self.open);
-        files.retain(|node, file| {
-            match self.opened(*node, file).and_then(|file| file.map(File::try_clone).transpose()) {
-                Ok(duplicate) => duplicate.is_some(),
-                Err(error) => {
-                    result = Err(error);
-                    true
-                }
+        for node in std::mem::take(&mut self.unopened) {
+            if let Err(error) = self.open_if_needed(node) {
+                self.unopened.insert(node);
+                result = Err(error);
             }
-        });
-        self.open = files;
+        }
         result
     }
 
-    /// `None` if the file is not needed.
-    fn opened<'a>(&self, node: INodeNo, file: &'a mut Option<File>) -> io::Result<Option<&'a File>> {
-        if file.is_none() {
-            *file = self.open_on_mount(node)?;
-        }
-        Ok(file.as_ref())
-    }
-
-    fn open_on_mount(&self, node: INodeNo) -> io::Result<Option<File>> {
+    fn open_if_needed(&mut self, node: INodeNo) -> io::Result<()> {
         for _ in 0..OPEN_ATTEMPTS {
-            let Some(path) = self.files.path_of_needed(node)? else { return Ok(None) };
-            let found = Tree::open(&self.top)?.find(&path)?;
-
-            // The other methods of an inode take a lock that the mount's threads need too.
-            if let Some(inode) = found.filter(|inode| inode.id.is(self.device, node.0)) {
-                return match inode.kind().is_file().then(|| File::open(inode.alias())) {
-                    // Without privileges, a file that its owner may not read. It must not hold all responses back.
-                    Some(Err(error)) if error.kind() == io::ErrorKind::PermissionDenied => Ok(None),
-                    opened => opened.transpose(),
-                };
+            let Some(path) = self.files.path_of_needed(node)? else { return Ok(()) };
+            match self.held.open(node, path)? {
+                Opening::Held => {
+                    self.open.insert(node);
+                    return Ok(());
+                }
+                Opening::Skipped => return Ok(()),
+                Opening::Moved => {}
             }
         }
         Err(Errno::STALE.into())
     }
-}
 
-fn may_be_mapped(file: &File) -> bool {
-    let Ok(found) = file.metadata() else { return true };
-    with_uid(found.uid(), || has_writer(file))
+    /// Drops the files that cannot get further pages, and those that no other copy needs any more.
+    fn review(&mut self) {
+        let is_needed = |node: &INodeNo| !matches!(self.files.path_of_needed(*node), Ok(None));
+        let needed = self.open.iter().copied().filter(is_needed).collect();
+
+        if let Ok(kept) = self.held.keep_only(needed) {
+            self.open = kept;
+        }
+    }
 }

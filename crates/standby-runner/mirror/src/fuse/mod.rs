@@ -4,6 +4,7 @@ mod cache;
 mod caller;
 mod calls;
 mod foreign;
+mod held_files;
 mod listing;
 mod logs;
 mod mapped;
