@@ -54,6 +54,13 @@ async fn logins_with_schemas_of_their_own_share_one_table() {
     let second = TestContender::new(&bob, "it", "b", 60_000).await.try_acquire(0).await;
     assert!(matches!(second, Err(Reply::Busy(_))), "{second:?}");
     assert_eq!(server.sql("SELECT count(*) FROM pg_tables WHERE tablename = 'gone_leases'"), "1");
+
+    server.sql("CREATE TABLE bob.gone_leases (LIKE ann.gone_leases INCLUDING ALL)");
+    for login in [&ann, &bob] {
+        let refusal = look(login).await.unwrap_err().to_string();
+        assert!(refusal.contains("the schemas ann, bob each have a table"), "{refusal}");
+    }
+    assert_eq!(look(&format!("{bob}?table=ann.gone_leases")).await.unwrap().standing, Standing::Unknown);
 }
 
 #[tokio::test]

@@ -35,8 +35,8 @@ pub struct PostgresLock {
     url: Arc<PostgresUrl>,
     /// The server to try first.
     first: Arc<AtomicUsize>,
-    /// The warnings about the address, and that about several tables. There is no log yet when it is parsed.
-    warned: [Arc<Once>; 2],
+    /// The warnings about the address. There is no log yet when it is parsed.
+    warned: Arc<Once>,
 }
 
 impl PostgresLock {
@@ -45,21 +45,17 @@ impl PostgresLock {
     /// # Errors
     /// None today.
     pub fn new(url: PostgresUrl) -> Result<Self, UrlError> {
-        Ok(Self {
-            url: Arc::new(url),
-            first: Arc::default(),
-            warned: [(); 2].map(|()| Arc::new(Once::new())),
-        })
+        Ok(Self { url: Arc::new(url), first: Arc::default(), warned: Arc::new(Once::new()) })
     }
 
     async fn row(&self, id: String, timeout: Duration) -> Result<LeaseRow, LockError> {
-        self.warned[0].call_once(|| {
+        self.warned.call_once(|| {
             self.url.warnings.iter().for_each(|warning| tracing::warn!(target: "setup", "{warning}"))
         });
         let connection = connection::to_primary(&self.url, &self.first, timeout).await.map_err(|what| {
             LockError::unreachable(&self.address(), &[&[what], &self.url.warnings[..]].concat().join("; "))
         })?;
-        Ok(LeaseRow::new(connection, &self.url, id, timeout, self.warned[1].clone()))
+        Ok(LeaseRow::new(connection, &self.url, id, timeout))
     }
 }
 

@@ -1,9 +1,8 @@
 //! Finds and creates the table of leases.
 //!
 //! A name without a schema means another table to each login that has a schema of its own, and two tables are two
-//! holders. So a table of that name anywhere in the database is used before a second one is made.
-
-use std::sync::Once;
+//! holders. So a table of that name anywhere in the database is used before a second one is made, and a name that
+//! several schemas have is refused.
 
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
@@ -21,32 +20,25 @@ fn quoted(table: &str) -> String {
 }
 
 /// The name by which statements reach the table; `None` if there is none yet.
-pub(super) async fn find(client: &Client, table: &str, warning: &Once) -> Result<Option<String>, String> {
+pub(super) async fn find(client: &Client, table: &str) -> Result<Option<String>, String> {
     if table.contains('.') {
         return Ok(Some(quoted(table)));
     }
-    let question = format!(
-        "SELECT relnamespace::regnamespace::text, pg_table_is_visible(oid) FROM pg_class WHERE {IS_NAMED} $1 ORDER BY 2 DESC, 1"
-    );
+
+    let question =
+        format!("SELECT relnamespace::regnamespace::text FROM pg_class WHERE {IS_NAMED} $1 ORDER BY 1");
     let rows = client.query_typed(&question, &[(&table, Type::NAME)]).await;
-    let found = rows.and_then(|rows| rows.iter().map(|row| Ok((row.try_get(0)?, row.try_get(1)?))).collect());
-    let found: Vec<(String, bool)> = found.map_err(|error| describe(&error))?;
-    let twins = || {
-        let schemas: Vec<_> = found.iter().map(|(schema, _)| schema.as_str()).collect();
-        format!(
+    let schemas = rows.and_then(|rows| rows.iter().map(|row| row.try_get(0)).collect());
+    let schemas: Vec<String> = schemas.map_err(|error| describe(&error))?;
+
+    match &schemas[..] {
+        [] => Ok(None),
+        [schema] => Ok(Some(format!("{schema}.{}", quoted(table)))),
+        _ => Err(format!(
             "the schemas {} each have a table {table}; give all runners of a job one with table=SCHEMA.{table}",
             schemas.join(", ")
-        )
-    };
-    match &found[..] {
-        [(_, false), _, ..] => return Err(twins()),
-        // The one in the search path, as ever: the others may be those of other tenants.
-        [_, _, ..] => {
-            warning.call_once(|| tracing::warn!(target: "setup", "a job may run twice, since {}", twins()))
-        }
-        _ => {}
+        )),
     }
-    Ok(found.first().map(|(schema, _)| format!("{schema}.{}", quoted(table))))
 }
 
 /// Creates the table, unless another runner has just done so, in whichever schema.

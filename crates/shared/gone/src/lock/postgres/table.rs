@@ -7,8 +7,8 @@
 //! | `server` | the start time of the server that wrote it; another server may have lost later writes |
 //! | `written` | the time of that write, which shows whether the holder is alive |
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Once, OnceLock};
 use std::time::Duration;
 
 use tokio_postgres::error::SqlState;
@@ -32,7 +32,6 @@ pub(super) struct LeaseRow {
     id: String,
     /// The table as the address names it, and as statements do once it was found.
     table: (String, OnceLock<String>),
-    has_warned: Arc<Once>,
     /// The server that answered the last read. A pooler may change it within a connection.
     server: AtomicI64,
     /// Without it, each retry would leave another server process waiting for a row that somebody has locked.
@@ -42,16 +41,10 @@ pub(super) struct LeaseRow {
 }
 
 impl LeaseRow {
-    pub(super) fn new(
-        connection: Connection,
-        url: &PostgresUrl,
-        id: String,
-        timeout: Duration,
-        has_warned: Arc<Once>,
-    ) -> Self {
+    pub(super) fn new(connection: Connection, url: &PostgresUrl, id: String, timeout: Duration) -> Self {
         let (table, lock) = ((url.table.clone(), OnceLock::new()), url.to_string());
         let lock_timeout = format!("{}ms", timeout.as_millis());
-        Self { connection, id, table, has_warned, server: AtomicI64::new(0), lock_timeout, lock }
+        Self { connection, id, table, server: AtomicI64::new(0), lock_timeout, lock }
     }
 
     fn failed(&self, error: &Error) -> LockError {
@@ -68,7 +61,7 @@ impl LeaseRow {
         if known.get().is_some() {
             return Ok(known.get());
         }
-        let found = schema::find(&self.connection.client, named, &self.has_warned).await;
+        let found = schema::find(&self.connection.client, named).await;
         Ok(found
             .map_err(|what| LockError::unreachable(&self.lock, &what))?
             .map(|name| known.get_or_init(|| name)))
