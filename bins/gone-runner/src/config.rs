@@ -21,6 +21,7 @@ use zmq_link::{KeyPair, key_file};
 
 pub use self::periodic::{OnceConfig, Scheduled};
 use self::periodic::{once, scheduled};
+use crate::fencing;
 
 const COMMAND_VARIABLE: &str = "GONE_RUNNER_COMMAND";
 
@@ -166,16 +167,27 @@ impl DaemonConfig for Call {
             service::check(values, problems, COMMAND_VARIABLE);
         }
 
-        let is_fenced_run = values.knows(key!("listen")) && !values.switch(key!("ignore-fencing"));
-        if is_fenced_run
-            && let Some(hazard) = Service::Command(values.texts(key!("command"))).hidden_call_warning()
-        {
+        if let Some(hazard) = unfenced_call(values) {
             problems.report(
                 values,
                 key!("command"),
                 format!("{hazard}, or accept that with --ignore-fencing"),
             );
         }
+    }
+}
+
+/// Why the job would be out of the runner's reach, unless the user has accepted that.
+fn unfenced_call(values: &Values) -> Option<String> {
+    if !values.knows(key!("ignore-fencing")) || values.switch(key!("ignore-fencing")) {
+        return None;
+    }
+
+    let command = values.texts(key!("command"));
+    if values.knows(key!("listen")) {
+        Service::Command(command).hidden_call_warning()
+    } else {
+        fencing::hazard_of_once(&command)
     }
 }
 

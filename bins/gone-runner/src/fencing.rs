@@ -2,7 +2,6 @@
 
 use anyhow::Context;
 use daemon::Failure;
-use managed_service::Plan;
 use rustix::thread::{CapabilitySet, capabilities, set_no_new_privs};
 
 /// Keeps the job from becoming a user whose processes this runner may not kill, as through `sudo`.
@@ -19,10 +18,17 @@ pub fn keep_job_killable() -> anyhow::Result<()> {
     set_no_new_privs(true).context("cannot keep the command from changing its user")
 }
 
+/// Why `once` could not stop all that this command starts. Units do not count, since a job may well exist to restart one.
+pub fn hazard_of_once(command: &[String]) -> Option<String> {
+    let hazard = "the command seems to start a container, which `once` cannot stop, and so may run twice: make \
+                  `docker run` itself the command";
+    managed_service::job_hides_container(command).then(|| hazard.to_owned())
+}
+
 /// # Errors
-/// If the job starts a container or a unit that would outlive the lease.
-pub fn require_fenced(plan: &Plan) -> Result<(), Failure> {
-    match plan.unfenced().first() {
+/// If there is a hazard: the job starts a container or a unit that would outlive the lease.
+pub fn require_fenced(hazard: Option<&String>) -> Result<(), Failure> {
+    match hazard {
         Some(hazard) => {
             Err(Failure::configuration(format!("{hazard}, or accept that with --ignore-fencing")))
         }

@@ -44,6 +44,7 @@ pub fn run(start: &Start<Call>, config: &Config) -> anyhow::Result<()> {
     };
     preflight::require_program(&once.command[0])?;
     if !once.ignores_fencing {
+        fencing::require_fenced(fencing::hazard_of_once(&once.command).as_ref())?;
         fencing::keep_job_killable()?;
     }
 

@@ -116,7 +116,7 @@ async fn take_over(id: String, run: &RunConfig) -> anyhow::Result<(Managed, watc
         let options = managed_service::Options { owner: "gone", id: &id, ..Default::default() };
         let plan = Plan::new(&service, &options)?;
         if !ignores_fencing {
-            fencing::require_fenced(&plan)?;
+            fencing::require_fenced(plan.unfenced().first())?;
         }
         plan.install()
     });

@@ -2,7 +2,7 @@
 
 use testkit::TempDir;
 
-use crate::harness::{SOON, Setup, call, fails, folder_lock, status};
+use crate::harness::{SOON, Setup, call, done, fails, folder_lock, status};
 
 #[tokio::test]
 async fn a_container_in_a_shell_line_is_refused_or_else_reported() {
@@ -22,6 +22,22 @@ async fn a_container_in_a_shell_line_is_refused_or_else_reported() {
     fails(78, &["run", "-t", "--config", settings.to_str().unwrap()], "").await;
     let said = call(&["status", "--config", settings.to_str().unwrap()], "").await;
     assert!(said.status.success() && String::from_utf8_lossy(&said.stderr).contains("may run twice"));
+}
+
+#[tokio::test]
+async fn once_refuses_a_container_in_a_shell_line_but_not_a_unit() {
+    let dir = TempDir::new();
+    let lock = folder_lock(&dir);
+    let once = |flags: &[&'static str], line: &'static str| {
+        let common = ["once", "--id", "job", "--lock", &lock, "--fresh", "--at-least", "0s"];
+        [&common, flags, &["--", "sh", "-c", line]].concat()
+    };
+
+    let said = fails(78, &once(&[], "true || docker run job"), "").await;
+    assert!(said.contains("make `docker run` itself the command"), "{said}");
+
+    done(&once(&["--ignore-fencing"], "true || docker run job"), "").await;
+    done(&once(&[], "true || systemctl restart nginx"), "").await;
 }
 
 #[tokio::test]

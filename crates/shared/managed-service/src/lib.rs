@@ -59,7 +59,7 @@ pub use image_file::{load_image, replace_image, save_image};
 pub use managed::{Inspector, Launch, Managed};
 pub use open_files::OpenFiles;
 pub use options::Options;
-pub use plan::{Plan, Service, job_launch};
+pub use plan::{Plan, Service, job_hides_container, job_launch};
 pub use proof::Proof;
 pub use recognise::{simple_commands, starts_container};
 pub use report::{ContainerPort, PublishedPort, Report, Started};

@@ -53,12 +53,7 @@ impl Service {
     /// The warning about a command that calls Docker or systemd where no runner can fence that, as in a script.
     pub fn hidden_call_warning(&self) -> Option<String> {
         let Self::Command(words) = self else { return None };
-        if recognise(words).is_some() {
-            return None;
-        }
-
-        let call = scripts::call_behind(&words.join(" "))?;
-        let (what, advice) = match call {
+        let (what, advice) = match hidden_call_of(words)? {
             HiddenCall::Container => {
                 ("a container", "use the setting `compose`, or make `docker run` itself the command")
             }
@@ -68,6 +63,10 @@ impl Service {
             "the command seems to start {what}, which the runner cannot stop, and so may run twice: {advice}"
         ))
     }
+}
+
+fn hidden_call_of(words: &[String]) -> Option<HiddenCall> {
+    if recognise(words).is_some() { None } else { scripts::call_behind(&words.join(" ")) }
 }
 
 /// How a service will be run. Making a plan changes nothing.
@@ -377,6 +376,11 @@ pub fn job_launch(words: &[String]) -> Launch {
     };
     launch.fence.spares_after_exit = true;
     launch
+}
+
+/// Whether a job that runs once starts a container that [`job_launch`] could not stop, as in a script. It blocks.
+pub fn job_hides_container(words: &[String]) -> bool {
+    hidden_call_of(words) == Some(HiddenCall::Container)
 }
 
 /// A restart of the runner will not help with these.
