@@ -195,16 +195,10 @@ impl Store {
         let stored = match std::fs::read(&path) {
             Ok(text) => Some(Stored::from_json(&path, &text)?),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
-            // The working directory may belong to another user. Then this node has never written there.
-            Err(error) if std::fs::metadata(&dir).is_err() => {
-                tracing::warn!(
-                    "cannot access {} ({error}): ignoring any membership changes made through the API in an \
-                     earlier run",
-                    dir.display()
-                );
-                None
+            Err(error) => {
+                let advice = "pass a --data-dir that this user can read and write";
+                return Err(Failure::running(format!("cannot read {}: {error}; {advice}", path.display())));
             }
-            Err(error) => return Err(Failure::running(format!("cannot read {}: {error}", path.display()))),
         };
         Ok(Self { dir, held: None, stored })
     }
@@ -217,7 +211,7 @@ impl Store {
     /// Saves the current members. Creates no file while they equal the configured ones.
     ///
     /// # Errors
-    /// Why they could not be saved; the change will be lost on restart.
+    /// Why they could not be saved.
     pub fn save(&mut self, configured: &Members, current: &Members) -> Result<(), String> {
         let new = Stored { configured: configured.clone(), current: current.clone() };
         if self.stored.as_ref() == Some(&new) || self.stored.is_none() && configured == current {
@@ -307,8 +301,7 @@ mod tests {
         assert_eq!(second.members(&configured), current);
         let refused = second.save(&configured, &configured).unwrap_err();
         assert!(refused.contains("in use by process"), "{refused}");
-        let elsewhere = Store::read(&dir.write("file", ""), "n1").unwrap();
-        assert_eq!(elsewhere.members(&configured), configured);
+        assert!(Store::read(&dir.write("file", ""), "n1").is_err());
         drop(store);
         second.save(&configured, &configured).unwrap();
         assert_eq!(read().members(&configured), configured);

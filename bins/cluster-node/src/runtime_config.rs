@@ -32,15 +32,29 @@ struct RuntimeState {
     keyring_digest: [u8; 32],
 }
 
+/// Why a call to the API has changed nothing.
+#[derive(Debug)]
+pub enum NotChanged {
+    /// The settings are invalid. The text lists every problem.
+    Settings(String),
+    /// The peer is invalid or unknown.
+    Node(NodeError),
+    /// A restart would have forgotten the change, and might then have found a false quorum.
+    Unsaved(String),
+}
+
 impl RuntimeState {
-    /// Saves the members. On failure, logs and returns the reason.
-    fn save_members(&mut self, expect: Option<usize>) -> Result<(), String> {
+    fn save(&mut self, members: &Members) -> Result<(), String> {
         let configured = Members { peers: self.configured.clone(), expect: self.file.cluster.expect };
-        let current = Members { peers: self.peers.clone(), expect };
-        let saved = block_in_place(|| self.store.save(&configured, &current));
-        saved.inspect_err(|why| {
-            tracing::warn!("cannot save the membership change; it will be lost on restart: {why}")
-        })
+        block_in_place(|| self.store.save(&configured, members))
+    }
+
+    /// Saves the members in effect, after the configuration has changed. The next start can do without that, because it
+    /// compares the configuration itself.
+    fn save_if_possible(&mut self, expect: Option<usize>) {
+        if let Err(why) = self.save(&Members { peers: self.peers.clone(), expect }) {
+            tracing::warn!("cannot save the members: {why}");
+        }
     }
 }
 
@@ -55,8 +69,8 @@ impl RuntimeConfig {
             store,
             keyring_digest: config.keyring_digest,
         };
-        // The configuration may have changed since the last run. A failure is logged.
-        let _ = state.save_members(manager.settings().expect);
+        // The configuration may have changed since the last run.
+        state.save_if_possible(manager.settings().expect);
         Self { manager, change_lock: tokio::sync::Mutex::default(), state: Mutex::new(state) }
     }
 
@@ -76,39 +90,53 @@ impl RuntimeConfig {
     /// Applies changes atomically, and returns the resulting settings.
     ///
     /// # Errors
-    /// A message that lists every problem.
-    pub fn change(&self, changes: &Map<String, Value>) -> Result<Tunables, String> {
+    /// Why nothing was changed.
+    pub fn change(&self, changes: &Map<String, Value>) -> Result<Tunables, NotChanged> {
         let mut state = self.lock();
-        let tunables = self.in_force(&state).changed(changes)?;
-        self.put(&mut state, &tunables)?;
-        // A failure is logged.
-        let _ = state.save_members(tunables.cluster.expect);
+        let tunables = self.in_force(&state).changed(changes).map_err(NotChanged::Settings)?;
+
+        let members = Members { peers: state.peers.clone(), expect: tunables.cluster.expect };
+        state.save(&members).map_err(NotChanged::Unsaved)?;
+        self.put(&mut state, &tunables).map_err(NotChanged::Settings)?;
         Ok(tunables)
     }
 
-    /// Adds or changes a peer. The inner result says whether the change was saved for a restart, and if not,
-    /// why.
+    /// Adds or changes a peer.
     ///
     /// # Errors
-    /// As [`Manager::add_node`].
-    pub async fn put_node(&self, node: Node) -> Result<Result<(), String>, NodeError> {
-        let _guard = self.change_lock.lock().await;
-        self.manager.add_node(node.clone())?;
-        let mut state = self.lock();
-        put(&mut state.peers, node);
-        Ok(state.save_members(self.manager.settings().expect))
+    /// Why nothing was changed.
+    pub async fn put_node(&self, node: Node) -> Result<(), NotChanged> {
+        self.change_peers(|peers| put(peers, node.clone()), || self.manager.add_node(node.clone())).await
     }
 
-    /// Removes a peer. The inner result says whether the change was saved for a restart, and if not, why.
+    /// Removes a peer.
     ///
     /// # Errors
-    /// As [`Manager::remove_node`].
-    pub async fn remove_node(&self, name: &str) -> Result<Result<(), String>, NodeError> {
+    /// Why nothing was changed.
+    pub async fn remove_node(&self, name: &str) -> Result<(), NotChanged> {
+        self.change_peers(|peers| peers.retain(|peer| *peer.name != *name), || self.manager.remove_node(name))
+            .await
+    }
+
+    /// Saves the edited list before the cluster acts on it, because a peer that has left cannot be taken back.
+    async fn change_peers(
+        &self,
+        edit: impl FnOnce(&mut Vec<Node>),
+        apply: impl FnOnce() -> Result<(), NodeError>,
+    ) -> Result<(), NotChanged> {
         let _guard = self.change_lock.lock().await;
-        self.manager.remove_node(name)?;
         let mut state = self.lock();
-        state.peers.retain(|peer| *peer.name != *name);
-        Ok(state.save_members(self.manager.settings().expect))
+
+        let mut members = Members { peers: state.peers.clone(), expect: self.manager.settings().expect };
+        edit(&mut members.peers);
+        state.save(&members).map_err(NotChanged::Unsaved)?;
+
+        if let Err(error) = apply() {
+            state.save_if_possible(members.expect);
+            return Err(NotChanged::Node(error));
+        }
+        state.peers = members.peers;
+        Ok(())
     }
 
     fn put(&self, state: &mut RuntimeState, tunables: &Tunables) -> Result<(), String> {
@@ -174,8 +202,7 @@ impl RuntimeConfig {
         let tunables = self.in_force(&state).reloaded(&state.file, &config.tunables);
         self.put(&mut state, &tunables)?;
         state.file = config.tunables.clone();
-        // A failure is logged.
-        let _ = state.save_members(tunables.cluster.expect);
+        state.save_if_possible(tunables.cluster.expect);
         Ok(())
     }
 }

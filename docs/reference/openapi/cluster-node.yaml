@@ -748,10 +748,13 @@ paths:
                         type: string
                       kept:
                         type: boolean
-                        description: Whether the change survives a restart
-                      warning:
-                        type: string
-                        description: Why the change was not saved
+                        description: Always true, since the change survives a restart
+        '503':
+          description: The change cannot be saved, and so was not made
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
         '400':
           description: Invalid address or key
           content:
@@ -830,10 +833,13 @@ paths:
                         type: string
                       kept:
                         type: boolean
-                        description: Whether the change survives a restart
-                      warning:
-                        type: string
-                        description: Why the change was not saved
+                        description: Always true, since the change survives a restart
+        '503':
+          description: The change cannot be saved, and so was not made
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
         '401':
           description: Not logged in
           content:
@@ -940,6 +946,12 @@ paths:
                   data:
                     type: object
                     additionalProperties: {}
+        '503':
+          description: The change cannot be saved, and so was not made
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
         '400':
           description: A setting is invalid
           content:

@@ -186,9 +186,9 @@ impl Api {
                 self.admin(&who, &node, &action, data)
             }
             Route::Node(name) if head.method == Method::DELETE => {
-                let kept = self.runtime_config.remove_node(&name).await.map_err(not_changed)?;
+                self.runtime_config.remove_node(&name).await.map_err(not_changed)?;
                 tracing::info!(by = who, peer = name, "a peer was removed");
-                Ok(answer::ok(&with_kept(json!({ "name": name }), kept)))
+                Ok(answer::ok(&json!({ "name": name, "kept": true })))
             }
             Route::Node(name) => self.put_node(&who, &name, &self.read(body, LONGEST_CALL).await?).await,
             Route::Settings if is_read(&head.method) => {
@@ -196,7 +196,7 @@ impl Api {
             }
             Route::Settings => {
                 let changes = object(&self.read(body, LONGEST_CALL).await?).map_err(Refusal::bad)?;
-                let tunables = self.runtime_config.change(&changes).map_err(Refusal::bad)?;
+                let tunables = self.runtime_config.change(&changes).map_err(not_changed)?;
                 let changes = Value::from(changes);
                 tracing::info!(by = who, %changes, "settings were changed");
                 Ok(answer::ok(&tunables.to_json()))
@@ -383,20 +383,10 @@ impl Api {
             Some(_) => return Err(Refusal::bad("'key' is not a string")),
         };
         let node = members::node(name, addr, key).map_err(Refusal::bad)?;
-        let kept = self.runtime_config.put_node(node).await.map_err(not_changed)?;
+        self.runtime_config.put_node(node).await.map_err(not_changed)?;
         tracing::info!(by = who, peer = name, addr, "a peer was added");
-        Ok(answer::ok(&with_kept(json!({ "name": name, "addr": addr }), kept)))
+        Ok(answer::ok(&json!({ "name": name, "addr": addr, "kept": true })))
     }
-}
-
-/// Adds to the response whether the change survives a restart, and if not, why.
-fn with_kept(mut data: Value, kept: Result<(), String>) -> Value {
-    data["kept"] = kept.is_ok().into();
-    if let Err(why) = kept {
-        data["warning"] =
-            format!("this change was not saved and will be lost on restart (--data-dir): {why}").into();
-    }
-    data
 }
 
 /// Increments a gauge until it is dropped.

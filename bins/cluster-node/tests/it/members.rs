@@ -1,6 +1,6 @@
 //! Membership changes across restarts.
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::harness::*;
 
@@ -18,6 +18,8 @@ async fn a_node_that_the_api_added_counts_for_the_quorum_after_a_restart() {
     let mut n1 = Node::spawn(&plan.lone(1).arg("--peer").arg(plan.peer(2)), 1).await;
     let added = n1.done("PUT", "/nodes/n3", body(&plan, 3)).await;
     assert_eq!(added, json!({ "name": "n3", "addr": plan.address(3), "kept": true }));
+    n1.fails(409, "PUT", "/nodes/n1", body(&plan, 1)).await;
+    n1.restart().await;
     n1.done("PUT", "/settings", r#"{"expect":4,"buffer":77}"#).await;
     n1.restart().await;
     assert_eq!(
@@ -58,14 +60,31 @@ async fn the_file_wins_where_it_changed_also_while_the_node_was_down() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn unsaved_member_changes_are_reported() {
-    let plan = Plan::of(2);
+async fn a_change_of_the_members_that_cannot_be_saved_is_refused() {
+    let plan = Plan::of(3);
     // Another process of this name holds the state directory.
     let _taken = daemon::state_dir::StateDir::open(plan.dir.join("data/node-n1")).unwrap();
-    let n1 = Node::start(&plan.lone(1), 1).await;
-    let added: Value = n1.done("PUT", "/nodes/n2", body(&plan, 2)).await;
-    assert_eq!(added["kept"], false);
-    assert!(added["warning"].as_str().unwrap().contains("lost on restart (--data-dir): "), "{added}");
+    let n1 = Node::start(&plan.lone(1).arg("--peer").arg(plan.peer(2)), 1).await;
+
+    for (method, route, body) in [
+        ("PUT", "/nodes/n3", body(&plan, 3)),
+        ("DELETE", "/nodes/n2", String::new()),
+        ("PUT", "/settings", r#"{"expect":5}"#.to_owned()),
+    ] {
+        assert!(n1.fails(503, method, route, body).await.contains("--data-dir"), "{method} {route}");
+    }
+    assert_eq!(peers(&n1).await, ["n2"]);
+    assert_ne!(n1.done("PUT", "/settings", r#"{"buffer":77}"#).await["expect"], 5);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_that_cannot_be_read_keep_the_node_from_starting() {
+    let plan = Plan::of(1);
+    plan.dir.write("data", "no directory");
+
+    let mut process = plan.lone(1).start();
+    process.logs("pass a --data-dir").await;
+    assert!(!process.ended(SOON).await.success());
 }
 
 #[tokio::test(flavor = "multi_thread")]
