@@ -42,14 +42,7 @@ pub fn run(client: &Client, query: &Query, as_json: bool, to: &mut impl Write) -
 
 /// Explains why instances are missing from the result. Best effort: a failed lookup only drops the note.
 async fn notes(client: &Client, query: &Query, is_empty: bool) -> Vec<String> {
-    let Query::List(name, scope, tags) = query else {
-        let blind = matches!(query, Query::Services) && client.hides_names();
-        return if blind {
-            vec!["the ACL token has no permission to read any of the existing services".to_owned()]
-        } else {
-            Vec::new()
-        };
-    };
+    let Query::List(name, scope, tags) = query else { return Vec::new() };
     let left_out = client.left_out(name);
     if left_out.is_some() || !is_empty {
         return Vec::from_iter(left_out);

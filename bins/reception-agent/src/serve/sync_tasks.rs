@@ -187,8 +187,6 @@ struct Subscriptions {
     by_name: BTreeMap<Name, Subscription>,
     updates: JoinSet<ListUpdate>,
     generation: u64,
-    /// ACLs hide all service names, and this was already logged.
-    blind: bool,
     /// Permits for initial reads.
     first_reads: Arc<Semaphore>,
 }
@@ -222,7 +220,6 @@ impl Subscriptions {
             by_name: BTreeMap::new(),
             updates: JoinSet::new(),
             generation: 0,
-            blind: false,
             first_reads: Arc::new(Semaphore::new(FIRST_READS)),
         }
     }
@@ -254,15 +251,7 @@ impl Subscriptions {
     }
 
     fn update_names(&mut self, known: Option<&ListView<Names>>) {
-        let blind = self.lists.hides_names();
-        if blind && !std::mem::replace(&mut self.blind, blind) {
-            tracing::warn!(
-                "the ACL token has no permission to read any service in Consul; leaving files that list all \
-                 services unchanged"
-            );
-        }
-        self.blind = blind;
-        let certain = known.filter(|names| !names.is_stale() && !blind).map(|known| &known.value.names);
+        let certain = known.filter(|names| !names.is_stale()).map(|known| &known.value.names);
         let same = match (&self.now.names, certain) {
             (Some(published), Some(names)) => {
                 published.iter().map(String::as_str).eq(names.iter().map(Name::as_str))

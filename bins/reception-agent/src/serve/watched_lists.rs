@@ -209,11 +209,6 @@ impl WatchedLists {
         &self.client
     }
 
-    /// Whether ACLs may be hiding services behind an empty list of names.
-    pub fn hides_names(&self) -> bool {
-        self.client.hides_names()
-    }
-
     /// The state of the lists.
     pub fn health(&self) -> Health {
         let lists = self.lists();

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use testkit::http::{ask, get};
 use testkit::{ConsulServer, RecorderNode, TempDir, eventually};
 
-use crate::harness::{SOON, call, file_becomes, ids, serve};
+use crate::harness::{SOON, call, fails, file_becomes, ids, serve};
 
 #[tokio::test]
 async fn no_instance_leaves_while_a_restarted_consul_checks_them_anew() {
@@ -73,4 +73,14 @@ async fn a_consul_token_that_lacks_a_right_gets_no_empty_list() {
         let listed = call(&store, &["list", service]).await;
         assert_eq!(listed.status.success(), succeeds, "{rules}: {listed:?}");
     }
+
+    let path = dir.write("services.toml", "as it was");
+    let config = dir
+        .write("agent.toml", format!("[[render]]\npath = {path:?}\nservices = ['*']\nformat = 'keyrouter'"));
+    for words in
+        [&["services"][..], &["render", "--once", "--wait", "1s", "--config", config.to_str().unwrap()]]
+    {
+        assert!(fails(1, &consul.url(), words).await.contains("ACLs hide all services"), "{words:?}");
+    }
+    assert_eq!(std::fs::read_to_string(path).unwrap(), "as it was");
 }

@@ -85,11 +85,6 @@ impl Client {
         self.backend.unreadable()
     }
 
-    /// Whether the last list of names was empty only because this client lacks permission to see any.
-    pub fn hides_names(&self) -> bool {
-        self.backend.hides_names()
-    }
-
     /// Upper bounds on how long a dead instance or leader stays visible.
     pub fn bounds(&self) -> Bounds {
         self.backend.bounds()

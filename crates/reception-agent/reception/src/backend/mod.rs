@@ -52,11 +52,6 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
         0
     }
 
-    /// Whether the last list of names was empty only because this client lacks permission to see any.
-    fn hides_names(&self) -> bool {
-        false
-    }
-
     /// Upper bounds on how long a dead process stays visible, with an explanation.
     fn bounds(&self) -> Bounds;
 

@@ -18,7 +18,7 @@ mod record;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use consul_client::blocking::Cursor;
@@ -83,7 +83,6 @@ pub fn dial(url: &str, options: &Options) -> Result<Arc<dyn Backend>, Error> {
         health: OnceCell::new(),
         query_limits: QueryLimits::new(),
         unreadable: UnreadableRecords::default(),
-        blind: AtomicBool::new(false),
     };
     Ok(Arc::new(ConsulBackend(Arc::new(store))))
 }
@@ -100,8 +99,6 @@ struct Store {
     /// Limits the queries of watches.
     query_limits: QueryLimits,
     unreadable: UnreadableRecords,
-    /// Services exist, but the ACL token may not see any of them.
-    blind: AtomicBool,
 }
 
 impl fmt::Debug for ConsulBackend {
@@ -145,10 +142,6 @@ impl Backend for ConsulBackend {
         self.0.unreadable.count()
     }
 
-    fn hides_names(&self) -> bool {
-        self.0.blind.load(Ordering::Relaxed)
-    }
-
     fn bounds(&self) -> Bounds {
         let Options { ttl, consul, .. } = &self.0.options;
         let delay = consul.lock_delay;
@@ -187,7 +180,7 @@ impl Backend for ConsulBackend {
         Box::pin(async move {
             let ask = async |consul: Consul| consul.catalog_services(Query::consistent()).await;
             let reply = self.0.fresh(self.0.ask(ask).await?)?;
-            Ok(self.0.names(reply))
+            self.0.names(reply)
         })
     }
 
@@ -248,7 +241,7 @@ impl Backend for ConsulBackend {
             Box::pin(async move {
                 let reply = store.connections.client().catalog_services(query).await;
                 let reply = store.fresh(reply.map_err(|error| store.failed(error))?)?;
-                Ok((reply.index, store.names(reply)))
+                Ok((reply.index, store.names(reply)?))
             })
         });
         Box::new(all)
@@ -276,12 +269,18 @@ impl Store {
         }
     }
 
-    fn names(&self, reply: Reply<BTreeMap<String, Vec<String>>>) -> Names {
+    /// Fails if the list is empty only because ACLs hide all services.
+    fn names(&self, reply: Reply<BTreeMap<String, Vec<String>>>) -> Result<Names, Error> {
         // Every catalog has Consul's own service, so an empty one is filtered, even if Consul does not say so.
         let is_filtered = reply.hidden || reply.value.is_empty();
         let names = record::names(reply.value);
-        self.blind.store(is_filtered && names.names.is_empty(), Ordering::Relaxed);
-        names
+
+        if is_filtered && names.names.is_empty() {
+            let what =
+                "ACLs hide all services: give a token with service:read in CONSUL_HTTP_TOKEN or token-file";
+            return Err(Error::Refused { backend: self.address(), what: what.to_owned() });
+        }
+        Ok(names)
     }
 
     /// Fails if ACLs have hidden instances from this list. `empty_at` keeps the index at which the list was last

@@ -253,7 +253,6 @@ impl Listed for ConsulRecord {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::AtomicBool;
 
     use consul_client::{ConsulUrl, Limits};
     use tokio::sync::OnceCell;
@@ -279,7 +278,6 @@ mod tests {
             health: OnceCell::new(),
             query_limits: QueryLimits::new(),
             unreadable: UnreadableRecords::default(),
-            blind: AtomicBool::new(false),
         })
     }
 

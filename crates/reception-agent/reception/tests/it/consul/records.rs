@@ -181,5 +181,5 @@ async fn a_token_that_may_read_nothing_is_distinguished_from_an_empty_store() {
     let file = dir.write("token", token);
     let url = format!("consul://{}?token-file={}", newer.addr(), file.display());
     let backend = consul::dial(&url, &ttl(60)).unwrap();
-    assert!(backend.names().await.unwrap().names.is_empty() && backend.hides_names());
+    assert!(backend.names().await.unwrap_err().to_string().contains("ACLs hide all services"));
 }
