@@ -6,6 +6,7 @@ use reception::{Name, Scope};
 
 use crate::config::Config;
 use crate::query::{self, Query};
+use crate::store::ELECTION_NEEDS_A_STORE;
 use crate::{elect, register, render_now, serve, watch};
 
 /// Runs the selected subcommand.
@@ -27,6 +28,9 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
             answer(&start, &Query::List(checked()?, scope, start.config.with_tags.clone()), json)
         }
         Some("services") => answer(&start, &Query::Services, json),
+        Some("leader") if !start.loaded.values().is_set(key!("backend")) => {
+            Err(Failure::usage(format!("--backend is required: {ELECTION_NEEDS_A_STORE}")).into())
+        }
         Some("leader") => answer(&start, &Query::Leader(checked()?), json),
         _ => Err(Failure::usage(
             "a subcommand is required: register, list, watch, services, leader, elect, serve or render",

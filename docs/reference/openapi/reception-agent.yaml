@@ -310,6 +310,12 @@ paths:
             application/json:
               schema:
                 $ref: '#/components/schemas/Leader'
+        '409':
+          description: The agent was started without `--backend`
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Error'
         '503':
           description: The store has not responded yet, or a limit was reached; Retry-After says when to retry
           content:

@@ -48,6 +48,10 @@ pub fn specs(values: &Values, problems: &mut Problems) -> Option<Vec<RenderSpec>
             specs
         });
     }
+
+    if specs.iter().flatten().any(|spec| !spec.rule.elections.is_empty()) {
+        crate::store::require_for_election(values, problems);
+    }
     specs
 }
 

@@ -9,13 +9,28 @@ async fn an_election_needs_a_given_store() {
     let dir = TempDir::new();
     let without_store = |words: &[&str]| Program::new(EXE).args(words).env("XDG_RUNTIME_DIR", &*dir).start();
 
-    let mut elect = without_store(&["elect", "job"]);
-    assert_eq!(elect.ended(SOON).await.code(), Some(2));
-    assert!(elect.log().concat().contains("--backend etcd://"), "{:?}", elect.log());
+    let template = dir.write("t", "{{ leaders.job }}");
+    let path = dir.join("out");
+    let config = dir.write(
+        "agent.toml",
+        format!("[[render]]\npath = {path:?}\nelections = ['job']\ntemplate = {template:?}"),
+    );
+
+    for words in [
+        &["elect", "job"][..],
+        &["leader", "job"],
+        &["render", "--once", "--config", config.to_str().unwrap()],
+    ] {
+        let mut call = without_store(words);
+        assert_eq!(call.ended(SOON).await.code(), Some(2), "{words:?}");
+        assert!(call.log().concat().contains("--backend etcd://"), "{:?}", call.log());
+    }
 
     let mut serve = without_store(&["serve", "--api", "127.0.0.1:0"]);
-    let refused = send(serve.listening("api").await, "POST", "/v1/leader/job", r#"{"id":"a"}"#).await;
-    assert!(refused.status == 409 && refused.text().contains("--backend etcd://"), "{}", refused.text());
+    for (method, body) in [("POST", r#"{"id":"a"}"#), ("GET", "")] {
+        let refused = send(serve.listening("api").await, method, "/v1/leader/job", body).await;
+        assert!(refused.status == 409 && refused.text().contains("--backend etcd://"), "{}", refused.text());
+    }
 }
 
 #[tokio::test]

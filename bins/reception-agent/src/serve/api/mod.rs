@@ -128,6 +128,11 @@ impl Api {
             (Route::Instance(key), &Method::DELETE) => self.delete(&key).await,
             (Route::Instance(key), _) => self.put(&key, &self.read(body).await?).await,
             (Route::Heartbeat(key), _) => self.heartbeat(&key).await,
+            (Route::Leader(_), _) if !self.has_given_store => {
+                let sentence =
+                    format!("this agent was started without a store, and {ELECTION_NEEDS_A_STORE}");
+                Err(Refusal::new(StatusCode::CONFLICT, sentence))
+            }
             (Route::Leader(name), &Method::POST) => {
                 self.enter_candidate(&name, &self.read(body).await?).await
             }
@@ -271,11 +276,6 @@ impl Api {
     }
 
     async fn enter_candidate(&self, name: &Name, body: &[u8]) -> Result<Response<Content>, Refusal> {
-        if !self.has_given_store {
-            let sentence = format!("this agent was started without a store, and {ELECTION_NEEDS_A_STORE}");
-            return Err(Refusal::new(StatusCode::CONFLICT, sentence));
-        }
-
         let (service, brief, ttl) = body::candidate(name.as_str(), body, self.ttl)?;
         let status = self.candidates.enter(service, brief, ttl).await.map_err(|LimitReached| self.full())?;
         let Some(status) = status else {
