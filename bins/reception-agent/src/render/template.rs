@@ -1,6 +1,6 @@
 //! Renders files from an operator's template.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::address::authority;
+use super::control_characters::Escaping;
 use super::schedule::{ServicesSnapshot, election_of};
 use super::{control_characters, filters, saved_lists, template_newlines};
 
@@ -21,6 +22,8 @@ const LARGEST: u64 = 1 << 20;
 const LARGEST_OUTPUT: usize = 64 << 20;
 /// Maximum number of evaluation steps: 10,000 instances in 10 loops of 100 steps each.
 const STEPS: u64 = 10_000_000;
+/// How many attributes with control characters are tried without escapes. Each costs an evaluation.
+const MOST_SPARED: usize = 16;
 
 /// An error in a template, with its location.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -92,29 +95,42 @@ impl Template {
         self.environment().map(drop)
     }
 
-    /// Filters get the text of attributes as it is. Only if a control character reaches the output is the file made
-    /// from escaped text. That shows in a comparison, because a template may print line breaks of its own.
+    /// Filters get the text of attributes as it is. Only an attribute whose control characters reach the output is
+    /// escaped. That shows in a comparison, because a template may print line breaks of its own.
     pub(super) fn render_here(&self, snapshot: &ServicesSnapshot) -> Result<Rendered, TemplateError> {
-        let (text, printed) = self.evaluate(snapshot, str::to_owned)?;
-        let mut instances = snapshot.values().flat_map(|list| list.iter());
-        let Some(suspect) = instances.find(|instance| printed > 0 && control_characters::has_any(instance))
-        else {
-            return Ok(Rendered { text, escaped_for: None });
-        };
+        let instances = || snapshot.values().flat_map(|list| list.iter());
+        let mut spared = BTreeSet::new();
 
-        let (escaped_text, printed_anyway) = self.evaluate(snapshot, control_characters::escaped)?;
+        let (text, printed) = self.evaluate(snapshot, &Escaping::Nothing)?;
+        let everything = Escaping::AllBut(spared.clone());
+        if printed == 0 || !instances().any(|instance| everything.changes(instance)) {
+            return Ok(Rendered { text, escaped_for: None });
+        }
+
+        let (mut escaped_text, printed_anyway) = self.evaluate(snapshot, &everything)?;
         if printed <= printed_anyway {
             return Ok(Rendered { text, escaped_for: None });
         }
-        Ok(Rendered { text: escaped_text, escaped_for: Some(format!("{} of {}", suspect.id, suspect.name)) })
+
+        for key in control_characters::attributes_with_any(instances()).into_iter().take(MOST_SPARED) {
+            spared.insert(key);
+            match self.evaluate(snapshot, &Escaping::AllBut(spared.clone()))? {
+                (text, printed) if printed <= printed_anyway => escaped_text = text,
+                _ => _ = spared.remove(key),
+            }
+        }
+
+        let escaping = Escaping::AllBut(spared);
+        let suspect = instances().find(|instance| escaping.changes(instance));
+        let escaped_for = suspect.map(|suspect| format!("{} of {}", suspect.id, suspect.name));
+        Ok(Rendered { text: escaped_text, escaped_for })
     }
 
-    /// Returns the output, and the number of control characters in the printed values. Attributes and tags pass
-    /// through `prepare`.
+    /// Returns the output, and the number of control characters in the printed values.
     fn evaluate(
         &self,
         snapshot: &ServicesSnapshot,
-        prepare: fn(&str) -> String,
+        escaping: &Escaping<'_>,
     ) -> Result<(String, usize), TemplateError> {
         let mut environment = self.environment()?;
         let printed = control_characters::count_printed(&mut environment);
@@ -123,7 +139,7 @@ impl Template {
         let index = if self.source.contains("index") { index(snapshot) } else { 0 };
         let mut context = Context { services: BTreeMap::new(), leaders: BTreeMap::new(), index };
         for (key, list) in snapshot {
-            let mut instances = list.iter().map(|service| instance(service, prepare));
+            let mut instances = list.iter().map(|service| instance(service, escaping));
             if let Some(election) = election_of(key) {
                 context.leaders.insert(election, instances.next());
             } else {
@@ -182,14 +198,18 @@ impl Template {
     }
 }
 
-fn instance(service: &Service, prepare: fn(&str) -> String) -> Instance<'_> {
+fn instance<'a>(service: &'a Service, escaping: &Escaping<'_>) -> Instance<'a> {
     Instance {
         id: &service.id,
         address: &service.address,
         port: service.port,
         authority: authority(service),
-        attributes: service.attributes.iter().map(|(key, value)| (prepare(key), prepare(value))).collect(),
-        tags: service.tags().iter().map(|tag| prepare(tag)).collect(),
+        attributes: service
+            .attributes
+            .iter()
+            .map(|(key, value)| (escaping.name(key), escaping.value(key, value)))
+            .collect(),
+        tags: service.tags().iter().map(|tag| escaping.name(tag)).collect(),
     }
 }
 
@@ -252,7 +272,7 @@ mod tests {
 
     #[test]
     fn a_line_break_in_an_attribute_adds_no_line_unless_the_template_asks_for_it() {
-        let attributes = [("v", "a\r\nb"), ("k\n", "1"), ("tags_json", r#"["t\nu"]"#)];
+        let attributes = [("v", "a\r\nb"), ("w", "c\nd"), ("k\n", "1"), ("tags_json", r#"["t\nu"]"#)];
         let attributes = attributes.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
         let web = Service::new("web", "h", 80).unwrap().with_attributes(attributes).unwrap();
         let snapshot = [("web".to_owned(), Arc::new(vec![web]))].into();
@@ -265,6 +285,8 @@ mod tests {
             ("{{ i.attributes.v | tojson }}{{ '\\n' }}", "\"a\\r\\nb\"\n"),
             ("{{ i.attributes.v.splitlines() | join(',') }}", "a,b"),
             ("{{ i.attributes.v | safe }}", "a\r\nb"),
+            ("{{ i.attributes.v | safe }} {{ i.attributes.w }}", "a\r\nb c\\nd"),
+            ("{{ i.attributes.v }} {{ i.attributes.w | tojson }}", r#"a\r\nb "c\nd""#),
         ] {
             let text = template(&format!("{{% set i = services.web[0] %}}{source}")).render(&snapshot);
             assert_eq!(text.unwrap(), expected, "{source}");

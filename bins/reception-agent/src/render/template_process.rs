@@ -69,6 +69,7 @@ impl Template {
 
         if let Some(instance) = rendered.escaped_for {
             tracing::warn!(
+                target: "setup",
                 template = self.file,
                 instance,
                 "an attribute or tag with a control character is printed without a filter; writing it as an escape"
