@@ -5,7 +5,7 @@ use std::time::Duration;
 use etcd_gateway::{Etcd, EtcdUrl, Limits, Put, Txn};
 use testkit::beats::now;
 use testkit::http::ask;
-use testkit::{Beats, ConsulServer, EtcdServer, Process, Store, ZooKeeperServer};
+use testkit::{Beats, ConsulServer, EtcdServer, Process, Program, Store, ZooKeeperServer};
 
 use crate::harness::{Folder, SOON, agent, beating, json, send, spawn_serve};
 use crate::role;
@@ -77,6 +77,29 @@ async fn a_directory_is_deleted() {
     let lost = now();
     let _third = cautious(&store.url(), "c", &beats);
     assert!(beats.next(lost).await.token > highest);
+}
+
+/// That is how the deletion of the whole directory may begin.
+#[tokio::test]
+async fn in_a_directory_the_next_candidate_waits_for_a_leader_whose_record_is_deleted() {
+    let store = Folder::new();
+    let beats = Beats::new();
+    let first = beating(&store.url(), "a", FLAGS, &beats).start();
+    beats.after(0, SOON).await;
+    let mut second = cautious(&store.url(), "b", &beats);
+    second.logs("in the candidate queue").await;
+    // It reads the queue right after that line.
+    tokio::time::sleep(Duration::from_secs(2)).await;
+
+    first.sigstop();
+    let deleted = now();
+    let find = Program::new("find").arg(store.dir().join("store")).args(["-name", "*-a~*.json", "-delete"]);
+    assert!(find.start().ended(SOON).await.success());
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    first.sigcont();
+
+    beats.next(deleted).await;
+    assert_eq!(beats.assert_one_at_a_time(), 2);
 }
 
 #[tokio::test]

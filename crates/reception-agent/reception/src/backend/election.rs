@@ -18,6 +18,8 @@ pub struct Election {
     pub first_records_terms: bool,
     /// Whether a candidate takes part whose tokens can only be the store's numbers.
     pub needs_store_numbers: bool,
+    /// A candidate that was first still lives, although its record has been deleted. Only a directory can tell.
+    pub has_unlisted_leader: bool,
     /// The last term that began; `None` if the record is missing or unreadable.
     pub last_term: Option<TermRecord>,
     /// Changes with that record; see [`super::Backend::record_term`].

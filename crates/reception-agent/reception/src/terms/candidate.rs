@@ -144,7 +144,9 @@ impl Candidacy for CarefulCandidate {
             self.succession.observe(Boottime::now(), unix_micros(), &election);
 
             let Standing::Leads(number) = standing else { return Ok(Standing::Waits) };
-            if election.first.as_ref().is_none_or(|first| first.token != number) {
+            if election.has_unlisted_leader
+                || election.first.as_ref().is_none_or(|first| first.token != number)
+            {
                 return Ok(self.retry());
             }
             self.begin(number, &election).await

@@ -87,6 +87,7 @@ impl Store {
             first: self.leader_in(name, entry)?,
             first_records_terms: entry.and_then(stored_terms).is_some(),
             needs_store_numbers: terms.needs_store_numbers,
+            has_unlisted_leader: false,
             last_term: terms.last,
             version: entry.map_or(0, |entry| entry.modify_index),
         })

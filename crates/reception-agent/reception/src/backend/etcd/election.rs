@@ -34,6 +34,7 @@ impl Store {
             first: candidate_queue::oldest(name, indexed_list::snapshot(candidates)),
             first_records_terms: record_terms.first() == Some(&true),
             needs_store_numbers: record_terms.contains(&false),
+            has_unlisted_leader: false,
             last_term: term_entry.and_then(|entry| TermRecord::decode(&entry.value)),
             version: term_entry.map_or(0, |entry| entry.mod_revision.cast_unsigned()),
         })

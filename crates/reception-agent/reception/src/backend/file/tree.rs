@@ -8,8 +8,8 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use rustix::fs::{AtFlags, FlockOperation, Mode, OFlags, RawDir, flock};
@@ -43,11 +43,20 @@ pub(super) struct Tree {
     existed: AtomicBool,
     /// The highest record number seen so far; 0 if none.
     highest: AtomicU64,
+    /// For each election, the number and the open record of the live candidate that was first.
+    pub(super) leaders: Mutex<BTreeMap<Name, (u64, File)>>,
 }
 
 impl Tree {
     pub(super) fn new(root: PathBuf, base: PathBuf, timeout: Duration) -> Self {
-        Self { root, base, timeout, existed: AtomicBool::new(false), highest: AtomicU64::new(0) }
+        Self {
+            root,
+            base,
+            timeout,
+            existed: AtomicBool::new(false),
+            highest: AtomicU64::new(0),
+            leaders: Mutex::default(),
+        }
     }
 
     pub(super) fn address(&self) -> String {

@@ -25,6 +25,7 @@ impl ZooKeeper {
                 .is_some_and(|first| !leading_at_once.contains(&first.created)),
             first: first.map(|first| Leader { service: first.service, token: first.created }),
             needs_store_numbers: !leading_at_once.is_empty(),
+            has_unlisted_leader: false,
             last_term: parent.as_ref().and_then(|(value, _)| TermRecord::decode(value)),
             version: parent.map_or(0, |(_, stat)| stat.version.cast_unsigned().into()),
         })
