@@ -89,7 +89,7 @@ class Run:
     def obstacle_of(self, stage: Stage) -> str | None:
         """Why a stage is left out, if it is."""
         if stage.tests == UPGRADES:
-            return last_release.obstacle(self.target)
+            return last_release.obstacle()
         return fuse.obstacle() if stage.offers == "fuse" and self.level == "default" else None
 
     def run_stage(self, stage: Stage) -> None:

@@ -89,8 +89,8 @@ SLOW = any_of(
 
 CONTAINERS = "binary(/^(composed|installed|systemd)$/) - test(among_plain_processes)"
 
-# They need the program of the last release, which only sources with their history can build.
-UPGRADES = tests_of("standby-runner", "upgrade::from_last_release::")
+# They need the programs of the last release, which only sources with their history can build.
+UPGRADES = "kind(test) & test(/(^|::)from_last_release::/)"
 
 # Of the stories on whole machines, --all has one for a unit and one for a compose project.
 LONG_STORIES = "binary(installed) - test(/^setup::a_(unit|project)_goes_to_three_machines_and_back$/)"

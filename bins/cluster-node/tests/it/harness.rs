@@ -23,6 +23,8 @@ pub(crate) const OTHER: &str = "another secret that is as long";
 /// Names and addresses of a cluster, and the files of its nodes.
 pub(crate) struct Plan {
     pub(crate) dir: Arc<TempDir>,
+    /// What the nodes that start from now on run.
+    pub(crate) executable: PathBuf,
     ports: Vec<u16>,
     flags: Vec<String>,
 }
@@ -31,7 +33,8 @@ impl Plan {
     /// A plan for the nodes n1, n2, ...
     pub(crate) fn of(nodes: usize) -> Self {
         let dir = Arc::new(TempDir::new());
-        let plan = Self { dir, ports: (0..nodes).map(|_| free_port()).collect(), flags: Vec::new() };
+        let ports = (0..nodes).map(|_| free_port()).collect();
+        let plan = Self { dir, executable: EXE.into(), ports, flags: Vec::new() };
         (1..=nodes).for_each(|at| drop(plan.secret(at, SECRET)));
         plan
     }
@@ -64,7 +67,7 @@ impl Plan {
     pub(crate) fn lone(&self, at: usize) -> Program {
         let (name, secret) = (format!("n{at}"), self.dir.join(format!("secret-{at}")));
         let flags = ["--api", "127.0.0.1:0", "--connect-interval", "100ms", "--log-format", "json"];
-        Program::new(EXE)
+        Program::new(&self.executable)
             .name(&name)
             .args(["--name", &name, "--listen", &self.address(at)])
             .arg("--secret-file")

@@ -11,6 +11,7 @@ mod crowds;
 mod custody;
 mod events;
 mod faults;
+mod from_last_release;
 mod harness;
 mod members;
 mod messages;

@@ -18,7 +18,7 @@ pub(crate) const EXPIRY: Duration = Duration::from_secs(1);
 /// Factor by which a hand-over may exceed its guaranteed bound on a machine shared with builds.
 pub(crate) const SHARED: u32 = 10;
 
-const EXE: &str = env!("CARGO_BIN_EXE_gone-runner");
+pub(crate) const EXE: &str = env!("CARGO_BIN_EXE_gone-runner");
 
 /// Builder for a runner: `run --id job` on this lock, with an API and an expiry that outlasts machine stalls.
 #[derive(Clone)]
@@ -76,7 +76,12 @@ impl Setup {
     }
 
     pub(crate) fn program(&self, name: &str) -> Program {
-        let program = Program::new(EXE).name(name).arg("run").args(&self.flags).arg("--").args(&self.command);
+        self.program_of(Path::new(EXE), name)
+    }
+
+    pub(crate) fn program_of(&self, executable: &Path, name: &str) -> Program {
+        let program =
+            Program::new(executable).name(name).arg("run").args(&self.flags).arg("--").args(&self.command);
         self.env.iter().fold(program, |program, (key, value)| program.env(key, value))
     }
 

@@ -9,6 +9,7 @@ mod client_files;
 mod compat;
 mod early_release;
 mod faults;
+mod from_last_release;
 mod harness;
 mod health;
 mod installed;

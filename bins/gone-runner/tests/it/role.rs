@@ -16,6 +16,10 @@ fn child() {
     match std::env::var("ROLE").as_deref() {
         Ok("beat") => testkit::beats::beat(&variable("GONE_FENCING_TOKEN")),
         Ok("record") => record(),
+        Ok("beat and record") => {
+            std::thread::spawn(record);
+            testkit::beats::beat(&variable("GONE_FENCING_TOKEN"));
+        }
         _ => {}
     }
 }

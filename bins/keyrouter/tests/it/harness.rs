@@ -68,7 +68,7 @@ impl Router {
         Self::of(program(&file, flags).start(), dir, file).await
     }
 
-    async fn of(mut process: Process, dir: TempDir, file: PathBuf) -> Self {
+    pub(crate) async fn of(mut process: Process, dir: TempDir, file: PathBuf) -> Self {
         let addr = process.listening("api").await;
         Self { process, addr, file, dir }
     }

@@ -8,6 +8,7 @@ mod bad_input;
 mod batch;
 mod commands;
 mod consul_template;
+mod from_last_release;
 mod fuzz;
 mod golden;
 mod harness;

@@ -12,6 +12,7 @@ mod data_loss;
 mod defaults;
 mod elections;
 mod faults;
+mod from_last_release;
 mod harness;
 mod held;
 mod hidden;

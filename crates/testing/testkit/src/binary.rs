@@ -21,6 +21,13 @@ pub fn binary(package: &str, name: &str) -> PathBuf {
     path
 }
 
+/// The path of a program of the last release, where `scripts/lib/last-release.sh` leaves it.
+pub fn last_release(name: &str) -> PathBuf {
+    let program = profile_folder().with_file_name("releases/afc4d275").join(name);
+    assert!(program.exists(), "this test needs {}, which `scripts/test --all` builds", program.display());
+    program
+}
+
 /// `target/debug` or `target/release`, whichever the running test or program lies in or below.
 pub fn profile_folder() -> PathBuf {
     let own = std::env::current_exe().expect("a process knows its executable");

@@ -42,7 +42,7 @@ pub mod workload;
 mod zookeeper;
 
 pub use beats::Beats;
-pub use binary::{binary, profile_folder};
+pub use binary::{binary, last_release, profile_folder};
 pub use browser::Browser;
 pub use consul::ConsulServer;
 pub use etcd::EtcdServer;

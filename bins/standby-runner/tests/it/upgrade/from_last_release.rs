@@ -1,7 +1,6 @@
 //! A group that runs the program of the last release gets this one, one machine at a time.
 
 use std::cell::Cell;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use testkit::snapshot;
@@ -10,15 +9,6 @@ use tokio::net::TcpStream;
 
 use crate::follower::Follower;
 use crate::harness::{Group, RUNNER};
-
-/// Where `scripts/lib/last-release.sh` leaves it, in cargo's target directory.
-const OLD_PROGRAM: &str = "releases/afc4d275/standby-runner";
-
-fn old_program() -> PathBuf {
-    let program = Path::new(RUNNER).ancestors().nth(2).unwrap().join(OLD_PROGRAM);
-    assert!(program.exists(), "this test needs {}, which `scripts/test --all` builds", program.display());
-    program
-}
 
 async fn put(port: u16, note: &str) -> std::io::Result<bool> {
     let mut socket = TcpStream::connect(("127.0.0.1", port)).await?;
@@ -74,7 +64,7 @@ async fn make_primary(group: &Group, machine: usize) {
 async fn a_group_is_upgraded_under_load_and_its_old_backup_goes_on_following() {
     testkit::needs::root();
     let mut group = Group::new();
-    group.program = old_program();
+    group.program = testkit::last_release("standby-runner");
     let mut group = group.up().await;
     let follower = Follower::of(&group, &[]);
 
