@@ -25,7 +25,7 @@ use crate::tree::{is_absent, resolve};
 
 type Order = Box<dyn FnOnce(&mut Table) + Send>;
 
-/// What became of an attempt to open a file by its path.
+/// The result of opening a file by its path.
 pub(super) enum Opening {
     Held,
     /// It is no regular file, or this process may not read it.
