@@ -4,7 +4,7 @@
 
 # Version 0.6.0. crates/testing/testkit/src/binary.rs and scripts/test.d/last_release.py name it too.
 last_release=afc4d275
-upgraded_programs=(cluster-node gone-runner keyrouter reception-agent standby-runner)
+upgraded_programs=(cluster-node gone-runner keyrouter reception-agent spawn-proxy standby-runner)
 
 # need_last_release: leaves the programs in $target/releases/COMMIT, unless they are there, or the sources lack that commit.
 need_last_release() {

@@ -3,6 +3,7 @@
 use std::borrow::Borrow;
 use std::net::SocketAddr;
 use std::ops::Deref;
+use std::path::Path;
 use std::time::Duration;
 
 use daemon::cli::Embedded;
@@ -87,7 +88,11 @@ impl Flags {
     }
 
     pub(crate) fn program(&self, dir: &TempDir) -> Program {
-        Program::new(env!("CARGO_BIN_EXE_spawn-proxy")).args(self.clone().with_defaults(dir).0)
+        self.program_of(env!("CARGO_BIN_EXE_spawn-proxy").as_ref(), dir)
+    }
+
+    pub(crate) fn program_of(&self, executable: &Path, dir: &TempDir) -> Program {
+        Program::new(executable).args(self.clone().with_defaults(dir).0)
     }
 
     fn with_defaults(self, dir: &TempDir) -> Self {
@@ -112,6 +117,13 @@ impl ProxyProcess {
         let addr = process.listening("proxy").await;
         let api = process.listening("api").await;
         Self { process, proxy: Proxy { addr, api, dir, _embedded: None } }
+    }
+
+    /// Starts another program in place of the process, which must have ended.
+    pub(crate) async fn replace_with(&mut self, program: &Program) {
+        self.process = program.start();
+        self.proxy.addr = self.process.listening("proxy").await;
+        self.proxy.api = self.process.listening("api").await;
     }
 
     /// Kills the process if it runs, and starts it again with the same arguments. Its ports may change.

@@ -6,6 +6,7 @@ mod changes;
 mod dead_letters;
 mod failover;
 mod faults;
+mod from_last_release;
 mod leases;
 mod start;
 mod status;
