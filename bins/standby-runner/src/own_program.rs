@@ -59,7 +59,7 @@ impl Runner for OwnProgram {
     fn service_works(&self, id: &str, secret_file: &Path, address: &str) -> anyhow::Result<bool> {
         let keys = Keys::read(secret_file, &Id::new(id).map_err(anyhow::Error::msg)?)?;
         let answer = self.runtime.block_on(ask_machine(&keys, address));
-        Ok(answer.is_ok_and(|machine| machine.service_state() == crate::protocol::ServiceState::Working))
+        Ok(answer.is_ok_and(|machine| machine.service.state == crate::protocol::ServiceState::Working))
     }
 
     fn dismiss(&self, id: &str, lock: &str, old_address: SocketAddr, new_ip: IpAddr) -> anyhow::Result<()> {

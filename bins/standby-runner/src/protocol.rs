@@ -15,7 +15,7 @@ use bytes::Bytes;
 use mirror::{Checksum, Doubt, History, Milestone, Point, Region, RelativePath, Scope};
 use serde::{Deserialize, Serialize};
 pub use standby::status::{Backup, Comparison, Progress};
-use standby::{Accepted, Amendments, Hello, Id, Position, Report, Room, Supply};
+use standby::{Amendments, Hello, Id, Position, Report, Room, Supply};
 use standby_backup::{Content, Mark};
 pub use standby_setup::{Examination, FileCopy, Remedy};
 
@@ -25,6 +25,8 @@ pub use crate::setup::Setup;
 
 /// The path of every call, with the version of this protocol.
 pub const PATH: &str = "/standby/1";
+/// The header of every request and response that has the sender's release.
+pub(crate) const RELEASE: &str = "standby-release";
 /// Only the refusal of a switchover that lacks a successor has these words, in every version.
 pub(crate) const READY_TO_TAKE_OVER: &str = "in sync and ready to take over";
 /// The refusal of a backup that follows an earlier group of the same name.
@@ -42,7 +44,7 @@ pub enum Call {
     /// Answered with [`Details`].
     Status,
     /// A standby connects. [`Order`]s and [`Reply`]s follow.
-    Follow { group: Id, hello: Hello, setup: Option<Setup> },
+    Follow { group: Id, hello: Hello, setup: Setup },
     /// Like `Follow`, up to the end of one refill, which compares everything. Versions up to 0.4 know no other call
     /// for a backup.
     Backup,
@@ -73,9 +75,9 @@ pub enum Call {
     Signal(i32),
     /// Answered with a [`Fingerprint`] for each of these files.
     Fingerprints(Vec<PathBuf>),
-    /// Answered with an [`Inventory`]. Versions up to 0.5 know only `Fingerprints`.
+    /// Answered with an [`Inventory`].
     Inventory(Question),
-    /// Answered when the machine has looked at its units or its project again. Versions up to 0.5 do not know it.
+    /// Answered when the machine has looked at its units or its project again.
     Inspect,
     /// Answered with the time at which each of the service's timers has last run.
     TimerRuns,
@@ -113,7 +115,7 @@ pub enum Feed {
     /// The changes after this position, and their marks.
     Resume(Position),
     /// A comparison with a copy of this position. It ends with `Follow` if they are equal. Otherwise `Discard` names a
-    /// path, and the changes up to a `Flush` create the primary's version of it, except from version 0.5.
+    /// path, and the changes up to a `Flush` create the primary's version of it.
     Audit(Position),
 }
 
@@ -126,8 +128,7 @@ pub struct BackupReport {
     /// Time of the backup's newest state, in milliseconds since 1970.
     pub time: Option<i64>,
     pub problem: Option<String>,
-    /// See [`Backup::faults`]. Version 0.5 does not send it.
-    #[serde(default)]
+    /// See [`Backup::faults`].
     pub faults: Vec<String>,
 }
 
@@ -146,9 +147,8 @@ pub struct Introduction {
     pub group: Id,
     pub machines: Vec<String>,
     /// Why no description follows, although the service should have one.
-    #[serde(default)]
     pub trouble: Option<String>,
-    /// See [`standby_backup::Description::relies_on_parents`].
+    /// See [`standby_backup::Description::relies_on_parents`]. Version 0.6 does not send it.
     #[serde(default)]
     pub relies_on_parents: bool,
 }
@@ -258,90 +258,23 @@ pub struct Details {
     pub report: Report,
     /// The service has been started, and has passed its check once if it has one.
     pub service_runs: bool,
-    /// Version 0.3 does not send it.
-    #[serde(default)]
-    pub service: Option<ServiceDetails>,
+    pub service: ServiceDetails,
     /// A client has found that the service does not listen, long after its start.
     pub service_refuses: bool,
     /// The service's writes fail, because too few standbys have room for them.
-    #[serde(default)]
     pub standbys_are_full: bool,
     /// How much the primary has read in its running or last comparison, for all standbys together.
-    #[serde(default)]
     pub verified_bytes: u64,
     pub reaches_store: bool,
-    /// Its `--lock`, without secrets. Version 0.3 does not send it.
-    #[serde(default)]
-    pub store: Option<String>,
+    /// Its `--lock`, without secrets.
+    pub store: String,
     pub problems: Vec<String>,
     /// The addresses of the other machines that it does not reach.
-    #[serde(default)]
     pub unreached: Vec<String>,
     pub standbys: Vec<StandbyDetails>,
-    #[serde(default)]
     pub backups: Vec<Backup>,
     /// Why a floating address or `on-takeover` does not lead clients to this machine, or could not.
-    #[serde(default)]
     pub address_troubles: Vec<String>,
-}
-
-impl Details {
-    /// Version 0.3 says only whether the service has been started.
-    pub(crate) fn service_state(&self) -> ServiceState {
-        match &self.service {
-            Some(service) => service.state,
-            None if self.service_runs => ServiceState::Working,
-            None => ServiceState::Stopped,
-        }
-    }
-
-    /// Whether the service works, but has not done so for long enough to be judged. Versions up to 0.5 do not say.
-    pub(crate) fn is_settling(&self) -> bool {
-        let service = self.service.as_ref().filter(|service| service.starts.is_some());
-        service.is_some_and(|service| service.state == ServiceState::Working && !service.is_steady)
-    }
-
-    pub(crate) fn warnings(&self) -> &[String] {
-        self.service.as_ref().map_or(&[], |service| &service.warnings)
-    }
-
-    pub(crate) fn findings(&self) -> &[Finding] {
-        self.service.as_ref().map_or(&[], |service| &service.findings)
-    }
-
-    pub(crate) fn needs(&self) -> Option<&Needs> {
-        self.service.as_ref()?.needs.as_ref()
-    }
-
-    pub(crate) fn starts(&self) -> Option<&Starts> {
-        self.service.as_ref()?.starts.as_ref()
-    }
-
-    pub(crate) fn failed_start(&self) -> Option<&FailedStart> {
-        self.starts()?.failed.as_ref()
-    }
-
-    pub(crate) fn stop(&self) -> Option<Stop> {
-        self.service.as_ref()?.stop
-    }
-
-    pub(crate) fn awaits_restart(&self) -> bool {
-        self.service.as_ref().is_some_and(|service| service.awaits_restart)
-    }
-
-    pub(crate) fn accepted(&self) -> Option<&Accepted> {
-        self.service.as_ref()?.accepted.as_ref()
-    }
-
-    /// The version that began to say what its service is also is the first with `protect` and its calls.
-    pub(crate) fn knows_amendments(&self) -> bool {
-        self.service.as_ref().is_some_and(|service| !service.definition.is_empty())
-    }
-
-    /// The version that began to send [`ServiceDetails`] is the first that keeps a pause.
-    pub(crate) fn knows_pause(&self) -> bool {
-        self.service.is_some()
-    }
 }
 
 /// A standby as the primary sees it. The lag is a number of changes.

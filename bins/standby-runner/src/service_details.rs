@@ -11,14 +11,13 @@ use crate::needs::Needs;
 
 /// The service on one machine.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub struct ServiceDetails {
     /// What it does now.
     pub state: ServiceState,
     /// Why it last failed here, until it works again.
     pub failure: Option<String>,
-    /// What its starts here have shown. Versions up to 0.5 do not send it.
-    pub starts: Option<Starts>,
+    /// What its starts here have shown.
+    pub starts: Starts,
     /// It has worked for a few seconds since its last start, and the runner has looked at what it uses.
     pub is_steady: bool,
     /// Present while it stops, and after a planned stop that has failed. Version 0.6 does not send it.
@@ -31,16 +30,16 @@ pub struct ServiceDetails {
     pub taken_addresses: Vec<String>,
     /// What the service does that a failover would not protect, and why it might run twice.
     pub warnings: Vec<String>,
-    /// What makes a check of `status` fail. Each is among the `warnings` too, for the commands of version 0.4.
+    /// What makes a check of `status` fail. Each is among the `warnings` too, where `status --json` shows it.
     pub findings: Vec<Finding>,
     /// The files outside the mirror that must be equal on all machines, as far as this one knows.
     pub compared_files: BTreeSet<PathBuf>,
-    /// What else it needs of a machine. Versions up to 0.5 do not send it.
-    pub needs: Option<Needs>,
-    /// The values of the settings that say what the service is. Version 0.4 does not send them.
+    /// What else it needs of a machine.
+    pub needs: Needs,
+    /// The values of the settings that say what the service is.
     pub definition: BTreeMap<String, String>,
-    /// What it applies of `protect` and `ignore`. Versions up to 0.5 apply whatever the store has, and do not send it.
-    pub accepted: Option<Accepted>,
+    /// What it applies of `protect` and `ignore`.
+    pub accepted: Accepted,
     /// Why the runner has started without the ports and units that `protect` has added.
     pub amendments_failure: Option<String>,
     /// The runner is going to restart by itself, for the ports and units that `protect` has changed.
@@ -55,6 +54,17 @@ pub struct ServiceDetails {
     pub image_times: BTreeMap<String, i64>,
     /// For units: the ids that own the service's files, each with its name on this machine if it has one.
     pub owners: BTreeMap<String, Option<String>>,
+}
+
+impl ServiceDetails {
+    /// Whether it works, but has not done so for long enough to be judged.
+    pub(crate) fn is_settling(&self) -> bool {
+        self.state == ServiceState::Working && !self.is_steady
+    }
+
+    pub(crate) fn is_finding(&self, warning: &str) -> bool {
+        self.findings.iter().any(|finding| finding.text == warning)
+    }
 }
 
 /// What the starts of the service on one machine have shown. The state directory keeps it.

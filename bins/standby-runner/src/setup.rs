@@ -13,11 +13,10 @@ pub struct Setup {
     mount: String,
     /// A checksum, since the command may contain secrets.
     command: u64,
-    /// Version 0.3 does not, and would start a paused service.
+    /// A paused primary of release 0.6.0 refuses a standby that does not say so. Nothing else reads it.
     #[serde(default)]
-    pub(crate) knows_pause: bool,
+    knows_pause: bool,
     /// It has `directories` in place of `mount`, and so expects another layout of the files.
-    #[serde(default)]
     has_directories: bool,
 }
 

@@ -61,7 +61,7 @@ impl Contact {
         let shared = self.shared.clone();
         let (newest, faults) = threads::blocking(move || (shared.follower.newest(), shared.faults())).await;
 
-        // That it has not found the primary is over when the primary hears this. Version 0.5 shows no faults.
+        // That it has not found the primary is over when the primary hears this.
         let problem = self.shared.problems.lock().get(&Topic::Receiving).or(faults.first()).cloned();
         let report = BackupReport {
             group: self.known.lock().as_ref().map(|known| known.group),

@@ -55,7 +55,7 @@ pub(crate) async fn run(config: &Config, values: &Values) -> anyhow::Result<()> 
 /// The primary, and the standbys in the order of their turns.
 fn route(survey: &Survey) -> anyhow::Result<(String, Vec<String>)> {
     ensure!(!survey.record.paused, "the service is paused: run `standby-runner resume` first");
-    let primary = survey.primary().filter(|primary| primary.service_state() == ServiceState::Working);
+    let primary = survey.primary().filter(|primary| primary.service.state == ServiceState::Working);
     let primary = primary.context("a drill needs a service that works: see `standby-runner status`")?;
 
     let addresses = survey.machines.iter().map(|(address, _)| address.clone());
@@ -79,7 +79,7 @@ impl Drill {
 
         // After a failed start, any machine may have taken over.
         let primary = survey.primary().filter(|primary| primary.address == machine);
-        if primary.is_some_and(|primary| primary.service_state() == ServiceState::Working) {
+        if primary.is_some_and(|primary| primary.service.state == ServiceState::Working) {
             return Ok("runs the service".to_owned());
         }
 
@@ -128,14 +128,14 @@ impl Drill {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::samples::{service, survey_after};
+    use crate::commands::samples::survey_after;
 
     #[test]
     fn a_drill_takes_every_standby_and_needs_a_service_that_works() {
         let (origin, standbys) = route(&survey_after(|_| {})).unwrap();
         assert_eq!((origin.as_str(), standbys), ("m0:1", vec!["m1:1".to_owned(), "m2:1".to_owned()]));
 
-        assert!(route(&survey_after(|all| service(&mut all[0]).state = ServiceState::Starting)).is_err());
+        assert!(route(&survey_after(|all| all[0].service.state = ServiceState::Starting)).is_err());
 
         let mut alone = survey_after(|_| {});
         alone.machines.truncate(1);

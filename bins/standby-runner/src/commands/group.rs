@@ -96,7 +96,6 @@ impl Group {
         let ask = |address: String| async move {
             ask_machine(&self.keys, &address).await?;
 
-            // A machine that is too old for this call fails in another way.
             let inspected = within(patience, call_machine::<()>(&self.keys, &address, &Call::Inspect)).await;
             if inspected.is_err_and(|error| error.kind() == io::ErrorKind::TimedOut) {
                 late.lock().insert(address.clone());
@@ -152,8 +151,7 @@ impl Survey {
 
     /// Whether the group is meant to have one machine: no other could reach its store, and responses wait for none.
     pub(crate) fn is_alone(&self) -> bool {
-        let has_local_store =
-            |primary: &Details| primary.store.as_ref().is_some_and(|store| store.starts_with("file:"));
+        let has_local_store = |primary: &Details| primary.store.starts_with("file:");
         self.machines.len() == 1 && self.record.min_copies == 1 && self.primary().is_some_and(has_local_store)
     }
 

@@ -88,7 +88,7 @@ impl Handover {
                 continue;
             };
             let pause = *pause.get_or_insert(self.began.elapsed());
-            if !primary.is_settling() {
+            if !primary.service.is_settling() {
                 return Ok(Arrival { primary: primary.address, pause });
             }
         }
@@ -97,7 +97,7 @@ impl Handover {
     /// Fails if the former primary had to kill the service.
     pub(super) async fn check_stop(&self, group: &Group) -> anyhow::Result<()> {
         let former = ask_machine(&group.keys, &self.former).await;
-        let was_killed = former.is_ok_and(|former| former.stop() == Some(Stop::Killed));
+        let was_killed = former.is_ok_and(|former| former.service.stop == Some(Stop::Killed));
         ensure!(
             !was_killed,
             "on {} the service was killed before it had stopped: {}",
@@ -113,7 +113,9 @@ impl Handover {
         let mut deadline = Instant::now() + limit;
         while let Some(left) = deadline.checked_duration_since(Instant::now()) {
             sleep(left.min(ASK_AGAIN)).await;
-            if ask_machine(&keys, &self.former).await.is_ok_and(|former| former.stop() == Some(Stop::Running))
+            if ask_machine(&keys, &self.former)
+                .await
+                .is_ok_and(|former| former.service.stop == Some(Stop::Running))
             {
                 deadline = Instant::now() + limit;
             }
@@ -123,10 +125,10 @@ impl Handover {
     /// Why the service has not started on the successor, if that says so.
     pub(super) async fn failure(&self, group: &Group) -> Option<String> {
         let successor = ask_machine(&group.keys, &self.successor).await.ok()?;
-        successor.failed_start().map(|failed| failed.reason.clone()).or(successor.service?.failure)
+        successor.service.starts.failed.map(|failed| failed.reason).or(successor.service.failure)
     }
 }
 
 fn takes_clients(primary: &Details) -> bool {
-    matches!(primary.service_state(), ServiceState::Working | ServiceState::Paused)
+    matches!(primary.service.state, ServiceState::Working | ServiceState::Paused)
 }

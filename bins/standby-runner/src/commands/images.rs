@@ -29,7 +29,7 @@ pub(super) fn outdated(primary: &Details, standby: &Details) -> Option<String> {
 /// The names of the images that differ, and of which the machine's is older or newer than the other's. They count as
 /// equally old if a runner does not report their times.
 pub(super) fn names_where(machine: &Details, age: Ordering, other: &Details) -> Option<String> {
-    let names = machine.service.as_ref()?.images.keys();
+    let names = machine.service.images.keys();
     let names: Vec<String> =
         names.filter(|name| compare(name, machine, other) == Some(age)).map(word).collect();
     (!names.is_empty()).then(|| names.join(" "))
@@ -37,7 +37,7 @@ pub(super) fn names_where(machine: &Details, age: Ordering, other: &Details) -> 
 
 /// `None` if both have the same image, or one reports none of that name. The newer one is the greater.
 fn compare(name: &str, one: &Details, other: &Details) -> Option<Ordering> {
-    let (one, other) = (one.service.as_ref()?, other.service.as_ref()?);
+    let (one, other) = (&one.service, &other.service);
     if one.images.get(name)? == other.images.get(name)? {
         return None;
     }
@@ -50,12 +50,10 @@ fn compare(name: &str, one: &Details, other: &Details) -> Option<Ordering> {
 ///
 /// A machine that does not report an image gets it too, since its compose file may be about to name it.
 pub(super) fn remedies(survey: &Survey, definer: &Details) -> BTreeSet<Remedy> {
-    let has = |machine: &Details, name: &str| {
-        machine.service.as_ref().is_some_and(|own| own.images.contains_key(name))
-    };
+    let has = |machine: &Details, name: &str| machine.service.images.contains_key(name);
     let mut remedies = BTreeSet::new();
 
-    for name in definer.service.iter().flat_map(|service| service.images.keys()) {
+    for name in definer.service.images.keys() {
         let is_newest = |machine: &&Details| {
             has(machine, name)
                 && survey.answering().all(|other| compare(name, machine, other).is_none_or(Ordering::is_gt))
@@ -76,16 +74,17 @@ pub(super) fn remedies(survey: &Survey, definer: &Details) -> BTreeSet<Remedy> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::samples::{service, survey_after};
+    use crate::commands::samples::survey_after;
 
     /// Each machine has a version of the image `db`, and was told when that was built.
     fn survey_with(images: [Option<(&str, i64)>; 3]) -> Survey {
         survey_after(|all| {
             for (machine, image) in all.iter_mut().zip(images) {
-                service(machine)
+                machine
+                    .service
                     .images
                     .extend(image.map(|(version, _)| ("db".to_owned(), version.to_owned())));
-                service(machine).image_times.extend(image.map(|(_, time)| ("db".to_owned(), time)));
+                machine.service.image_times.extend(image.map(|(_, time)| ("db".to_owned(), time)));
             }
         })
     }

@@ -1,7 +1,6 @@
 //! Asks each machine what it has of the things that the service needs besides the mirror.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -10,7 +9,7 @@ use standby_setup::Account;
 
 use super::group::{Survey, call_machine};
 use crate::peer::{Keys, within};
-use crate::protocol::{Answer, Call, Details, FileState, Fingerprint, Inventory, Question};
+use crate::protocol::{Answer, Call, Details, Inventory, Question};
 
 /// A machine reads each file once, and knows it from then on.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -29,12 +28,12 @@ impl Inventories {
             return Self::default();
         }
 
+        let call = Call::Inventory(question.clone());
         let ask = async |machine: &Details| {
-            let answer = within(TIMEOUT, inventory_of(keys, machine, &question)).await;
+            let answer = within(TIMEOUT, call_machine(keys, &machine.address, &call)).await;
             (machine.address.clone(), answer.map_err(|error| error.to_string()))
         };
-        let able =
-            survey.answering().filter(|machine| machine.knows_amendments() && !machine.report.disk_stalls);
+        let able = survey.answering().filter(|machine| !machine.report.disk_stalls);
         let machines = join_all(able.map(ask)).await.into_iter().collect();
         Self { question, machines }
     }
@@ -50,9 +49,9 @@ fn question(survey: &Survey) -> Question {
     let mut files: BTreeSet<&PathBuf> = BTreeSet::new();
     let mut listed_directories: BTreeSet<&PathBuf> = BTreeSet::new();
 
-    for service in survey.primary_first().filter_map(|machine| machine.service.as_ref()) {
+    for service in survey.primary_first().map(|machine| &machine.service) {
         files.extend(&service.compared_files);
-        let Some(needs) = &service.needs else { continue };
+        let needs = &service.needs;
 
         listed_directories.extend(&needs.listed_directories);
         question.packages.extend(needs.packages.iter().cloned());
@@ -71,15 +70,4 @@ fn question(survey: &Survey) -> Question {
     question.files = files.into_iter().cloned().collect();
     question.listed_directories = listed_directories.into_iter().cloned().collect();
     question
-}
-
-async fn inventory_of(keys: &Keys, machine: &Details, question: &Question) -> io::Result<Inventory> {
-    if machine.needs().is_some() {
-        return call_machine(keys, &machine.address, &Call::Inventory(question.clone())).await;
-    }
-
-    // Versions up to 0.5 know only the contents of files.
-    let call = Call::Fingerprints(question.files.clone());
-    let fingerprints: Vec<Fingerprint> = call_machine(keys, &machine.address, &call).await?;
-    Ok(Inventory { files: fingerprints.into_iter().map(FileState::from).collect(), ..Inventory::default() })
 }

@@ -6,7 +6,7 @@ use anyhow::{Context, bail, ensure};
 use standby::Record;
 use tokio::time::{Instant, sleep};
 
-use super::group::{Group, Survey, say};
+use super::group::{Group, say};
 use crate::config::Config;
 use crate::protocol::{Call, Details, ServiceState, Stop};
 
@@ -17,12 +17,13 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 pub(crate) async fn pause(config: &Config) -> anyhow::Result<()> {
     let mut group = Group::find(config).await?;
+    group.primary().context("the service was not paused")?;
     set_paused(&mut group, true).await?;
 
-    let stopped = until_primary(&mut group, |primary| primary.service_state() == ServiceState::Paused);
+    let stopped = until_primary(&mut group, |primary| primary.service.state == ServiceState::Paused);
     let primary = stopped.await.context("the pause is recorded, but no primary has confirmed it")?;
     ensure!(
-        primary.stop() != Some(Stop::Killed),
+        primary.service.stop != Some(Stop::Killed),
         "the service is paused, but was killed before it had stopped: {}",
         Stop::ADVICE
     );
@@ -52,21 +53,17 @@ pub(crate) async fn resume(config: &Config) -> anyhow::Result<()> {
 }
 
 fn works(primary: &Details) -> bool {
-    primary.service_state() == ServiceState::Working
+    primary.service.state == ServiceState::Working
 }
 
 fn failure(primary: &Details) -> Option<&str> {
-    let service = primary.service.as_ref().filter(|service| service.state == ServiceState::Stopped)?;
-    service.failure.as_deref()
+    primary.service.failure.as_deref().filter(|_| primary.service.state == ServiceState::Stopped)
 }
 
 async fn set_paused(group: &mut Group, paused: bool) -> anyhow::Result<()> {
     for _ in 0..WRITE_ATTEMPTS {
         if group.record.paused == paused {
             return Ok(());
-        }
-        if paused && let Some(why) = reason_to_refuse(&group.survey().await) {
-            bail!("the service was not paused, because {why}");
         }
 
         let is_written = group.store.change(&Record { paused, ..group.record.clone() }).await?;
@@ -76,29 +73,6 @@ async fn set_paused(group: &mut Group, paused: bool) -> anyhow::Result<()> {
         }
     }
     bail!("the group keeps changing, and nothing was done: try again")
-}
-
-/// A runner of 0.3 would drop the pause from the record, and start the service in the middle of the repair.
-///
-/// A machine that is neither running nor a member is no danger: it can lead only after it has followed a primary,
-/// and a paused primary refuses an old one.
-fn reason_to_refuse(survey: &Survey) -> Option<String> {
-    let record = &survey.record;
-    let is_member = |address| record.in_sync.iter().any(|copy| record.copies.get(copy) == Some(address));
-    if record.primary_address().is_none() {
-        return Some("the group has no primary yet: start `standby-runner run`".to_owned());
-    }
-
-    survey.machines.iter().find_map(|(address, answer)| match answer {
-        Ok(machine) if !machine.knows_pause() => {
-            Some(format!("the runner on {address} is too old to keep a pause: upgrade it first"))
-        }
-        Err(_) if is_member(address) => Some(format!(
-            "{address} could lead, and does not say whether its version keeps a pause: start its runner, or wait \
-             until the group has dropped it"
-        )),
-        _ => None,
-    })
 }
 
 /// Waits until the primary, whichever machine that is by then, has read the record and meets the condition.
@@ -112,7 +86,7 @@ async fn until_primary(group: &mut Group, is_done: impl Fn(&Details) -> bool) ->
                 return Ok(primary);
             }
             // The runner limits that time.
-            if primary.stop() == Some(Stop::Running) {
+            if primary.service.stop == Some(Stop::Running) {
                 deadline = Instant::now() + LONGEST_WAIT;
             }
         }
@@ -124,43 +98,4 @@ async fn until_primary(group: &mut Group, is_done: impl Fn(&Details) -> bool) ->
         }
     }
     bail!("see `standby-runner status`")
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-    use standby::Id;
-
-    use super::*;
-    use crate::protocol::Answer;
-
-    /// As version 0.3 answers, or a later one.
-    fn machine(knows_pause: bool) -> Answer<Details> {
-        let mut details = json!({
-            "address": "", "copy": 0, "epoch": 1, "counter": 1, "leads": false, "contends": true, "stranded": false,
-            "local": { "integrity": "intact", "has_room": true }, "service_runs": false, "service_refuses": false,
-            "reaches_store": true, "problems": [], "standbys": [],
-        });
-        if knows_pause {
-            details["service"] = json!({});
-        }
-        Ok(serde_json::from_value(details).unwrap())
-    }
-
-    fn refusal(member: Answer<Details>, other: Answer<Details>) -> Option<String> {
-        let mut record = Record::new(Id(9), Id(0), 1);
-        record.copies = [(Id(0), "member".into()), (Id(1), "other".into())].into();
-        let machines = vec![("member".into(), member), ("other".into(), other)];
-        reason_to_refuse(&Survey { record, machines, late_inspections: Default::default() })
-    }
-
-    #[test]
-    fn every_machine_that_could_lead_must_know_the_pause() {
-        let away = || Err("connection refused".to_owned());
-
-        assert_eq!(refusal(machine(true), machine(true)), None);
-        assert_eq!(refusal(machine(true), away()), None);
-        assert!(refusal(machine(true), machine(false)).unwrap().contains("other is too old"));
-        assert!(refusal(away(), machine(true)).unwrap().contains("member could lead"));
-    }
 }

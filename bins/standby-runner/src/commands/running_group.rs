@@ -36,15 +36,6 @@ pub(super) struct Runners {
 impl Runners {
     pub(super) async fn of(group: Group) -> anyhow::Result<Self> {
         let survey = group.survey().await;
-
-        // It would drop the amendments from the record, or their signature.
-        if let Some(old) = survey.answering().find(|machine| machine.needs().is_none()) {
-            bail!(
-                "the runner on {} is too old for this command, and nothing was done: upgrade it first",
-                old.address
-            );
-        }
-
         let failed = survey.answering().filter(|machine| failure_of(machine).is_some());
         let failed_before = failed.map(|machine| machine.address.clone()).collect();
         Ok(Self { runtime: Handle::current(), group, failed_before, loans: Vec::new() })
@@ -149,7 +140,7 @@ impl RunningGroup for Runners {
         let is_over = |survey: &Survey| {
             let is_back =
                 survey.primary().is_some_and(|primary| works(primary) || failure_of(primary).is_some());
-            let is_applied = is_back && !survey.answering().any(Details::awaits_restart);
+            let is_applied = is_back && !survey.answering().any(|machine| machine.service.awaits_restart);
             is_applied || must_work && new_failure(survey).is_some()
         };
 
@@ -171,16 +162,16 @@ fn account_of<'a>(survey: &'a Survey, supply: &Supply) -> Option<&'a Account> {
     };
 
     let source = survey.answering().find(|machine| machine.address == supply.source)?;
-    source.needs()?.accounts.iter().find(|account| (account.kind, &account.name) == wanted)
+    source.service.needs.accounts.iter().find(|account| (account.kind, &account.name) == wanted)
 }
 
 fn works(primary: &Details) -> bool {
-    matches!(primary.service_state(), ServiceState::Working | ServiceState::Paused)
+    matches!(primary.service.state, ServiceState::Working | ServiceState::Paused)
 }
 
 /// Why the service has last failed on this machine, or its runner has started without the amendments.
 fn failure_of(machine: &Details) -> Option<&String> {
-    let service = machine.service.as_ref()?;
+    let service = &machine.service;
     service.failure.as_ref().or(service.amendments_failure.as_ref())
 }
 
@@ -197,7 +188,7 @@ async fn survey_anew(group: &mut Group) -> anyhow::Result<Survey> {
 /// The newest amendments that the store can prove, or that a runner has accepted. Signing whatever the store has would
 /// make a forgery genuine.
 fn newest_accepted(group: &Group, survey: &Survey) -> anyhow::Result<Accepted> {
-    let of_runners = survey.answering().filter_map(Details::accepted).cloned();
+    let of_runners = survey.answering().map(|machine| machine.service.accepted.clone());
     let known = of_runners.chain(Accepted::of_stored(&group.record, &group.keys));
 
     // Before the first signature, a new machine and one that was upgraded have the same revision.
@@ -220,9 +211,8 @@ async fn amend(group: &mut Group, change: &dyn Fn(&mut Amendments)) -> anyhow::R
             continue;
         }
 
-        let has_accepted = |machine: &Details| {
-            !machine.reaches_store || machine.accepted().is_some_and(|own| own.revision >= next.revision)
-        };
+        let has_accepted =
+            |machine: &Details| !machine.reaches_store || machine.service.accepted.revision >= next.revision;
         let accepted = wait_for(group, LONGEST_READ, |survey| survey.answering().all(has_accepted)).await?;
         ensure!(accepted.is_some(), "a runner has not accepted the change: see `standby-runner status`");
         return Ok(());

@@ -241,25 +241,23 @@ fn row(survey: &Survey, address: &str, answer: &Answer<Details>) -> Row {
         comparison: standby.and_then(|standby| standby.comparison.clone()),
         copy: Some(machine.report.local),
         problems: machine.problems.clone(),
-        warnings: machine.warnings().to_vec(),
+        warnings: machine.service.warnings.clone(),
         obstacle: takeover::obstacle(survey, machine),
         last_ran: last_ran(machine),
-        failed_start: machine.failed_start().map(|failed| failed.reason.clone()),
+        failed_start: machine.service.starts.failed.as_ref().map(|failed| failed.reason.clone()),
     }
 }
 
 fn last_ran(machine: &Details) -> Option<u64> {
-    match machine.service_state() {
+    match machine.service.state {
         ServiceState::Working => Some(unix_time()),
-        _ => machine.starts()?.last_ran,
+        _ => machine.service.starts.last_ran,
     }
 }
 
 /// A warning that is also a finding stands with its check.
 fn table(rows: &[Row], survey: &Survey) -> Vec<String> {
-    let is_finding = |warning: &String| {
-        survey.answering().flat_map(Details::findings).any(|finding| finding.text == *warning)
-    };
+    let is_finding = |warning: &String| survey.answering().any(|machine| machine.service.is_finding(warning));
     let width = rows.iter().map(|row| row.address.len()).fold(7, usize::max);
     let width_of_copy = rows.iter().map(|row| state_of_copy(row).chars().count()).fold(4, usize::max);
     let line = |[machine, role, in_sync, lag, copy, ran]: [&str; 6]| {

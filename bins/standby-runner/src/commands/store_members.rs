@@ -90,12 +90,10 @@ fn only_entrance(members: &[Member]) -> Option<&str> {
 
 /// Machines that each name their own member lose nothing with another's.
 fn all_use_one_address(survey: &Survey) -> bool {
-    let addresses: Vec<_> = survey.answering().map(|machine| machine.store.as_deref()).collect();
+    let addresses: Vec<_> = survey.answering().map(|machine| machine.store.as_str()).collect();
     let is_local =
         |address: &str| ["//127.", "//localhost:", "//[::1]"].iter().any(|host| address.contains(host));
-    addresses
-        .iter()
-        .all(|address| address.is_some_and(|address| !is_local(address)) && *address == addresses[0])
+    addresses.iter().all(|address| !is_local(address) && *address == addresses[0])
 }
 
 #[cfg(test)]

@@ -9,15 +9,16 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
+use daemon::release::{self, Release};
 use h2::client::SendRequest;
-use http::{Request, Response, StatusCode};
+use http::{HeaderMap, Request, Response, StatusCode};
 use serde::de::DeserializeOwned;
 use socket2::SockRef;
 use standby::SILENCE;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-use crate::protocol::{Call, PATH};
+use crate::protocol::{Call, PATH, RELEASE};
 use batching::Batched;
 pub(crate) use keys::Keys;
 pub(crate) use stream::{Receiver, Sender, Stream};
@@ -82,7 +83,9 @@ impl Peer {
 
     /// Returns the answer, and the stream for what follows it.
     pub(crate) async fn call<T: DeserializeOwned>(&self, call: &Call) -> io::Result<(T, Stream)> {
-        let request = Request::post(format!("https://standby{PATH}")).body(()).map_err(io::Error::other)?;
+        let request =
+            Request::post(format!("https://standby{PATH}")).header(RELEASE, release::own().to_string());
+        let request = request.body(()).map_err(io::Error::other)?;
         let mut requests = self.0.clone().ready().await.map_err(stream::broken)?;
         let (response, body) = requests.send_request(request, false).map_err(stream::broken)?;
         let mut sender = Sender::new(body);
@@ -93,7 +96,8 @@ impl Peer {
                 "it speaks another version of the protocol: run the same version everywhere",
             ));
         }
-        let mut receiver = Receiver::new(response.into_body());
+        let release = told_release(response.headers());
+        let mut receiver = Receiver::new(response.into_body(), release);
         Ok((receiver.answer().await?, Stream { sender, receiver }))
     }
 }
@@ -125,10 +129,17 @@ impl Incoming {
         let silent = until_silent(self.connection.ping_pong());
         let accepting = async {
             while let Some(Ok((request, mut respond))) = self.connection.accept().await {
-                let (mut response, is_known) = (Response::new(()), request.uri().path() == PATH);
-                *response.status_mut() = if is_known { StatusCode::OK } else { StatusCode::NOT_FOUND };
+                let is_known = request.uri().path() == PATH;
+                let status = if is_known { StatusCode::OK } else { StatusCode::NOT_FOUND };
+                let response = Response::builder().status(status).header(RELEASE, release::own().to_string());
+                let response = response.body(()).expect("a release is a valid header");
+
                 if let (Ok(body), true) = (respond.send_response(response, !is_known), is_known) {
-                    start(Stream { sender: Sender::new(body), receiver: Receiver::new(request.into_body()) });
+                    let release = told_release(request.headers());
+                    start(Stream {
+                        sender: Sender::new(body),
+                        receiver: Receiver::new(request.into_body(), release),
+                    });
                 }
             }
         };
@@ -137,6 +148,15 @@ impl Incoming {
             () = silent => {}
         }
     }
+}
+
+fn told_release(headers: &HeaderMap) -> Option<Release> {
+    headers.get(RELEASE)?.to_str().ok()?.parse().ok()
+}
+
+/// Whether a call has failed for this reason.
+pub(crate) fn is_due_to<Cause: std::error::Error + 'static>(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(|cause| cause.is::<Cause>())
 }
 
 async fn until_silent(pings: Option<h2::PingPong>) {

@@ -5,6 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use daemon::release::{self, Release};
 use h2::{RecvStream, SendStream};
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -97,11 +98,13 @@ pub(crate) struct Receiver {
     received: Bytes,
     frames: Frames,
     expander: Option<Expander>,
+    /// What the other side has told.
+    pub(crate) release: Option<Release>,
 }
 
 impl Receiver {
-    pub(super) fn new(body: RecvStream) -> Self {
-        Self { body, received: Bytes::new(), frames: Frames::default(), expander: None }
+    pub(super) fn new(body: RecvStream, release: Option<Release>) -> Self {
+        Self { body, received: Bytes::new(), frames: Frames::default(), expander: None, release }
     }
 
     /// Takes all that follows the last frame for compressed.
@@ -167,8 +170,11 @@ impl Receiver {
         }
     }
 
+    /// Every call and every answer passes here, and so does the check of the other side's release.
     pub(crate) async fn json<T: DeserializeOwned>(&mut self) -> io::Result<T> {
-        Ok(serde_json::from_slice(&self.frame().await?)?)
+        let message = serde_json::from_slice(&self.frame().await?);
+        release::check(self.release.as_ref(), message.is_ok()).map_err(io::Error::other)?;
+        Ok(message?)
     }
 
     pub(crate) async fn answer<T: DeserializeOwned>(&mut self) -> io::Result<T> {

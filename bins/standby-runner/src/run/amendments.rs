@@ -39,11 +39,11 @@ fn is_turn_of(address: &str, survey: &Survey) -> bool {
     let is_steady = |machine: &Details| {
         survey.is_in_sync(machine)
             && machine.report.counter >= survey.record.counter
-            && machine.service_state() != ServiceState::Starting
+            && machine.service.state != ServiceState::Starting
     };
     let are_all_steady = survey.machines.iter().all(|(_, answer)| answer.as_ref().is_ok_and(is_steady));
 
-    let waiting = survey.answering().filter(|machine| machine.awaits_restart());
+    let waiting = survey.answering().filter(|machine| machine.service.awaits_restart);
     let next = waiting.min_by_key(|machine| (survey.is_primary(machine), &machine.address));
     are_all_steady && next.is_some_and(|machine| machine.address == address)
 }
@@ -51,11 +51,11 @@ fn is_turn_of(address: &str, survey: &Survey) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::samples::{service, survey_after};
+    use crate::commands::samples::survey_after;
 
     fn next_to_restart(change: fn(&mut [Details; 3])) -> Vec<&'static str> {
         let survey = survey_after(|all| {
-            all.iter_mut().for_each(|machine| service(machine).awaits_restart = true);
+            all.iter_mut().for_each(|machine| machine.service.awaits_restart = true);
             change(all);
         });
         ["m0:1", "m1:1", "m2:1"].into_iter().filter(|address| is_turn_of(address, &survey)).collect()
@@ -64,9 +64,9 @@ mod tests {
     #[test]
     fn one_runner_restarts_at_a_time_and_the_primary_last() {
         assert_eq!(next_to_restart(|_| {}), ["m1:1"]);
-        assert_eq!(next_to_restart(|all| service(&mut all[1]).awaits_restart = false), ["m2:1"]);
+        assert_eq!(next_to_restart(|all| all[1].service.awaits_restart = false), ["m2:1"]);
         assert_eq!(
-            next_to_restart(|all| all[1..].iter_mut().for_each(|one| service(one).awaits_restart = false)),
+            next_to_restart(|all| all[1..].iter_mut().for_each(|one| one.service.awaits_restart = false)),
             ["m0:1"]
         );
 

@@ -3,7 +3,8 @@
 use std::io;
 use std::sync::Arc;
 
-use standby::Machine;
+use daemon::release::TooOld;
+use standby::{Id, Machine};
 use tokio::net::TcpListener;
 use tokio::sync::{Mutex, Semaphore, oneshot};
 use tokio::task::JoinSet;
@@ -15,8 +16,8 @@ use super::primary::{adoption, backup_feed, backups, description, feed, jobs};
 use super::state::node::Node;
 use super::state::term::Term;
 use super::{examination, observe, single_files, supplies, timers};
-use crate::peer::{Incoming, Stream};
-use crate::protocol::{Answer, Call, Details, Inventory, Question, READY_TO_TAKE_OVER, Setup};
+use crate::peer::{Incoming, Peer, Purpose, Stream, is_due_to};
+use crate::protocol::{Answer, Call, Details, Inventory, Question, READY_TO_TAKE_OVER};
 
 /// Limits the connections that have not yet proved to know the secret.
 const HANDSHAKES: usize = 512;
@@ -52,10 +53,12 @@ pub(super) async fn listen(node: Arc<Node>, listener: TcpListener) {
 }
 
 async fn answer(node: Arc<Node>, stocktaker: SharedStocktaker, mut stream: Stream) -> io::Result<()> {
-    match stream.receiver.json().await? {
-        Call::Relay(client) => gate::relayed(&node, &client, stream).await,
+    match stream.receiver.json().await {
+        Ok(Call::Relay(client)) => gate::relayed(&node, &client, stream).await,
         // Boxed, or the task of each relayed client would be as large as that of a refill.
-        call => Box::pin(answer_call(node, stocktaker, call, stream)).await,
+        Ok(call) => Box::pin(answer_call(node, stocktaker, call, stream)).await,
+        Err(error) if is_due_to::<TooOld>(&error) => stream.sender.refuse(error).await,
+        Err(error) => Err(error),
     }
 }
 
@@ -88,7 +91,12 @@ async fn answer_call(
             probe::refresh(&node).await;
             sender.answer(Ok(node.details())).await
         }
-        (Call::Follow { hello, setup, .. }, _) => match reason_to_refuse(&node, setup.as_ref()) {
+        (Call::Follow { group, hello, .. }, _)
+            if stream.receiver.release.is_none() && is_too_old(&node, group, &hello.address).await =>
+        {
+            sender.refuse(TooOld).await
+        }
+        (Call::Follow { hello, setup, .. }, _) => match node.setup().conflict(&setup) {
             Some(why) => sender.refuse(why).await,
             None => feed::standby(&node, hello, stream).await,
         },
@@ -170,14 +178,13 @@ fn in_words<T>(result: anyhow::Result<T>) -> Answer<T> {
     result.map_err(|error| format!("{error:#}"))
 }
 
-/// Why a machine may not follow this one, and so cannot become a member that could lead.
-fn reason_to_refuse(node: &Node, theirs: Option<&Setup>) -> Option<String> {
-    if node.plan().pause && !theirs.is_some_and(|setup| setup.knows_pause) {
-        return Some(
-            "the service is paused, and this version would start it: upgrade this runner".to_owned(),
-        );
-    }
-    node.setup().conflict(theirs?)
+/// A standby that cannot be reached from here is not refused for that.
+async fn is_too_old(node: &Node, group: Id, address: &str) -> bool {
+    let ask = async {
+        let peer = Peer::connect(&node.keys, address, Purpose::Calls).await?;
+        observe::check_release(node, group, &peer).await
+    };
+    ask.await.is_err_and(|error| is_due_to::<TooOld>(&error))
 }
 
 fn switch_over(machine: &mut Machine, to: Option<&String>) -> Answer<String> {

@@ -225,6 +225,12 @@ async fn exchange_with(node: Arc<Node>, group: Id, copy: Id, address: String) {
     }
 }
 
+/// Releases 0.5.0 and 0.6.0 tell no number, and follow and lead with the same messages. Their reports differ.
+pub(super) async fn check_release(node: &Node, group: Id, peer: &Peer) -> io::Result<()> {
+    let call = Call::Report { group, report: node.ask(Machine::report) };
+    within(SILENCE, peer.call::<Report>(&call)).await.map(drop)
+}
+
 pub(super) fn heard(node: &Node, report: Report) {
     let counter = report.counter;
     node.update(|machine| machine.heard(report));

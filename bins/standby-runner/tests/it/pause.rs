@@ -45,6 +45,19 @@ async fn a_pause_keeps_the_files_mirrored_and_outlasts_a_failover() {
 }
 
 #[tokio::test]
+async fn a_pause_needs_no_response_from_a_member_which_keeps_it_on_its_return() {
+    testkit::needs::root();
+    let mut group = Group::new().up().await;
+    group.lose(2);
+    group.done("pause").await;
+
+    group.start(2);
+    let switchover = format!("switchover --to {}", group.machines[2].address);
+    eventually("the switchover", SOON, async || (group.call(&switchover).await.0 == 0).then_some(())).await;
+    assert!(!runs_anywhere(&group));
+}
+
+#[tokio::test]
 async fn resume_says_that_the_repair_has_not_worked() {
     testkit::needs::root();
     let group = fragile_group().await;

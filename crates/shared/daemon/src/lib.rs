@@ -10,6 +10,7 @@
 //! | [`admin`], [`metrics`] | the routes and metrics that every daemon exposes |
 //! | [`http`], [`tls`] | listeners |
 //! | [`systemd`] | notifications and the unit file |
+//! | [`release`] | which releases can run beside this one |
 //! | [`files`] | the open file limit |
 //! | [`state_path`], [`state_dir`] | where the state is, and its locked directory |
 //! | [`private`] | the modes of files and directories with state |
@@ -30,6 +31,7 @@ pub mod log;
 pub mod metrics;
 pub mod private;
 pub mod readiness;
+pub mod release;
 pub mod settings;
 pub mod signals;
 pub mod state_dir;

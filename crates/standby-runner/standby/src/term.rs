@@ -31,14 +31,12 @@ pub struct Hello {
     pub address: String,
     /// Without one it needs a refill.
     pub position: Option<Position>,
-    /// How many additions to the orders of a mirror it knows. None in 0.3.
+    /// How many additions to the orders of a mirror it knows. Only a primary of release 0.6.0 reads it.
     #[serde(default)]
     pub revision: u32,
-    /// Its trail knows no position, so a refill has to look at all files. Versions up to 0.4 do not say.
-    #[serde(default)]
+    /// Its trail knows no position, so a refill has to look at all files.
     pub lacks_trail: bool,
-    /// As in its [`CopyMarks`](crate::CopyMarks). Versions up to 0.4 do not say.
-    #[serde(default)]
+    /// As in its [`CopyMarks`](crate::CopyMarks).
     pub may_have_more: bool,
 }
 

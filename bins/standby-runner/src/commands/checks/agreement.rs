@@ -33,17 +33,13 @@ pub(super) fn on_the_service(facts: &Facts<'_>) -> Vec<Flaw> {
 }
 
 fn disagreements(primary: &Details, standby: &Details) -> Vec<Flaw> {
-    let Some((ours, theirs)) = primary.service.as_ref().zip(standby.service.as_ref()) else {
-        return Vec::new();
-    };
-
     let disagreement = |(subject, value): (&String, &String)| {
-        let other = theirs.definition.get(subject).filter(|other| *other != value)?;
+        let other = standby.service.definition.get(subject).filter(|other| *other != value)?;
         Some(Flaw::stated(format!(
             "The machines disagree about {subject}: {} has {value}, and {} has {other}. Give both the same settings, \
              and restart the runner where you change them.",
             primary.address, standby.address
         )))
     };
-    ours.definition.iter().filter_map(disagreement).collect()
+    primary.service.definition.iter().filter_map(disagreement).collect()
 }

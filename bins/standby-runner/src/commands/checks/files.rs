@@ -87,8 +87,8 @@ fn compared<'a>(facts: &'a Facts<'_>) -> Vec<(Kind, &'a Path, Vec<Version<'a>>)>
 
 /// The paths around which no directory is to be mirrored. `None` if the group takes no further one.
 fn reserved(facts: &Facts<'_>) -> Option<Vec<PathBuf>> {
-    let mut reserved = facts.primary.needs()?.reserved.clone()?;
-    let all_needs = facts.survey.answering().filter_map(|machine| machine.needs());
+    let mut reserved = facts.primary.service.needs.reserved.clone()?;
+    let all_needs = facts.survey.answering().map(|machine| &machine.service.needs);
     reserved.extend(all_needs.flat_map(|needs| needs.single_files.iter().cloned()));
     Some(reserved)
 }

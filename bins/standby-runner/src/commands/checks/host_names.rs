@@ -26,8 +26,7 @@ pub(super) fn are_equal(facts: &Facts<'_>) -> Vec<Flaw> {
         tables.iter().any(|(_, table)| table.own.contains(name)) || !addresses.is_disjoint(&absent)
     };
 
-    let read =
-        tables.iter().filter(|(machine, _)| machine.needs().is_some_and(|needs| needs.reads_host_names));
+    let read = tables.iter().filter(|(machine, _)| machine.service.needs.reads_host_names);
     let mut seen = BTreeSet::new();
     let wanted: Vec<_> = read
         .flat_map(|(source, table)| {

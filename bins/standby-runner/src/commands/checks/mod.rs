@@ -25,7 +25,7 @@ use super::group::Survey;
 use super::images;
 use super::inventories::Inventories;
 use super::store_members::StoreMembers;
-use crate::protocol::{Details, Inventory, Remedy};
+use crate::protocol::{Details, Inventory, Remedy, ServiceDetails};
 use flaw::Flaw;
 
 /// The check that all others depend on.
@@ -147,7 +147,7 @@ pub(super) fn work(survey: &Survey, store: &StoreMembers, inventories: &Inventor
 /// The machine whose definition of the service all are going to have.
 fn definer<'a>(facts: &Facts<'a>, remedies: &BTreeSet<Remedy>) -> &'a Details {
     let gives_definition = |machine: &&Details| {
-        let defines = |file| machine.needs().is_some_and(|needs| needs.single_files.contains(file));
+        let defines = |file| machine.service.needs.single_files.contains(file);
         remedies.iter().any(|remedy| matches!(remedy, Remedy::Copy { file, copy } if copy.source == machine.address && defines(file)))
     };
     facts.survey.primary_first().find(gives_definition).unwrap_or(facts.primary)
@@ -181,7 +181,7 @@ pub(super) fn leave_work(checks: &[Check]) -> bool {
 fn no_problems(facts: &Facts<'_>) -> Vec<Flaw> {
     // Why the service has left a standby is history. A start that has failed there has a check of its own.
     let is_present = |machine: &Details, problem: &String| {
-        let failure = machine.service.as_ref().and_then(|service| service.failure.as_ref());
+        let failure = machine.service.failure.as_ref();
         facts.survey.is_primary(machine) || failure != Some(problem)
     };
     let has_problem =
@@ -194,7 +194,9 @@ fn no_problems(facts: &Facts<'_>) -> Vec<Flaw> {
 }
 
 fn no_warnings(facts: &Facts<'_>) -> Vec<Flaw> {
-    let warning =
-        facts.survey.answering().filter(|machine| machine.warnings().len() > machine.findings().len());
+    let has_own_warning =
+        |service: &ServiceDetails| service.warnings.iter().any(|warning| !service.is_finding(warning));
+
+    let warning = facts.survey.answering().filter(|machine| has_own_warning(&machine.service));
     warning.map(|machine| Flaw::stated(format!("read the warnings of {}", machine.address))).collect()
 }

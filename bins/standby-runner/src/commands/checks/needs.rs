@@ -33,9 +33,9 @@ pub(super) fn packages_are_present(facts: &Facts<'_>) -> Vec<Flaw> {
 
 /// A failover would run the old program on data that the new one has written. The other direction is an upgrade.
 pub(super) fn own_packages_are_current(facts: &Facts<'_>) -> Vec<Flaw> {
-    let own = facts.primary.needs().map(|needs| &needs.own_packages);
+    let own = &facts.primary.service.needs.own_packages;
     let of_primary = facts.inventories.of(facts.primary).and_then(|inventory| inventory.packages.as_ref());
-    let Some((own, of_primary)) = own.zip(of_primary) else { return Vec::new() };
+    let Some(of_primary) = of_primary else { return Vec::new() };
 
     let mut flaws = Vec::new();
     for (machine, installed) in package_lists(facts) {
@@ -145,7 +145,7 @@ pub(super) fn directories_are_present(facts: &Facts<'_>) -> Vec<Flaw> {
 /// A daemon with data must move with the service, which its runner reports. One without need only run everywhere.
 pub(super) fn daemons_follow(facts: &Facts<'_>) -> Vec<Flaw> {
     let mut flaws = service::reported(facts, Concern::Daemon);
-    let called = || facts.survey.primary_first().filter_map(Details::needs).flat_map(|needs| &needs.daemons);
+    let called = || facts.survey.primary_first().flat_map(|machine| &machine.service.needs.daemons);
 
     for (machine, inventory) in facts.answers() {
         for endpoint in &inventory.silent_endpoints {
@@ -169,7 +169,7 @@ pub(super) fn are_all_known(facts: &Facts<'_>) -> Vec<Flaw> {
 
 /// The machine to take something from: the primary if the service has used it there, or else a standby.
 fn first_to_need<'a>(facts: &'a Facts<'_>, has_it: impl Fn(&Needs) -> bool) -> Option<&'a Details> {
-    facts.survey.primary_first().find(|machine| machine.needs().is_some_and(&has_it))
+    facts.survey.primary_first().find(|machine| has_it(&machine.service.needs))
 }
 
 fn take(machine: &Details, item: Item, source: &Details) -> Remedy {

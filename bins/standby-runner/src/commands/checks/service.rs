@@ -27,7 +27,7 @@ pub(super) fn works(facts: &Facts<'_>) -> Vec<Flaw> {
 
 /// A check that has found nothing says little while the machines have yet to look.
 pub(super) fn has_been_inspected(&Facts { survey, primary, .. }: &Facts<'_>) -> Vec<Flaw> {
-    let of_start = primary.is_settling().then(|| {
+    let of_start = primary.service.is_settling().then(|| {
         format!(
             "The service has only just started on {}, and the runner is still looking at what it uses: ask again in a \
              few seconds.",
@@ -85,7 +85,7 @@ pub(super) fn runs_its_newest_images(&Facts { survey, primary, .. }: &Facts<'_>)
 /// Only a start on that machine shows that the cause is gone.
 pub(super) fn has_started_everywhere(&Facts { survey, .. }: &Facts<'_>) -> Vec<Flaw> {
     let flaw = |standby: &Details| {
-        let FailedStart { time, reason, .. } = standby.failed_start()?;
+        let FailedStart { time, reason, .. } = standby.service.starts.failed.as_ref()?;
         Some(Flaw::not_protected(format!(
             "the last start on {} has failed, {} ago ({reason}): correct the cause, and run `standby-runner drill`.",
             standby.address,
@@ -133,7 +133,7 @@ pub(super) fn reported(&Facts { survey, .. }: &Facts<'_>, concern: Concern) -> V
     let mut texts = Vec::new();
     let mut flaws = Vec::new();
     for machine in survey.primary_first() {
-        for finding in machine.findings().iter().filter(|finding| finding.concern == concern) {
+        for finding in machine.service.findings.iter().filter(|finding| finding.concern == concern) {
             if !texts.contains(&&finding.text) {
                 texts.push(&finding.text);
                 let flaw = Flaw::stated(format!("On {}, {}.", machine.address, finding.text));
@@ -147,9 +147,9 @@ pub(super) fn reported(&Facts { survey, .. }: &Facts<'_>, concern: Concern) -> V
 /// Why the service does not work on the primary now.
 fn service_trouble(primary: &Details) -> Option<String> {
     let address = &primary.address;
-    let failure = primary.service.as_ref().and_then(|service| service.failure.as_ref());
+    let failure = primary.service.failure.as_ref();
 
-    Some(match (primary.service_state(), failure) {
+    Some(match (primary.service.state, failure) {
         (ServiceState::Starting, _) => format!(
             "Clients wait, because the service on {address} is still starting, or has not passed its health check \
              yet: if that lasts, read the log there."

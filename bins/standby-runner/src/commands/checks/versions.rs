@@ -39,7 +39,6 @@ impl Version<'_> {
         self.state.content == Fingerprint::Absent
     }
 
-    /// A runner of version 0.5 does not say who may use a file.
     fn differs_from(self, other: Self) -> bool {
         let access = self.state.access.as_ref().zip(other.state.access.as_ref());
         !self.state.has_content_of(other.state) || access.is_some_and(|(own, others)| own != others)
@@ -63,7 +62,7 @@ impl Version<'_> {
 
     /// Only the machine's last term is known.
     fn was_made_as_primary(self) -> bool {
-        let Some(Starts { ran_since: Some(first), last_ran: Some(last), .. }) = self.machine.starts() else {
+        let Starts { ran_since: Some(first), last_ran: Some(last), .. } = &self.machine.service.starts else {
             return false;
         };
         let last = if self.machine.report.leads { u64::MAX } else { *last };

@@ -153,7 +153,6 @@ async fn ask_members(
     Ok(())
 }
 
-/// A runner of version 0.3 does not know the call, and so promises nothing.
 async fn ask(
     node: &Node,
     record: &Record,

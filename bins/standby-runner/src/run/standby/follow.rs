@@ -12,6 +12,7 @@ use crate::peer::{Peer, Purpose};
 use crate::protocol::{self, Call};
 use crate::replica::Replica;
 use crate::run::checks::damage;
+use crate::run::observe;
 use crate::run::state::node::{Node, Topic};
 
 const RETRY: Duration = Duration::from_millis(200);
@@ -72,6 +73,8 @@ async fn session(
 ) -> io::Result<()> {
     let applying = node.copy.applying.clone().lock_owned().await;
     let peer = Peer::connect(&node.keys, primary, Purpose::Following).await?;
+    observe::check_release(node, record.group, &peer).await?;
+
     let joined = record.clone();
     node.on_disk(move |copy| {
         copy.mark(|marks| {
@@ -90,8 +93,7 @@ async fn session(
         lacks_trail: node.on_disk(|copy| copy.trail.history().spans.is_empty()).await,
         may_have_more: node.copy.marks().may_have_more,
     };
-    let setup = Some(node.setup());
-    let ((), stream) = peer.call(&Call::Follow { group: record.group, hello, setup }).await?;
+    let ((), stream) = peer.call(&Call::Follow { group: record.group, hello, setup: node.setup() }).await?;
     *was_accepted = true;
     tracing::info!(primary, epoch = record.epoch, "this machine is a standby");
     node.solved(Topic::Primary);

@@ -75,10 +75,10 @@ impl Machine {
     /// Another machine has reported with this copy's id. The one at the recorded address is the original.
     pub(super) fn met_twin(&mut self, twin: &Report) {
         let recorded = self.record.as_ref().and_then(|record| record.copies.get(&self.me));
-        let is_original = |address: &&String| **address != self.address && Some(*address) == recorded;
+        let is_original = twin.address != self.address && Some(&twin.address) == recorded;
 
-        if let Some(address) = twin.address.as_ref().filter(is_original) {
-            self.original = Some(address.clone());
+        if is_original {
+            self.original = Some(twin.address.clone());
         }
     }
 

@@ -64,9 +64,9 @@ pub struct Plan {
 pub struct Report {
     /// Its copy.
     pub copy: Id,
-    /// Where other machines reach it. Version 0.3 does not say. In `status`, the name `address` is taken.
-    #[serde(default, rename = "advertises")]
-    pub address: Option<String>,
+    /// Where other machines reach it. In `status`, the name `address` is taken.
+    #[serde(rename = "advertises")]
+    pub address: String,
     /// The state of that copy.
     pub local: Local,
     /// As in [`Local::reached`]. Version 0.6 does not say.
@@ -89,10 +89,8 @@ pub struct Report {
     #[serde(default)]
     pub is_rolled_back: bool,
     /// Its disk has completed no write for some seconds.
-    #[serde(default)]
     pub disk_stalls: bool,
-    /// It cannot be reached on the subnet of a floating address. Version 0.5 does not say.
-    #[serde(default)]
+    /// It cannot be reached on the subnet of a floating address.
     pub uplink_is_lost: bool,
 }
 
@@ -293,7 +291,7 @@ impl Machine {
     pub fn report(&self) -> Report {
         Report {
             copy: self.me,
-            address: Some(self.address.clone()),
+            address: self.address.clone(),
             local: Local { integrity: self.reported_integrity(), ..self.local },
             reached: self.local.reached,
             epoch: self.record.as_ref().map_or(0, |record| record.epoch),

@@ -243,7 +243,7 @@ fn a_clone_neither_leads_nor_follows_and_its_original_does_both() {
         let mut machine: Machine = machine(1, &[0, 1]);
         let copies = [(Id(0), recorded_address.to_owned())].into();
         machine.read(Record { copies, ..machine.record().unwrap().clone() });
-        machine.heard(Report { address: Some("twin".into()), ..machine.report() });
+        machine.heard(Report { address: "twin".into(), ..machine.report() });
 
         let plan = machine.step(Duration::ZERO, local(Integrity::Intact, 0), &|_| false);
         (plan.contend, plan.follow.is_some())

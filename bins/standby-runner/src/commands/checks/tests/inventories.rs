@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use standby::{Item, Supply};
 
 use super::super::*;
-use crate::commands::samples::{service, survey_after};
+use crate::commands::samples::survey_after;
 use crate::needs::HostNames;
 use crate::protocol::{FileCopy, FileState, Fingerprint, Needs, Question, Starts};
 
@@ -17,11 +17,11 @@ const PRESENT_TERM: u64 = 1000;
 fn outcome(needs: Needs, question: Question, answers: [Inventory; 3]) -> (Vec<String>, Vec<Remedy>) {
     let survey = survey_after(|all| {
         let reserved = Some(vec!["/var/lib/wiki".into()]);
-        service(&mut all[0]).needs = Some(Needs { reserved, ..needs });
-        service(&mut all[0]).starts =
-            Some(Starts { ran_since: Some(PRESENT_TERM), last_ran: Some(PRESENT_TERM), ..Starts::default() });
-        service(&mut all[2]).starts =
-            Some(Starts { ran_since: Some(TERM.0), last_ran: Some(TERM.1), ..Starts::default() });
+        all[0].service.needs = Needs { reserved, ..needs };
+        all[0].service.starts =
+            Starts { ran_since: Some(PRESENT_TERM), last_ran: Some(PRESENT_TERM), ..Starts::default() };
+        all[2].service.starts =
+            Starts { ran_since: Some(TERM.0), last_ran: Some(TERM.1), ..Starts::default() };
     });
     let machines =
         answers.into_iter().enumerate().map(|(n, answer)| (format!("m{n}:1"), Ok(answer))).collect();
@@ -235,7 +235,7 @@ fn an_older_package_of_the_service_fails_and_an_older_library_warns() {
     let failing = |on_standby: [&str; 2]| {
         let names = ["wiki", "libssl"].map(str::to_owned);
         let needs = Needs { own_packages: ["wiki".to_owned()].into(), ..Needs::default() };
-        let survey = survey_after(|all| service(&mut all[0]).needs = Some(needs));
+        let survey = survey_after(|all| all[0].service.needs = needs);
 
         let answer = |(index, versions): (usize, [&str; 2])| {
             let packages = Some(names.clone().into_iter().zip(versions.map(str::to_owned)).collect());

@@ -1,7 +1,7 @@
 mod inventories;
 
 use super::*;
-use crate::commands::samples::{service, survey_after};
+use crate::commands::samples::survey_after;
 use crate::protocol::{Backup, Concern, Finding, ServiceState};
 
 fn checks_after(change: impl FnOnce(&mut [Details; 3]), inventories: &Inventories) -> Vec<Check> {
@@ -42,17 +42,16 @@ fn a_disk_that_does_not_respond_is_named() {
 
 #[test]
 fn the_service_must_work_now() {
-    let starting = advice_after(|all| service(&mut all[0]).state = ServiceState::Starting);
+    let starting = advice_after(|all| all[0].service.state = ServiceState::Starting);
     assert!(starting.unwrap_err().contains("m0:1 is still starting"));
-    assert!(advice_after(|all| service(&mut all[0]).state = ServiceState::NotListening).is_err());
-    assert!(advice_after(|all| service(&mut all[0]).state = ServiceState::Unhealthy).is_err());
+    assert!(advice_after(|all| all[0].service.state = ServiceState::NotListening).is_err());
+    assert!(advice_after(|all| all[0].service.state = ServiceState::Unhealthy).is_err());
 }
 
 #[test]
 fn nothing_is_vouched_for_before_the_machines_have_looked() {
     let just_started = |all: &mut [Details; 3]| {
-        service(&mut all[0]).starts = Some(Default::default());
-        service(&mut all[0]).is_steady = false;
+        all[0].service.is_steady = false;
     };
     assert_eq!(failing_after(just_started), ["service_inspected"]);
 
@@ -66,21 +65,19 @@ fn only_some_failures_are_left_undone_by_protect() {
     let leaves_work =
         |change: fn(&mut [Details; 3])| leave_work(&checks_after(change, &Inventories::default()));
 
-    assert!(leaves_work(|all| service(&mut all[0])
-        .findings
-        .push(Finding::new(Concern::Port, String::new()))));
+    assert!(leaves_work(|all| all[0].service.findings.push(Finding::new(Concern::Port, String::new()))));
     assert!(leaves_work(|all| all[0].report.leads = false));
     assert!(!leaves_work(|all| all[1].reaches_store = false));
 }
 
 #[test]
 fn each_standby_must_be_able_to_start_the_service() {
-    let taken = advice_after(|all| service(&mut all[2]).taken_addresses = vec!["127.0.0.1:80".into()]);
+    let taken = advice_after(|all| all[2].service.taken_addresses = vec!["127.0.0.1:80".into()]);
     assert!(taken.unwrap_err().contains("on m2:1, because another program listens on 127.0.0.1:80"));
 
     let other_user = advice_after(|all| {
-        service(&mut all[0]).uid = Some(33);
-        service(&mut all[1]).uid = Some(34);
+        all[0].service.uid = Some(33);
+        all[1].service.uid = Some(34);
     });
     assert!(other_user.unwrap_err().contains("on m1:1, because it would run as user 34"));
 }
@@ -89,8 +86,8 @@ fn each_standby_must_be_able_to_start_the_service() {
 fn a_standby_on_the_primarys_host_may_share_its_port() {
     let shared = advice_after(|all| {
         all[1].address = "m0:2".into();
-        service(&mut all[0]).addresses = vec!["127.0.0.1:80".into()];
-        service(&mut all[1]).taken_addresses = vec!["127.0.0.1:80".into()];
+        all[0].service.addresses = vec!["127.0.0.1:80".into()];
+        all[1].service.taken_addresses = vec!["127.0.0.1:80".into()];
     });
     assert!(shared.is_ok());
 }
@@ -111,7 +108,7 @@ fn a_finding_of_any_machine_fails_its_own_check() {
         (Concern::Amendment, "machines_agree"),
     ] {
         let finding = Finding::new(concern, "something is open".to_owned());
-        assert_eq!(failing_after(|all| service(&mut all[2]).findings.push(finding)), [code]);
+        assert_eq!(failing_after(|all| all[2].service.findings.push(finding)), [code]);
     }
 }
 
@@ -126,7 +123,8 @@ fn machines_must_agree_on_what_both_report() {
     let with_ports = |ports: [Option<&'static str>; 3]| {
         failing_after(|all| {
             for (machine, ports) in all.iter_mut().zip(ports) {
-                service(machine)
+                machine
+                    .service
                     .definition
                     .extend(ports.map(|ports| ("`ports`".to_owned(), ports.to_owned())));
             }
@@ -164,8 +162,8 @@ fn troubleshooting_has_an_entry_for_every_code() {
 #[test]
 fn no_finding_vouches_for_what_another_has_refuted() {
     let change = |all: &mut [Details; 3]| {
-        service(&mut all[0]).state = ServiceState::Stopped;
-        service(&mut all[1]).obstacle = Some("its program is missing".to_owned());
+        all[0].service.state = ServiceState::Stopped;
+        all[1].service.obstacle = Some("its program is missing".to_owned());
         all[2].reaches_store = false;
         all[2].problems.push("cannot reach the store".to_owned());
     };
@@ -210,7 +208,7 @@ fn a_current_backup_fails_if_it_is_damaged() {
 fn a_single_machine_needs_a_backup_in_place_of_a_spare() {
     let advice_with = |store: &str, backups| {
         let mut survey = survey_after(|all| {
-            all[0].store = Some(store.to_owned());
+            all[0].store = store.to_owned();
             all[0].backups = backups;
         });
         survey.machines.truncate(1);
