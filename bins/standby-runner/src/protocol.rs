@@ -45,9 +45,6 @@ pub enum Call {
     Status,
     /// A standby connects. [`Order`]s and [`Reply`]s follow.
     Follow { group: Id, hello: Hello, setup: Setup },
-    /// Like `Follow`, up to the end of one refill, which compares everything. Versions up to 0.4 know no other call
-    /// for a backup.
-    Backup,
     /// Answered with [`Heard`].
     ReportBackup(BackupReport),
     /// Takes the backup with this name out of the record.
@@ -56,8 +53,6 @@ pub enum Call {
     ReliesOnParents,
     /// Answered with an [`Introduction`]. The description of the service follows, without frames.
     Describe,
-    /// Like `Describe`, for a backup of version 0.5, which takes all contents within the description.
-    Introduce,
     /// Compressed [`Piece`]s of something that a description names follow.
     ReadContent(Content),
     /// Answered with whether the primary can do that. If so, compressed [`Order`]s follow.
@@ -174,8 +169,7 @@ pub struct Client {
     pub service: String,
 }
 
-/// What this version sends as [`Hello::revision`]. Revision 1 has added the orders from [`Order::Measure`] on,
-/// revision 2 those from [`Order::History`] on, and revision 3 those from [`Order::Rescue`] on.
+/// What a standby sends as [`Hello::revision`]. A primary of release 0.6.0 leaves orders out for a lower one.
 pub const REVISION: u32 = 3;
 
 /// From the primary to a standby.
@@ -201,7 +195,7 @@ pub enum Order<'a> {
     Tail(Position),
     /// The copy differs from the others at this path.
     Discard(RelativePath),
-    /// Answered with `Room`. Whether a standby knows this order and those below depends on its [`REVISION`].
+    /// Answered with `Room`.
     Measure,
     /// Send the checksums of these blocks of a file. Answered with `Blocks`.
     Blocks { path: RelativePath, blocks: Vec<u64> },

@@ -15,8 +15,8 @@ use crate::protocol::{Call, Introduction};
 
 /// Describing a service reads its whole directory tree.
 const INTRODUCTION_TIMEOUT: Duration = Duration::from_secs(300);
-/// A description of version 0.5 has all single files in it.
-const LARGEST_DESCRIPTION: usize = 400 << 20;
+/// It lists single files, packages and accounts, but has none of their contents.
+const LARGEST_DESCRIPTION: usize = 32 << 20;
 /// Some things change without the primary's knowledge, such as its firewall.
 const DESCRIBE_EVERY: Duration = Duration::from_secs(6 * 3600);
 /// A file that changes all the time must not keep the primary busy. So it rests so many times as long as it has worked.
@@ -63,13 +63,7 @@ pub(super) struct Introduced {
 
 pub(super) async fn ask(peer: &Peer) -> io::Result<Introduced> {
     let ask = async {
-        let (introduction, mut stream): (Introduction, _) = match peer.call(&Call::Describe).await {
-            // That is all that version 0.5 says to a call which it does not know.
-            Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {
-                peer.call(&Call::Introduce).await?
-            }
-            answer => answer?,
-        };
+        let (introduction, mut stream): (Introduction, _) = peer.call(&Call::Describe).await?;
         let text =
             String::from_utf8(stream.receiver.rest(LARGEST_DESCRIPTION).await?).map_err(io::Error::other)?;
 
@@ -112,7 +106,6 @@ pub(super) async fn store(
 }
 
 fn store_now(shared: &Following, primary: &str, description: Description) -> Result<(), String> {
-    let description = standby_setup::with_files_apart(description).map_err(|error| format!("{error:#}"))?;
     let description = Description { reached_at: Some(primary.to_owned()), ..description };
 
     let stored = shared

@@ -66,11 +66,6 @@ impl Orders {
         }
     }
 
-    /// One refill from a primary of version 0.4 or earlier.
-    pub(crate) fn ask_old_version(keys: &Keys, primary: &str) -> io::Result<Self> {
-        Self::call(&Call::Backup, keys, primary).map(|((), orders)| orders)
-    }
-
     fn call<T: serde::de::DeserializeOwned>(
         call: &Call,
         keys: &Keys,

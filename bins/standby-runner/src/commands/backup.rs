@@ -81,7 +81,7 @@ pub(crate) async fn run(config: &Config, values: &Values, dir: &Path) -> anyhow:
 }
 
 async fn relies_on_parents(group: &Group) -> anyhow::Result<bool> {
-    // That is all that a version up to 0.6 says to a call which it does not know.
+    // That is all that version 0.6 says to a call which it does not know.
     let is_unknown_call = |error: &anyhow::Error| {
         error
             .downcast_ref::<io::Error>()
@@ -203,13 +203,8 @@ impl Refilled for Target {
 }
 
 fn receive(keys: &Keys, primary: &str, group: standby::Id, target: &mut Target) -> anyhow::Result<Position> {
-    let asked = match Orders::ask_for(Feed::OneCopy, keys, primary, group) {
-        // That is all that a version up to 0.4 says to a call which it does not know.
-        Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {
-            Orders::ask_old_version(keys, primary)
-        }
-        asked => asked.and_then(|orders| orders.ok_or_else(unexpected)),
-    };
+    let asked =
+        Orders::ask_for(Feed::OneCopy, keys, primary, group).and_then(|orders| orders.ok_or_else(unexpected));
     let mut orders = asked.with_context(|| format!("cannot get the files from the primary {primary}"))?;
 
     let last = orders.take_refill(target).map_err(|error| match error.kind() {

@@ -146,11 +146,9 @@ async fn answer_call(
             sender.answer(in_words(adoption::release(&node, &term, &path).await)).await
         }
         (Call::Mirrored, Some(term)) => sender.answer(in_words(adoption::mirrored(&node, &term).await)).await,
-        (Call::Backup, Some(term)) => backup_feed::serve_old_version(&node, &term, stream).await,
         (Call::FeedBackup { feed, .. }, Some(term)) => backup_feed::serve(&node, &term, feed, stream).await,
         (Call::ReliesOnParents, _) => sender.answer(Ok(description::relies_on_parents(&node).await)).await,
-        (Call::Describe, _) => description::introduce(node, description::Version::Present, sender).await,
-        (Call::Introduce, _) => description::introduce(node, description::Version::Old, sender).await,
+        (Call::Describe, _) => description::introduce(node, sender).await,
         (Call::ReadContent(content), _) => description::send_content(node, content, stream).await,
         (Call::Exec { epoch }, Some(term)) => jobs::attend(&node, &term, epoch, stream).await,
         (Call::Switchover { to }, _) => {

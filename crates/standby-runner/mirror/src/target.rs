@@ -14,7 +14,7 @@ use crate::trail::{Doubts, History, Milestone, Point};
 pub trait Target {
     /// Starts a [`Scan`](crate::Scan) of it. The scope is everything, unless it has a [history](Self::history).
     fn scan(&mut self, scope: &Scope) -> io::Result<Checksums>;
-    /// What its [`Trail`](crate::Trail) says. `None` if it keeps none, like a backup or version 0.3.
+    /// What its [`Trail`](crate::Trail) says. `None` if it keeps none.
     fn history(&mut self) -> io::Result<Option<History>> {
         Ok(None)
     }

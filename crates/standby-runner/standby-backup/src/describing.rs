@@ -22,10 +22,7 @@ impl Follower {
             |name: String| move |error: io::Error| io::Error::new(error.kind(), format!("{name}: {error}"));
 
         for (path, key) in description.regular_files().filter(|(_, key)| !self.archive.has_content(key)) {
-            let added = self.archive.add_content(key, |file| match description.inline.get(key) {
-                Some(content) => file.write_all(content),
-                None => fetch(Content::File(path.clone()), file),
-            });
+            let added = self.archive.add_content(key, |file| fetch(Content::File(path.clone()), file));
             added.map_err(blame(path.display().to_string()))?;
         }
 

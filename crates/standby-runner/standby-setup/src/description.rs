@@ -79,22 +79,6 @@ pub(crate) fn describe(
     })
 }
 
-pub(crate) fn describe_for_old_version(
-    group_files: &GroupFiles,
-    settings: &Settings,
-    machines: Vec<String>,
-) -> anyhow::Result<String> {
-    let part = InstallerPart::of(group_files, settings, machines)?;
-
-    let mut files = BTreeMap::new();
-    for offered in &part.requirements.files {
-        let file = group_files.host.compatibility.file(settings, offered.index)?;
-        ensure!(file.summary() == offered.summary, "{} has just changed", offered.summary.path.display());
-        files.insert(offered.index, file);
-    }
-    Ok(serde_json::to_string(&InstallerPart { files: Some(files), ..part })?)
-}
-
 /// Takes the files out of a description of version 0.5, and lists them as a later one does. Others stay as they are.
 ///
 /// # Errors

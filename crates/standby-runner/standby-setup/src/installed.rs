@@ -56,14 +56,6 @@ impl InstalledGroup {
         description::describe(&self.group_files, &self.settings, machines)
     }
 
-    /// Like [`Self::describe`], for a backup of version 0.5: with the contents of all single files in it.
-    ///
-    /// # Errors
-    /// The same.
-    pub fn describe_for_old_version(&self, machines: Vec<String>) -> anyhow::Result<String> {
-        description::describe_for_old_version(&self.group_files, &self.settings, machines)
-    }
-
     /// Differs when a single file, a package, an account or the settings have changed. It costs next to nothing.
     pub fn version_of_description(&self) -> u64 {
         description::version_of_sources(&self.group_files, &self.settings)

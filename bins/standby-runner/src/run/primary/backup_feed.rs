@@ -29,18 +29,11 @@ const PARCEL_BYTES: usize = 512 << 10;
 const MOST_PARCELS: usize = 64;
 
 /// A backup, as the target of a refill.
+#[derive(Default)]
 struct Backup {
-    revision: u32,
     /// See [`crate::marks_file::Stored::suspect_after`]. The only server leads with such files all the same.
     suspect_after: Option<u64>,
     is_of_only_server: bool,
-}
-
-impl Backup {
-    /// It keeps no trail, and knows only the first orders.
-    const OF_OLD_VERSION: Self = Self { revision: 0, suspect_after: None, is_of_only_server: false };
-    /// It tells its position, and has nothing to rescue.
-    const WITH_HISTORY: Self = Self { revision: 2, ..Self::OF_OLD_VERSION };
 }
 
 impl Recipient for Backup {
@@ -61,8 +54,8 @@ impl Recipient for Backup {
         false
     }
 
-    fn revision(&self) -> u32 {
-        self.revision
+    fn can_rescue(&self) -> bool {
+        false
     }
 
     fn may_have_better_files(&self, history: &History) -> bool {
@@ -82,14 +75,6 @@ async fn until_gathered(node: &Node) {
     }
 }
 
-pub(crate) async fn serve_old_version(node: &Node, term: &Term, mut stream: Stream) -> io::Result<()> {
-    until_gathered(node).await;
-    stream.sender.accept().await?;
-
-    let (link, listening) = Link::new(stream, PATIENCE, drop);
-    tokio::try_join!(listening, send_one_copy(term, &link, Backup::OF_OLD_VERSION)).map(drop)
-}
-
 pub(crate) async fn serve(node: &Node, term: &Arc<Term>, feed: Feed, mut stream: Stream) -> io::Result<()> {
     until_gathered(node).await;
     if matches!(feed, Feed::Resume(position) if !term.journal.reaches(position)) {
@@ -101,7 +86,7 @@ pub(crate) async fn serve(node: &Node, term: &Arc<Term>, feed: Feed, mut stream:
     let (link, listening) = Link::new(stream, PATIENCE, drop);
     let send = async {
         match feed {
-            Feed::OneCopy => send_one_copy(term, &link, Backup::WITH_HISTORY).await,
+            Feed::OneCopy => send_one_copy(term, &link).await,
             Feed::Audit(position) => audit(node, term, &link, position).await,
             Feed::Resume(position) => {
                 stream_changes(node, term, &link, &term.journal.reader_for_backup(position), None).await
@@ -110,7 +95,6 @@ pub(crate) async fn serve(node: &Node, term: &Arc<Term>, feed: Feed, mut stream:
                 let backup = Backup {
                     suspect_after: node.copy.suspect_after(),
                     is_of_only_server: node.record().is_some_and(|record| record.copies.len() == 1),
-                    ..Backup::WITH_HISTORY
                 };
                 let reader = refill::refill(&link, term.source.clone(), backup).await?.reader;
                 let refilled = Mark::new(reader.position(), reader.created());
@@ -121,9 +105,9 @@ pub(crate) async fn serve(node: &Node, term: &Arc<Term>, feed: Feed, mut stream:
     tokio::try_join!(listening, send).map(drop)
 }
 
-async fn send_one_copy(term: &Term, link: &Arc<Link>, backup: Backup) -> io::Result<()> {
+async fn send_one_copy(term: &Term, link: &Arc<Link>) -> io::Result<()> {
     term.write_back().await?;
-    let position = refill::refill(link, term.source.clone(), backup).await?.reader.position();
+    let position = refill::refill(link, term.source.clone(), Backup::default()).await?.reader.position();
     link.order(&Order::Follow(position)).await
 }
 

@@ -18,13 +18,6 @@ use crate::run::state::node::Node;
 
 const PIECE_BYTES: usize = 256 << 10;
 
-/// The version of the backup that asks.
-#[derive(Clone, Copy)]
-pub(crate) enum Version {
-    Old,
-    Present,
-}
-
 /// `None` for a group that was set up by hand, which has no description.
 async fn ask_installer<T: Send + 'static>(
     node: &Arc<Node>,
@@ -64,17 +57,14 @@ pub(super) async fn version(node: &Arc<Node>, record: &Record) -> u64 {
     XxHash3_64::oneshot(&serde_json::to_vec(&facts).unwrap_or_default())
 }
 
-pub(crate) async fn introduce(node: Arc<Node>, version: Version, sender: &mut Sender) -> io::Result<()> {
+pub(crate) async fn introduce(node: Arc<Node>, sender: &mut Sender) -> io::Result<()> {
     let Some(record) = node.record() else {
         return sender.refuse("it has not read the group's record yet").await;
     };
     let machines: Vec<String> = record.copies.into_values().collect();
 
     let known = machines.clone();
-    let described = ask_installer(&node, move |installed| match version {
-        Version::Old => installed.describe_for_old_version(known),
-        Version::Present => Ok(installed.describe(known)?.to_text()?),
-    });
+    let described = ask_installer(&node, move |installed| Ok(installed.describe(known)?.to_text()?));
 
     // The files are worth keeping without it, and the backup has the description from before.
     let (description, trouble) = match described.await {

@@ -88,7 +88,7 @@ async fn do_duties(
         biased;
         never = review_need(node, term, id, &reader) => match never {},
         failed = link.stream(&reader) => failed,
-        failed = measure_room(node, term, link, &reader), if hello.revision >= 1 => failed,
+        failed = measure_room(node, term, link, &reader) => failed,
     }
 }
 
@@ -192,7 +192,7 @@ impl Recipient for Standby {
     fn ask_third_copy(&self, path: &RelativePath, blocks: Vec<u64>) -> Vec<Option<u128>> {
         let Some(term) = self.node.term() else { return Vec::new() };
         let in_sync: Vec<_> = self.node.ask(|machine| machine.in_sync().collect());
-        let can_vote = |(hello, _): &&(Hello, _)| hello.revision >= 1 && in_sync.contains(&hello.copy);
+        let can_vote = |(hello, _): &&(Hello, _)| in_sync.contains(&hello.copy);
         let Some((_, third_copy)) = term.standbys.lock().values().find(can_vote).cloned() else {
             return Vec::new();
         };
@@ -208,8 +208,8 @@ impl Recipient for Standby {
         self.hello.may_have_more
     }
 
-    fn revision(&self) -> u32 {
-        self.hello.revision
+    fn can_rescue(&self) -> bool {
+        true
     }
 }
 

@@ -17,8 +17,8 @@ pub(super) trait Recipient: Send + 'static {
     fn falls_behind(&self) -> io::Result<()>;
     fn ask_third_copy(&self, path: &RelativePath, blocks: Vec<u64>) -> Vec<Option<u128>>;
     fn may_have_more(&self) -> bool;
-    /// Which orders it knows: see [`protocol::REVISION`].
-    fn revision(&self) -> u32;
+    /// Whether it tells its doubts, and rescues files. A backup has its earlier states instead.
+    fn can_rescue(&self) -> bool;
 
     /// Whether it should keep all of its files aside before any is overwritten.
     fn may_have_better_files(&self, _: &History) -> bool {
@@ -102,9 +102,6 @@ impl<R: Recipient> Target for Remote<R> {
     }
 
     fn history(&mut self) -> io::Result<Option<History>> {
-        if self.recipient.revision() < 2 {
-            return Ok(None);
-        }
         let Reply::History(history) = self.call(&Order::History)? else { return Err(unexpected()) };
         if self.recipient.may_have_better_files(&history) {
             self.keep_aside(&RelativePath::root(), Vec::new())?.map_err(io::Error::other)?;
@@ -124,7 +121,7 @@ impl<R: Recipient> Target for Remote<R> {
 
     fn doubts(&mut self) -> io::Result<Doubts> {
         let mut doubts = Doubts::default();
-        if self.recipient.revision() < 3 {
+        if !self.recipient.can_rescue() {
             return Ok(doubts);
         }
 
@@ -137,7 +134,7 @@ impl<R: Recipient> Target for Remote<R> {
     }
 
     fn pass(&mut self, milestone: Milestone) -> io::Result<()> {
-        if self.recipient.revision() < 2 { Ok(()) } else { self.order(&Order::Pass(milestone)) }
+        self.order(&Order::Pass(milestone))
     }
 
     fn send(&mut self, change: Bytes) -> io::Result<()> {
@@ -157,11 +154,6 @@ impl<R: Recipient> Target for Remote<R> {
     }
 
     fn keep_aside(&mut self, path: &RelativePath, blocks: Vec<u64>) -> io::Result<Answer<()>> {
-        if self.recipient.revision() < 1 {
-            // A backup has nothing to keep. And a runner of 0.3 has to be refilled for the upgrade to go on.
-            return Ok(Ok(()));
-        }
-
         match self.link.wait(self.link.ask(&Order::Keep { path: path.clone(), blocks }))? {
             Reply::Kept(answer) => Ok(answer),
             _ => Err(unexpected()),
@@ -177,12 +169,8 @@ impl<R: Recipient> Target for Remote<R> {
     }
 
     fn rescue(&mut self, scope: &Scope, is_last: bool) -> io::Result<()> {
-        if self.recipient.revision() < 3 {
-            return Err(io::Error::other(
-                "more of its files differ than it can keep in the directory `outvoted`, and no third copy \
-                 can tell which are right: upgrade that runner, or stop it, move its state directory away, \
-                 and start it again",
-            ));
+        if !self.recipient.can_rescue() {
+            return Err(io::Error::other("more of the backup's files differ than it can keep aside"));
         }
 
         self.include(scope)?;
