@@ -37,7 +37,7 @@ pub struct Account {
     /// Its name on every machine.
     pub name: String,
     pub(crate) id: u32,
-    /// Only users have one, and version 0.4 sends none.
+    /// Only users have one.
     #[serde(default)]
     pub(crate) profile: Option<Profile>,
 }

@@ -52,7 +52,7 @@ pub fn join_as_backup(host: &Host, token: &str, directory: &Path) -> anyhow::Res
     let machine = host.network.address_towards(Some(token.address.ip()))?;
     let inviter = Inviter::new(host, token, machine)?;
 
-    let offer: Offer = inviter.ask_patiently(Step::Describe)?;
+    let offer = inviter.offer()?;
     let settings = Settings::parse(&offer.settings)?;
     let machines = runners_to_ask(&offer, &settings, &inviter);
     let group_files = choose_group_files(host, settings.id(), directory, &machines)?;

@@ -319,7 +319,13 @@ impl Invitations {
             Role::Member | Role::Witness => StateDir::of(&group_files.host, &settings).data(),
         };
         let requirements = group_files.host.compatibility.requirements(&settings, &top)?;
-        Ok(Offer { settings: settings.text().to_owned(), requirements, seated, alive })
+        Ok(Offer {
+            settings: settings.text().to_owned(),
+            requirements,
+            seated,
+            alive,
+            release: Some(daemon::release::own()),
+        })
     }
 
     fn note_joined(&self, machine: IpAddr, is_witness: bool) -> anyhow::Result<()> {
@@ -353,7 +359,7 @@ impl JoinServer for Invitations {
     }
 
     fn respond(&self, proved: &Token, source: IpAddr, request: &Request) -> anyhow::Result<Value> {
-        let &Request { machine, step, proof } = request;
+        let &Request { machine, step, proof, .. } = request;
         let caller = Caller { machine, source, proof };
 
         let changing = self.changing.lock();

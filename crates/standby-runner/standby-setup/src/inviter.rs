@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 
 use crate::group_files::{JOIN_KEY, random_secret};
 use crate::host::Host;
-use crate::protocol::{NoResponse, OTHER_VERSION, Request, Step};
+use crate::protocol::{NoResponse, OTHER_VERSION, Offer, Request, Step};
 use crate::token::{Proof, Token};
 
 const LONGEST_RESTART: Duration = Duration::from_secs(10);
@@ -37,13 +37,18 @@ impl<'a> Inviter<'a> {
         self.ask_patiently(step)
     }
 
+    pub(crate) fn offer(&self) -> anyhow::Result<Offer> {
+        Offer::read(self.ask_patiently(Step::Describe)?)
+    }
+
     pub(crate) fn ip(&self) -> IpAddr {
         self.token.address.ip()
     }
 
     pub(crate) fn ask<T: DeserializeOwned>(&self, step: Step) -> anyhow::Result<T> {
-        let proof = Some(Proof::new(&self.key, &self.token));
-        let response = self.host.network.ask(&self.token, &Request { machine: self.machine, step, proof })?;
+        let proof = Proof::new(&self.key, &self.token);
+        let request = Request { machine: self.machine, step, proof, release: Some(daemon::release::own()) };
+        let response = self.host.network.ask(&self.token, &request)?;
         serde_json::from_value(response).context(OTHER_VERSION)
     }
 

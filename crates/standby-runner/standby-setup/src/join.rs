@@ -50,7 +50,7 @@ pub fn join(host: &Host, token: &str, options: &JoinOptions) -> anyhow::Result<(
     place::check_address(host, ip)?;
 
     let inviter = Inviter::new(host, token, ip)?;
-    let offer: Offer = inviter.ask_patiently(Step::Describe)?;
+    let offer = inviter.offer()?;
     let mut settings = Settings::parse(&offer.settings)?.for_machine(ip)?;
     let group_files = GroupFiles::new(host, settings.id())?;
     let _only_installer = group_files.lock()?;

@@ -2,7 +2,10 @@
 
 use std::net::IpAddr;
 
+use anyhow::Context;
+use daemon::release::{self, Release, TooOld};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use crate::certificates::Authority;
 use crate::requirements::Requirements;
@@ -15,9 +18,16 @@ pub(crate) struct Request {
     /// The address with which the machine joins.
     pub(crate) machine: IpAddr,
     pub(crate) step: Step,
-    /// Version 0.5 does not send it.
-    #[serde(default)]
-    pub(crate) proof: Option<Proof>,
+    pub(crate) proof: Proof,
+    /// Version 0.6 does not send it.
+    pub(crate) release: Option<Release>,
+}
+
+impl Request {
+    pub(crate) fn read(json: Value) -> anyhow::Result<Self> {
+        check_release(&json, json.get("proof").is_some())?;
+        serde_json::from_value(json).context(OTHER_VERSION)
+    }
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -28,7 +38,7 @@ pub(crate) enum Step {
     Admit,
     /// Uses the token, and gets only the secret of the runners, as a text.
     AdmitBackup,
-    /// Gets a [`crate::SingleFile`] of the offer, once admitted. Version 0.4 offers none.
+    /// Gets a [`crate::SingleFile`] of the offer, once admitted.
     File { index: usize },
     /// The machine has joined.
     Joined { is_witness: bool },
@@ -46,14 +56,26 @@ pub(crate) struct Offer {
     pub(crate) seated: Vec<IpAddr>,
     /// The machines that respond.
     pub(crate) alive: Vec<IpAddr>,
+    /// Version 0.6 does not send it.
+    pub(crate) release: Option<Release>,
+}
+
+impl Offer {
+    pub(crate) fn read(json: Value) -> anyhow::Result<Self> {
+        check_release(&json, json.pointer("/requirements/admission").is_some())?;
+        serde_json::from_value(json).context(OTHER_VERSION)
+    }
+}
+
+fn check_release(message: &Value, is_complete: bool) -> Result<(), TooOld> {
+    let told = message.get("release").and_then(|told| Release::deserialize(told).ok());
+    release::check(told.as_ref(), is_complete)
 }
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Secrets {
     pub(crate) secret: String,
     pub(crate) authority: Option<Authority>,
-    /// Version 0.4 does not send it.
-    #[serde(default)]
     pub(crate) api_token: Option<String>,
 }
 
@@ -78,6 +100,7 @@ pub(crate) struct NoResponse(pub(crate) String);
 mod tests {
     use std::time::UNIX_EPOCH;
 
+    use serde_json::json;
     use testkit::TempDir;
 
     use super::*;
@@ -102,22 +125,43 @@ mod tests {
     }
 
     #[test]
-    fn a_request_of_version_0_5_is_read() {
-        let request: Request = serde_json::from_str(r#"{"machine":"10.0.0.2","step":"Admit"}"#).unwrap();
-        assert_eq!(request.proof, None);
+    fn a_request_without_a_proof_is_refused() {
+        let mut request = json!({ "machine": "10.0.0.2", "step": "Admit" });
+        assert!(Request::read(request.clone()).unwrap_err().is::<TooOld>());
+
+        for (field, value) in [("release", json!(release::own())), ("proof", Value::Null)] {
+            request[field] = value;
+            assert!(Request::read(request.clone()).is_err());
+        }
+    }
+
+    #[test]
+    fn an_offer_of_0_6_is_read_and_an_earlier_one_refused() {
+        let mut offer =
+            json!({ "settings": "", "requirements": Requirements::default(), "seated": [], "alive": [] });
+        assert!(Offer::read(offer.clone()).is_ok());
+
+        offer["requirements"].as_object_mut().unwrap().remove("admission");
+        assert!(Offer::read(offer).is_err_and(|error| error.is::<TooOld>()));
     }
 
     #[test]
     fn no_bytes_crash_either_end() {
         let machine = "10.0.0.2".parse().unwrap();
         let token = Token::new((machine, 7164).into(), UNIX_EPOCH);
-        let proof = Some(Proof::new("key", &token));
-        let request = Request { machine, step: Step::Joined { is_witness: true }, proof };
+        let proof = Proof::new("key", &token);
+        let request = Request {
+            machine,
+            step: Step::Joined { is_witness: true },
+            proof,
+            release: Some(release::own()),
+        };
         let offer = Offer {
             settings: SETTINGS.into(),
             requirements: Requirements::default(),
             seated: vec![machine],
             alive: Vec::new(),
+            release: Some(release::own()),
         };
         Settings::parse(SETTINGS).unwrap();
 

@@ -10,7 +10,7 @@ use firewall::Admission;
 use managed_service::{Description, EngineNeeds, Service, Tool};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use terminal_text::{operand, word};
+use terminal_text::word;
 
 use crate::accounts::{Account, Kind};
 use crate::offered_files::{self, OfferedFile};
@@ -43,7 +43,8 @@ pub(crate) struct Requirements {
     pub(crate) accounts: Vec<Account>,
     /// The version of each package that has one of the units.
     packages: BTreeMap<String, String>,
-    /// The id of each image. Version 0.4 goes by these, and has no `engine`.
+    /// The id of each image. Nothing reads it, but version 0.6 needs the field.
+    #[serde(default)]
     images: BTreeMap<String, Option<String>>,
     /// A checksum for each file of settings that is not mirrored.
     settings: BTreeMap<PathBuf, String>,
@@ -51,7 +52,7 @@ pub(crate) struct Requirements {
     pub(crate) files: Vec<OfferedFile>,
     #[serde(default)]
     pub(crate) engine: Option<EngineNeeds>,
-    /// Which clients the firewall lets reach the ports. `None` from version 0.5, or if the rules cannot be read.
+    /// Which clients the firewall lets reach the ports. `None` in a backup of version 0.5, or if the rules cannot be read.
     #[serde(default)]
     pub(crate) admission: Option<Admission>,
 }
@@ -150,23 +151,7 @@ impl Requirements {
             description => description?,
         };
 
-        if self.engine.is_none() {
-            self.check_image_ids(&description, inviter)?;
-        }
         Ok([self.other_versions(inviter), self.other_settings(&description, settings, inviter)].concat())
-    }
-
-    fn check_image_ids(&self, description: &Description, inviter: &str) -> anyhow::Result<()> {
-        for (image, id) in self.images.iter().filter(|(_, id)| id.is_some()) {
-            match description.images.get(image) {
-                Some(None) => bail!("the image {image} is missing: run `docker pull {}`", operand(image)),
-                Some(own) if own != id => {
-                    bail!("the image {image} differs from that on {inviter}: pull the same on both")
-                }
-                _ => {}
-            }
-        }
-        Ok(())
     }
 
     fn other_versions(&self, inviter: &str) -> Vec<String> {

@@ -128,7 +128,7 @@ pub(crate) struct Caller {
     pub(crate) machine: IpAddr,
     /// The address from which its connection comes.
     pub(crate) source: IpAddr,
-    pub(crate) proof: Option<Proof>,
+    pub(crate) proof: Proof,
 }
 
 /// How an admitted machine is recognised when it calls again.
@@ -136,7 +136,7 @@ pub(crate) struct Caller {
 #[serde(rename_all = "snake_case")]
 enum Identity {
     ProofDigest([u8; 32]),
-    /// Version 0.5 sends no proof.
+    /// Version 0.6 has stored this for a machine without a proof. It admits nobody.
     Source(IpAddr),
 }
 
@@ -175,14 +175,8 @@ impl Invitation {
     }
 
     pub(crate) fn has_admitted(&self, caller: &Caller) -> bool {
-        if !self.admitted.contains(&caller.machine) {
-            return false;
-        }
-        match self.identities.get(&caller.machine) {
-            Some(Identity::ProofDigest(digest)) => caller.proof.map(Proof::digest) == Some(*digest),
-            Some(Identity::Source(source)) => caller.source == *source,
-            None => caller.source == caller.machine,
-        }
+        let identity = self.identities.get(&caller.machine);
+        matches!(identity, Some(Identity::ProofDigest(digest)) if *digest == caller.proof.digest())
     }
 
     /// Gives a seat to a caller that has passed [`Self::check`].
@@ -191,12 +185,8 @@ impl Invitation {
             return;
         }
 
-        let identity = match caller.proof {
-            Some(proof) => Identity::ProofDigest(proof.digest()),
-            None => Identity::Source(caller.source),
-        };
         self.admitted.push(caller.machine);
-        self.identities.insert(caller.machine, identity);
+        self.identities.insert(caller.machine, Identity::ProofDigest(caller.proof.digest()));
     }
 
     /// The token stays stored, since a command of this machine may follow the switch with it.
@@ -212,6 +202,8 @@ impl Invitation {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -259,14 +251,14 @@ mod tests {
         Invitation::new(Token::new("10.0.0.1:7164".parse().unwrap(), UNIX_EPOCH), seats)
     }
 
-    fn caller(machine: &str, source: &str, proof: Option<u8>) -> Caller {
-        let proof = proof.map(|byte| Proof([byte; 32]));
+    fn caller(machine: &str, source: &str, proof: u8) -> Caller {
+        let proof = Proof([proof; 32]);
         Caller { machine: machine.parse().unwrap(), source: source.parse().unwrap(), proof }
     }
 
     #[test]
     fn a_token_serves_its_machines_for_an_hour_or_until_it_is_revoked() {
-        let [first, second] = ["10.0.0.2", "10.0.0.3"].map(|ip| caller(ip, ip, Some(1)));
+        let [first, second] = ["10.0.0.2", "10.0.0.3"].map(|ip| caller(ip, ip, 1));
         let mut invitation = invitation(1);
         invitation.admit(&first);
 
@@ -281,24 +273,24 @@ mod tests {
     #[test]
     fn the_proof_tells_an_admitted_machine_and_no_address_does() {
         let mut invitation = invitation(2);
-        invitation.admit(&caller("10.0.0.2", "192.0.2.1", Some(1)));
+        invitation.admit(&caller("10.0.0.2", "192.0.2.1", 1));
         let accepts =
             |source, proof| invitation.check(&caller("10.0.0.2", source, proof), UNIX_EPOCH).is_ok();
 
-        assert!(accepts("192.0.2.9", Some(1)));
-        assert!(!accepts("192.0.2.1", Some(2)) && !accepts("192.0.2.1", None) && !accepts("10.0.0.2", None));
+        assert!(accepts("192.0.2.9", 1));
+        assert!(!accepts("192.0.2.1", 2) && !accepts("10.0.0.2", 2));
     }
 
     #[test]
-    fn a_machine_of_version_0_5_is_told_by_its_connection() {
-        let mut invitation = invitation(1);
-        invitation.admit(&caller("10.0.0.2", "192.0.2.1", None));
+    fn an_invitation_that_knows_a_machine_only_by_its_address_opens_and_does_not_serve_it() {
+        let caller = caller("10.0.0.2", "10.0.0.2", 1);
+        let mut stored = serde_json::to_value(invitation(1)).unwrap();
+        stored["admitted"] = json!(["10.0.0.2"]);
 
-        assert!(invitation.has_admitted(&caller("10.0.0.2", "192.0.2.1", None)));
-        assert!(!invitation.has_admitted(&caller("10.0.0.2", "10.0.0.9", None)));
-
-        invitation.identities.clear();
-        assert!(invitation.has_admitted(&caller("10.0.0.2", "10.0.0.2", Some(1))));
-        assert!(!invitation.has_admitted(&caller("10.0.0.2", "10.0.0.9", Some(1))));
+        for identities in [json!({}), json!({ "10.0.0.2": { "source": "10.0.0.2" } })] {
+            stored["identities"] = identities;
+            let invitation: Invitation = serde_json::from_value(stored.clone()).unwrap();
+            assert!(invitation.check(&caller, UNIX_EPOCH).unwrap_err().contains("was used by 10.0.0.2"));
+        }
     }
 }

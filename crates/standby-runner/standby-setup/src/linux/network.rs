@@ -167,7 +167,7 @@ async fn respond(socket: TcpStream, keys: Arc<LastKeys>, server: Arc<dyn JoinSer
     let mut stream = timeout(HANDSHAKE_TIMEOUT, keys.accept(socket)).await??;
     let request = timeout(HANDSHAKE_TIMEOUT, receive(&mut stream, LONGEST_REQUEST)).await??;
 
-    let response = threads::blocking(move || server.respond(&token, source, &request)).await;
+    let response = threads::blocking(move || server.respond(&token, source, &Request::read(request)?)).await;
     timeout(RESPONSE_TIMEOUT, send(&mut stream, &response.map_err(|error| format!("{error:#}")))).await?
 }
 
