@@ -7,6 +7,7 @@ use std::process::{Command, Output, Stdio};
 use std::sync::Arc;
 
 use anyhow::{Context, anyhow, bail};
+use daemon::release::TooOld;
 use gone::lock::Id;
 use standby::Record;
 use standby::status::Status;
@@ -14,9 +15,9 @@ use standby_backup::{Archive, Follower};
 use standby_setup::{CopyState, Host, Runner};
 use tokio::runtime::Handle;
 
-use crate::commands::{ask_machine, init};
+use crate::commands::{details_of, init};
 use crate::copy::{self, LocalCopy};
-use crate::peer::Keys;
+use crate::peer::{Keys, OtherSecret, is_due_to};
 use crate::store::{COMMAND_TIMEOUT, Store};
 use crate::{backup, last_record, reached};
 
@@ -39,9 +40,7 @@ impl Runner for OwnProgram {
     }
 
     fn restore(&self, settings_file: &Path, words: &[&str]) -> anyhow::Result<Vec<String>> {
-        let output = output_of(settings_file, words)?;
-        let remarks = output.lines().take_while(|line| !line.starts_with(init::RESTORED));
-        Ok(remarks.map(str::to_owned).collect())
+        Ok(output_of(settings_file, words)?.lines().map(str::to_owned).collect())
     }
 
     fn status(&self, settings_file: &Path) -> anyhow::Result<Status> {
@@ -52,13 +51,13 @@ impl Runner for OwnProgram {
 
     fn responds(&self, id: &str, secret_file: &Path, address: SocketAddr) -> anyhow::Result<bool> {
         let keys = Keys::read(secret_file, &Id::new(id).map_err(anyhow::Error::msg)?)?;
-        let answer = self.runtime.block_on(ask_machine(&keys, &address.to_string()));
-        Ok(answer.err().is_none_or(|why| why.contains(Keys::OTHER_SECRET)))
+        let answer = self.runtime.block_on(details_of(&keys, &address.to_string()));
+        Ok(answer.err().is_none_or(|error| is_due_to::<OtherSecret>(&error) || is_due_to::<TooOld>(&error)))
     }
 
     fn service_works(&self, id: &str, secret_file: &Path, address: &str) -> anyhow::Result<bool> {
         let keys = Keys::read(secret_file, &Id::new(id).map_err(anyhow::Error::msg)?)?;
-        let answer = self.runtime.block_on(ask_machine(&keys, address));
+        let answer = self.runtime.block_on(details_of(&keys, address));
         Ok(answer.is_ok_and(|machine| machine.service.state == crate::protocol::ServiceState::Working))
     }
 
@@ -158,5 +157,9 @@ fn run(settings_file: &Path, words: &[&str]) -> anyhow::Result<Output> {
             command.env_remove(name);
         }
     }
-    command.stdin(Stdio::null()).output().context("cannot run standby-runner")
+    command
+        .env(init::RUN_BY_INSTALLER, "1")
+        .stdin(Stdio::null())
+        .output()
+        .context("cannot run standby-runner")
 }

@@ -27,9 +27,9 @@ pub use crate::setup::Setup;
 pub const PATH: &str = "/standby/1";
 /// The header of every request and response that has the sender's release.
 pub(crate) const RELEASE: &str = "standby-release";
-/// Only the refusal of a switchover that lacks a successor has these words, in every version.
+/// `switchover` of release 0.6.0 asks again after a refusal with these words.
 pub(crate) const READY_TO_TAKE_OVER: &str = "in sync and ready to take over";
-/// The refusal of a backup that follows an earlier group of the same name.
+/// What [`Heard::ByOtherGroup`] means. A backup of release 0.6.0 gets these words instead, and looks for them.
 pub(crate) const OTHER_GROUP: &str = "it belongs to another group of that name";
 const LARGEST_FRAME: usize = 2 << 20;
 const REGIONS_AT_ONCE: usize = 128;
@@ -134,6 +134,8 @@ pub enum Heard {
     ByPrimary(u64),
     /// One of these machines may be the primary.
     ByOther(Vec<String>),
+    /// The backup follows an earlier group of the same name.
+    ByOtherGroup,
 }
 
 /// What a backup needs to know of its group.

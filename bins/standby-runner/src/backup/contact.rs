@@ -16,10 +16,11 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::describing::{self, Introduced, Schedule};
+use super::failed_search::FailedSearch;
 use super::following::{Following, Primary, Topic, name_of};
-use super::known::{self, Known};
+use super::known::Known;
 use crate::peer::{Keys, Peer, Purpose, within};
-use crate::protocol::{Backup, BackupReport, Call, Details, Heard, OTHER_GROUP};
+use crate::protocol::{Backup, BackupReport, Call, Details, Heard};
 
 /// The primary may write its record before it answers.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
@@ -86,7 +87,7 @@ impl Contact {
         let mut answers: FuturesUnordered<_> =
             addresses.iter().map(async |address| (address, ask(address).await)).collect();
 
-        let mut reasons = Vec::new();
+        let mut search = FailedSearch::default();
         while let Some((address, answer)) = answers.next().await {
             match answer {
                 Ok((Heard::ByPrimary(_), peer)) => return Ok((address.clone(), peer)),
@@ -94,14 +95,14 @@ impl Contact {
                     let mut hints = self.hints.lock();
                     let room = MOST_MACHINES.saturating_sub(hints.len());
                     hints.extend(machines.into_iter().take(room));
-                    reasons.push(format!("{address} is not the primary"));
+                    search.add_standby(address);
                 }
-                Err(error) => reasons.push(format!("{address}: {error}")),
+                Ok((Heard::ByOtherGroup, _)) => search.add_other_group(address),
+                Err(error) => search.add_error(address, &error),
             }
         }
 
-        reasons.sort();
-        Err(failure_to_find(&reasons, &self.shared.directory))
+        Err(search.explain(&self.shared.directory))
     }
 
     /// The reports go on while a description arrives, which can take long.
@@ -184,22 +185,6 @@ impl Contact {
             tracing::info!(primary = address, "found the primary");
         }
     }
-}
-
-/// There is one reason for each machine that was asked.
-pub(super) fn failure_to_find(reasons: &[String], directory: &Path) -> String {
-    let says = |text: &str| reasons.iter().any(|reason| reason.contains(text));
-    let way_out = if says(OTHER_GROUP) {
-        format!(
-            ": to follow that group from now on, run `join --backup` again, or delete {} and start this again",
-            directory.join(known::FILE_NAME).display()
-        )
-    } else if says(Keys::OTHER_SECRET) {
-        ": if the group was set up anew or recovered, run `join --backup` again".to_owned()
-    } else {
-        String::new()
-    };
-    format!("cannot find the primary ({}){way_out}", reasons.join("; "))
 }
 
 /// Has the group forget the backup in this directory, whose follower has stopped. Returns whether a machine has done so.

@@ -12,10 +12,12 @@ use standby_backup::Follower;
 use terminal_text::word;
 use tokio::time::sleep;
 
-use super::contact::{ANSWER_TIMEOUT, MOST_MACHINES, SEARCH_EVERY, failure_to_find};
+use super::contact::{ANSWER_TIMEOUT, MOST_MACHINES, SEARCH_EVERY};
+use super::failed_search::FailedSearch;
 use super::following::name_of;
 use crate::peer::{Keys, Peer, Purpose, within};
 use crate::protocol::{BackupReport, Call, Details, Heard, unix_time};
+use crate::replica::unexpected;
 
 /// What a machine of the group says of this backup. Only the primary is sure to have read the latest record.
 enum Memory {
@@ -43,7 +45,7 @@ pub(super) async fn until_backup_may_begin(keys: &Keys, directory: &Path, given:
         let asked = machines.iter().map(|address| within(ANSWER_TIMEOUT, ask(keys, address, &name, &fault)));
         let answers = join_all(asked).await;
 
-        let mut reasons = Vec::new();
+        let mut search = FailedSearch::default();
         let mut had_copy = false;
         for (address, answer) in machines.clone().into_iter().zip(answers) {
             match answer {
@@ -51,13 +53,13 @@ pub(super) async fn until_backup_may_begin(keys: &Keys, directory: &Path, given:
                 Ok(Memory::Copy) => had_copy = true,
                 Ok(Memory::AskOthers(others)) => {
                     machines.extend(others.into_iter().take(MOST_MACHINES.saturating_sub(machines.len())));
-                    reasons.push(format!("{address} is not the primary"));
+                    search.add_standby(&address);
                 }
-                Err(error) => reasons.push(format!("{address}: {error}")),
+                Err(error) => search.add_error(&address, &error),
             }
         }
 
-        let problem = if had_copy { fault.clone() } else { failure_to_find(&reasons, directory) };
+        let problem = if had_copy { fault.clone() } else { search.explain(directory) };
         if problem != logged {
             tracing::warn!("{problem}");
             logged = problem;
@@ -85,5 +87,6 @@ async fn ask(keys: &Keys, address: &str, name: &str, fault: &str) -> io::Result<
     match peer.call(&Call::ReportBackup(report)).await?.0 {
         Heard::ByPrimary(_) => Ok(Memory::Copy),
         Heard::ByOther(machines) => Ok(Memory::AskOthers(machines)),
+        Heard::ByOtherGroup => Err(unexpected()),
     }
 }

@@ -3,6 +3,7 @@
 
 mod contact;
 mod describing;
+mod failed_search;
 pub mod follow;
 mod following;
 pub(crate) mod known;

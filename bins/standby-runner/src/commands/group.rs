@@ -56,10 +56,12 @@ pub(super) async fn call_machine<T: DeserializeOwned>(
     Ok(peer.call(call).await?.0)
 }
 
-pub(crate) async fn ask_machine(keys: &Keys, address: &str) -> Answer<Details> {
-    within(ANSWER_TIMEOUT, call_machine(keys, address, &Call::Status))
-        .await
-        .map_err(|error| error.to_string())
+pub(crate) async fn details_of(keys: &Keys, address: &str) -> io::Result<Details> {
+    within(ANSWER_TIMEOUT, call_machine(keys, address, &Call::Status)).await
+}
+
+pub(super) async fn ask_machine(keys: &Keys, address: &str) -> Answer<Details> {
+    details_of(keys, address).await.map_err(|error| error.to_string())
 }
 
 pub(super) struct Group {

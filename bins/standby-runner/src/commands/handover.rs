@@ -8,8 +8,8 @@ use tokio::time::sleep;
 
 use super::group::{Group, SHORT_INSPECTION, ask_machine};
 use super::takeover;
-use crate::peer::Keys;
-use crate::protocol::{Call, Details, READY_TO_TAKE_OVER, ServiceState, Stop};
+use crate::peer::{Keys, Refused, is_due_to};
+use crate::protocol::{Call, Details, ServiceState, Stop};
 
 const ASK_AGAIN: Duration = Duration::from_millis(250);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
@@ -49,7 +49,12 @@ impl Handover {
                 Err(refusal) => refusal,
             };
 
-            let lacks_successor = refusal.root_cause().to_string().contains(READY_TO_TAKE_OVER);
+            // A machine that leads has no other reason to refuse.
+            let asked = group.primary()?;
+            let has_stopped_leading =
+                survey.answering().any(|machine| machine.address == asked && !machine.report.leads);
+            let lacks_successor =
+                !has_stopped_leading && refusal.downcast_ref().is_some_and(is_due_to::<Refused>);
             if !(lacks_successor && may_become_ready && Instant::now() < deadline) {
                 return Err(refusal);
             }

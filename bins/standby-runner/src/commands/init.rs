@@ -21,8 +21,8 @@ use crate::copy::{DATA, LocalCopy};
 use crate::layout::Layout;
 use crate::store::{COMMAND_TIMEOUT, Store};
 
-/// All that is printed before these words is a remark on the backup.
-pub(crate) const RESTORED: &str = "Restored the files of";
+/// The installer sets this variable. It shows the remarks on a restore, and has its own words for what comes next.
+pub(crate) const RUN_BY_INSTALLER: &str = "MUSTER_RUN_BY_INSTALLER";
 
 pub(crate) async fn run(config: &Config, values: &Values) -> anyhow::Result<()> {
     let (id, lock, dir) = (&config.id, config.lock.address(), config.state_dir()?);
@@ -76,8 +76,11 @@ pub(crate) async fn run(config: &Config, values: &Values) -> anyhow::Result<()> 
     copy.close()?;
     ensure!(store.write(&record).await?, "{exists}, since a moment ago: remove {} to join it", dir.display());
 
+    if std::env::var_os(RUN_BY_INSTALLER).is_some() {
+        return Ok(());
+    }
     if let Some(backup) = backup {
-        say(format!("{RESTORED} {}.", backup.time_in_words()))?;
+        say(format!("Restored the files of {}.", backup.time_in_words()))?;
     }
     if record.min_copies == 1 {
         say(super::record::RISK_OF_ONE_COPY)?;

@@ -22,4 +22,4 @@ pub(crate) mod status;
 mod store_members;
 mod takeover;
 
-pub(crate) use group::{Survey, ask_machine, ip_of};
+pub(crate) use group::{Survey, details_of, ip_of};

@@ -11,13 +11,14 @@ use tokio::net::TcpStream;
 
 const SHORTEST_SECRET: usize = 16;
 
+#[derive(Debug, thiserror::Error)]
+#[error("it has another secret or another --id: give all machines the same secret file")]
+pub(crate) struct OtherSecret;
+
 #[derive(Clone)]
 pub(crate) struct Keys(SharedKeys);
 
 impl Keys {
-    pub(crate) const OTHER_SECRET: &str =
-        "it has another secret or another --id: give all machines the same secret file";
-
     /// One secret a line. The first is used and all are accepted, so that it can be changed machine by machine.
     pub(crate) fn secrets(file: &Path) -> anyhow::Result<Vec<String>> {
         let text = text_file::secret::private_text(file)?;
@@ -36,7 +37,7 @@ impl Keys {
 
     pub(super) async fn connect(&self, socket: TcpStream) -> io::Result<client::TlsStream<TcpStream>> {
         self.0.connect(socket).await.map_err(|error| match error {
-            ConnectError::OtherSecret => io::Error::other(Self::OTHER_SECRET),
+            ConnectError::OtherSecret => io::Error::other(OtherSecret),
             ConnectError::OtherProtocol(how) => {
                 io::Error::other(format!("it is not a standby-runner ({how}): check --advertise"))
             }

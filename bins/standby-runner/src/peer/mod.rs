@@ -20,8 +20,8 @@ use tokio::time::{sleep, timeout};
 
 use crate::protocol::{Call, PATH, RELEASE};
 use batching::Batched;
-pub(crate) use keys::Keys;
-pub(crate) use stream::{Receiver, Sender, Stream};
+pub(crate) use keys::{Keys, OtherSecret};
+pub(crate) use stream::{Receiver, Refused, Sender, Stream};
 
 const HANDSHAKE: Duration = Duration::from_secs(2);
 const PING_EVERY: Duration = Duration::from_secs(1);

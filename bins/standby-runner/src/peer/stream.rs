@@ -14,6 +14,11 @@ use serde::de::DeserializeOwned;
 use super::compression::{Compressor, Expander};
 use crate::protocol::{self, Answer, Frames};
 
+/// The other side has got the call, and says why it does not serve it.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct Refused(String);
+
 pub(crate) struct Stream {
     pub(crate) sender: Sender,
     pub(crate) receiver: Receiver,
@@ -178,7 +183,7 @@ impl Receiver {
     }
 
     pub(crate) async fn answer<T: DeserializeOwned>(&mut self) -> io::Result<T> {
-        self.json::<Answer<T>>().await?.map_err(io::Error::other)
+        self.json::<Answer<T>>().await?.map_err(|why| io::Error::other(Refused(why)))
     }
 }
 

@@ -17,7 +17,7 @@ use super::state::node::Node;
 use super::state::term::Term;
 use super::{examination, observe, single_files, supplies, timers};
 use crate::peer::{Incoming, Peer, Purpose, Stream, is_due_to};
-use crate::protocol::{Answer, Call, Details, Inventory, Question, READY_TO_TAKE_OVER};
+use crate::protocol::{Answer, Call, Details, Heard, Inventory, OTHER_GROUP, Question, READY_TO_TAKE_OVER};
 
 /// Limits the connections that have not yet proved to know the secret.
 const HANDSHAKES: usize = 512;
@@ -135,7 +135,10 @@ async fn answer_call(
             });
             sender.answer(in_words(given_back.await)).await
         }
-        (Call::ReportBackup(report), _) => sender.answer(backups::hear(&node, report).await).await,
+        (Call::ReportBackup(report), _) => match backups::hear(&node, report).await {
+            Ok(Heard::ByOtherGroup) if stream.receiver.release.is_none() => sender.refuse(OTHER_GROUP).await,
+            heard => sender.answer(heard).await,
+        },
         (Call::ForgetBackup(name), _) => sender.answer(in_words(backups::forget(&node, &name).await)).await,
         (_, None) => sender.refuse("it is not the primary now: see `standby-runner status`").await,
         (Call::Adopt(path), Some(term)) => {

@@ -48,7 +48,7 @@ async fn a_pause_keeps_the_files_mirrored_and_outlasts_a_failover() {
 async fn a_pause_needs_no_response_from_a_member_which_keeps_it_on_its_return() {
     testkit::needs::root();
     let mut group = Group::new().up().await;
-    group.lose(2);
+    group.runner(2).kill9();
     group.done("pause").await;
 
     group.start(2);

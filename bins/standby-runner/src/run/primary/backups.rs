@@ -16,7 +16,7 @@ const MOST_BACKUPS: usize = 8;
 pub(crate) async fn hear(node: &Arc<Node>, report: BackupReport) -> Answer<Heard> {
     let record = node.record().ok_or("it has not read the group's record yet")?;
     if report.group.is_some_and(|group| group != record.group) {
-        return Err(crate::protocol::OTHER_GROUP.to_owned());
+        return Ok(Heard::ByOtherGroup);
     }
     if node.term().is_none() {
         return Ok(Heard::ByOther(record.copies.into_values().collect()));
