@@ -196,14 +196,14 @@ fn setup_from_backup(
 
     let directory = real_path(&values.path(key!("from")))?;
     let chosen = Chosen::find(&directory, values)?;
-    let description = chosen
-        .archive
-        .description(&chosen.state)?
-        .filter(|found| !found.installer.is_empty())
-        .ok_or(Failure::running(
+    let description = standby_setup::open_description(&chosen.archive, &chosen.state)?;
+    ensure!(
+        !description.installer.is_empty(),
+        Failure::running(
             "the backup does not say how to run its service, probably because the group was set up by hand: \
-         create a new group from it with `standby-runner init --from`",
-        ))?;
+             create a new group from it with `standby-runner init --from`"
+        )
+    );
 
     let mut arguments_of_init =
         vec!["--from".into(), text_of(&directory), "--at".into(), chosen.state.name().to_string()];

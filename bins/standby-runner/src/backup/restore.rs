@@ -110,8 +110,7 @@ fn restore(backup: &Path, target: &Path, values: &Values) -> anyhow::Result<()> 
     let paths =
         values.texts(key!("path")).iter().map(|text| path_in_backup(text)).collect::<Result<_, _>>()?;
     let mut chosen = Chosen::find(backup, values)?;
-    let description = chosen.archive.description(&chosen.state)?.unwrap_or_default();
-    chosen.request.description = standby_setup::with_files_apart(description)?;
+    chosen.request.description = standby_setup::open_description(&chosen.archive, &chosen.state)?;
     chosen.request.description.relies_on_parents |= chosen.relies_on_parents_now;
     chosen.request.paths = paths;
 

@@ -1,7 +1,6 @@
 //! What a backup keeps beside the service's files: all that `join` would get from the inviting machine, but no secret
 //! of the group.
 
-use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
@@ -12,12 +11,11 @@ use safe_path::Entry;
 use serde::{Deserialize, Serialize};
 use standby_backup::{Content, Description, Image};
 
-use crate::accounts::Kind;
 use crate::group_files::GroupFiles;
 use crate::offered_files;
 use crate::requirements::Requirements;
 use crate::settings::Settings;
-use crate::single_file::{self, SingleFile};
+use crate::single_file;
 use crate::state_dir::StateDir;
 
 /// They change with the packages and the accounts.
@@ -29,9 +27,6 @@ pub(crate) struct InstallerPart {
     /// The primary's settings file.
     pub(crate) settings: String,
     pub(crate) requirements: Requirements,
-    /// Only version 0.5 has the files here, by their numbers in the requirements.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) files: Option<BTreeMap<usize, SingleFile>>,
     /// The addresses of the group's runners.
     pub(crate) machines: Vec<String>,
 }
@@ -42,7 +37,7 @@ impl InstallerPart {
             .host
             .compatibility
             .requirements(settings, &StateDir::of(&group_files.host, settings).data())?;
-        Ok(Self { settings: settings.text().to_owned(), requirements, files: None, machines })
+        Ok(Self { settings: settings.text().to_owned(), requirements, machines })
     }
 
     pub(crate) fn within(description: &Description) -> anyhow::Result<Self> {
@@ -79,44 +74,8 @@ pub(crate) fn describe(
     })
 }
 
-/// Takes the files out of a description of version 0.5, and lists them as a later one does. Others stay as they are.
-///
-/// # Errors
-/// If it cannot be read.
-pub fn with_files_apart(mut description: Description) -> anyhow::Result<Description> {
-    if description.installer.is_empty() {
-        return Ok(description);
-    }
-    let mut part = InstallerPart::within(&description)?;
-    let Some(files) = part.files.take() else { return Ok(description) };
-
-    // It has only the names of the owners. Those that own none of the data are looked up on this machine.
-    let id_of = |kind: Kind, name: &str| {
-        let known =
-            part.requirements.accounts.iter().find(|account| account.kind == kind && account.name == name);
-        known.map(|account| account.id).or_else(|| kind.id_of(name)).unwrap_or(0)
-    };
-
-    let mut listed = Vec::new();
-    for file in files.into_values() {
-        let (entries, content) = file.into_listed(&id_of)?;
-        if let Some(standby_backup::Kind::File { sha256 }) = entries.first().map(|entry| &entry.kind) {
-            description.inline.insert(sha256.clone(), content);
-        }
-        listed.extend(entries);
-    }
-
-    let settings = Settings::parse(&part.settings);
-    Ok(Description {
-        installer: serde_json::to_string(&part)?,
-        single_files: each_path_once(listed),
-        directories: settings.map(|settings| settings.directories().to_vec()).unwrap_or_default(),
-        ..description
-    })
-}
-
 /// In the order of the paths. A link that leads to another file's directory stays a link.
-fn each_path_once(mut listed: Vec<standby_backup::SingleFile>) -> Vec<standby_backup::SingleFile> {
+pub(crate) fn each_path_once(mut listed: Vec<standby_backup::SingleFile>) -> Vec<standby_backup::SingleFile> {
     listed.sort_by_key(|file| (file.path.clone(), file.kind == standby_backup::Kind::Directory));
     listed.dedup_by(|later, earlier| later.path == earlier.path);
     listed
@@ -161,29 +120,4 @@ pub(crate) fn write_content(
 fn write_file(path: &Path, to: &mut dyn Write) -> anyhow::Result<()> {
     io::copy(&mut single_file::open_content(&Entry::at(path)?.open()?)?, to)?;
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use testkit::TempDir;
-
-    use super::*;
-
-    #[test]
-    fn the_files_of_version_0_5_are_listed_like_those_of_today() {
-        let top = TempDir::new();
-        let key = top.write("key", "secret").canonicalize().unwrap();
-        let part = InstallerPart {
-            settings: String::new(),
-            requirements: Requirements::default(),
-            files: Some([(0, SingleFile::read(&key).unwrap().unwrap())].into()),
-            machines: Vec::new(),
-        };
-
-        let description =
-            with_files_apart(Description::parse(serde_json::to_string(&part).unwrap())).unwrap();
-        assert_eq!(description.single_files, each_path_once(single_file::list_for_backup(&key).unwrap()));
-        assert_eq!(description.inline.into_values().collect::<Vec<_>>(), [b"secret"]);
-        assert!(!description.installer.contains("Base64"));
-    }
 }

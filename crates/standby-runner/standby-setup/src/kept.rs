@@ -28,7 +28,7 @@ impl Kept<'_> {
     ) -> anyhow::Result<Vec<PathBuf>> {
         let mut missing = Vec::new();
         for (path, key) in self.description.regular_files() {
-            match (self.locate)(key) {
+            match self.content(key) {
                 Ok(_) => {}
                 Err(_) if may_miss => missing.push(path.clone()),
                 Err(how) => bail!(
@@ -45,19 +45,23 @@ impl Kept<'_> {
     /// The one that has this number in the requirements.
     pub(crate) fn file(&self, part: &InstallerPart, index: usize) -> anyhow::Result<SingleFile> {
         let lacking = "the backup lacks a file of the service";
-        if let Some(files) = &part.files {
-            return files.get(&index).cloned().context(lacking);
-        }
-
         let offered =
             part.requirements.files.iter().find(|offered| offered.index == index).context(lacking)?;
         let listed = self.description.single_files.iter().find(|listed| listed.path == offered.summary.path);
         let content = match &listed.context(lacking)?.kind {
-            Kind::File { sha256 } => Content::of(&std::fs::read((self.locate)(sha256)?)?),
+            Kind::File { sha256 } => Content::of(&self.content(sha256)?),
             Kind::Link(target) => Content::Link(target.clone()),
             Kind::Directory => return Err(anyhow!(lacking)),
         };
         Ok(offered.summary.with_content(content))
+    }
+
+    /// Of a single file.
+    fn content(&self, key: &str) -> anyhow::Result<Vec<u8>> {
+        match self.description.inline.get(key) {
+            Some(content) => Ok(content.clone()),
+            None => Ok(std::fs::read((self.locate)(key)?)?),
+        }
     }
 
     /// An image that is damaged in the backup counts as one that it lacks.
