@@ -32,7 +32,6 @@ pub(super) async fn prepare_with_amendments(
 ) -> anyhow::Result<(Prepared, Startup)> {
     // The store has them too, so a file that cannot be read costs only a restart.
     let remembered = last_record::read(config.state_dir()?).ok().flatten();
-    let is_upgraded = remembered.as_ref().is_some_and(|record| record.signature.is_none());
     let accepted = remembered.as_ref().map(Accepted::of_own).unwrap_or_default();
 
     let amendments = &accepted.amendments;
@@ -45,7 +44,7 @@ pub(super) async fn prepare_with_amendments(
         }
         prepared => (prepared?, None),
     };
-    Ok((prepared, Startup { own, accepted, is_upgraded, failure }))
+    Ok((prepared, Startup { own, accepted, failure }))
 }
 
 async fn prepare(config: &Config, run: RunConfig, amendments: &Amendments) -> anyhow::Result<Prepared> {

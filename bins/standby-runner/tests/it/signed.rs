@@ -83,9 +83,12 @@ async fn what_0_5_has_recorded_is_applied_and_signed_after_the_upgrade() {
         files.iter().all(|file| file.exists()).then_some(())
     })
     .await;
-    (0..3).for_each(|machine| _ = group.runner(machine).kill9());
 
-    // Machine 0 was away when that version recorded the last addition.
+    // Machine 2 was away when that version recorded the last addition.
+    group.runner(2).kill9();
+    assert_eq!(group.ask(0, "put without 2").await, "ok");
+    (0..2).for_each(|machine| _ = group.runner(machine).kill9());
+
     let amendments =
         json!({"directories": [], "files": [], "ports": [], "units": [], "ignored": ["/srv/cache"]});
     let as_of_0_5 = |record: &mut Value, has_addition: bool| {
@@ -97,7 +100,7 @@ async fn what_0_5_has_recorded_is_applied_and_signed_after_the_upgrade() {
     edit_record(&group, |record| as_of_0_5(record, true)).await;
     for (machine, file) in files.iter().enumerate() {
         let mut record = serde_json::from_slice(&fs::read(file).unwrap()).unwrap();
-        as_of_0_5(&mut record, machine > 0);
+        as_of_0_5(&mut record, machine < 2);
         fs::write(file, record.to_string()).unwrap();
     }
 

@@ -75,21 +75,20 @@ pub struct Record {
     pub floor: Option<Position>,
     /// The copy that should lead next: the target of a switchover, or a standby that cannot reach the primary.
     pub successor: Option<Id>,
-    /// An operator has stopped the service. Version 0.3 ignores this field, and drops it when it writes.
+    /// An operator has stopped the service.
     #[serde(default)]
     pub paused: bool,
-    /// The last one. Versions up to 0.4 ignore this field, and drop it when they write.
+    /// The last one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub setback: Option<Setback>,
-    /// Anyone who can write to the store can change these, so use only those that are [`crate::Accepted`]. Versions up to
-    /// 0.4 ignore this field too, and drop it when they write.
+    /// Anyone who can write to the store can change these, so use only those that are [`crate::Accepted`].
     #[serde(default, skip_serializing_if = "Amendments::is_empty")]
     pub amendments: Amendments,
-    /// Versions up to 0.5 drop this field, and the next primary of a later version writes it again.
+    /// Versions up to 0.5 have stored none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signature: Option<Signature>,
     /// The backups that follow the group, by name, and how far each had come some minutes ago, in seconds since 1970.
-    /// They decide nothing. Versions up to 0.4 drop this field, and each backup then adds itself again.
+    /// They decide nothing.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub backups: BTreeMap<String, Option<u64>>,
 }

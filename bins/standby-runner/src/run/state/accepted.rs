@@ -1,21 +1,13 @@
 //! The amendments that this runner applies, which are those of the record only if they are signed.
 
-use standby::{Accepted, Record};
+use standby::Record;
 
 use super::node::Node;
 
 impl Node {
     /// For each record that comes from the store, before the state machine gets it.
     pub(crate) fn accept_amendments(&self, record: &Record) {
-        // Version 0.5 signs nothing, and may have recorded more while this machine was away. So the first record after
-        // the upgrade is believed, as that version would have believed it.
-        let is_first_after_upgrade = self.startup.is_upgraded && self.record().is_none();
-
-        let mut accepted = self.accepted.lock();
-        if is_first_after_upgrade && record.signature.is_none() {
-            *accepted = Accepted::of_own(record);
-        }
-        accepted.update(record, &self.keys);
+        self.accepted.lock().update(record, &self.keys);
     }
 
     /// On the primary: what to write in place of this record, if it lacks the accepted amendments or their signature.
@@ -35,7 +27,7 @@ impl Node {
         let stored = self.record()?.amendments;
         (stored != self.amendments()).then(|| {
             "the store has additions of `protect` or `ignore` that are not signed with the group's secret, or are \
-             outdated, so the runner does not apply them: upgrade all machines; if that does not help, check who can \
+             outdated, so the runner does not apply them: check who can \
              write to the store, and run the last `protect` or `ignore` again"
                 .to_owned()
         })

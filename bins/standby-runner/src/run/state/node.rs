@@ -60,8 +60,6 @@ pub(crate) struct Startup {
     pub(crate) own: RunConfig,
     /// Those that its state directory remembered.
     pub(crate) accepted: Accepted,
-    /// The last runner here was of version 0.5.
-    pub(crate) is_upgraded: bool,
     /// Why it runs without their ports and units.
     pub(crate) failure: Option<String>,
 }
