@@ -139,8 +139,8 @@ async fn ask_until_released(config: &Config, id: &Id, lease: &View) -> anyhow::R
         if Instant::now() >= deadline {
             bail!(
                 "the holder of {id} at {} did not respond within {:?}: check that this host reaches that address and \
-                 has the same --key-file. A runner of version 0.4.0 or older cannot step down, and neither can one \
-                 at which more than --max-pending-bytes of messages wait: restart it to move the job",
+                 has the same --key-file. A runner cannot step down while more than --max-pending-bytes of \
+                 messages wait at it: restart it to move the job",
                 lease.address,
                 config.timeout
             );

@@ -137,14 +137,12 @@ enum Choice {
 
 /// A node that is offline is not asked, because it would get the query when nobody waits for its reply.
 ///
-/// Every version that knows queries sends tags, so a node that is online without any is an older one.
+/// A node is online a moment before its first ping brings its tags.
 fn choose(is_online: bool, tags: Option<&Tags>, required: &Tags) -> Choice {
     match (is_online, tags) {
         (_, Some(tags)) if !tags.includes(required) => Choice::NotMeant,
         (true, Some(_)) => Choice::Ask,
-        (true, None) if required.is_empty() => {
-            Choice::CannotAsk("its version does not support queries: upgrade it")
-        }
+        (true, None) if required.is_empty() => Choice::CannotAsk("it has only just connected: try again"),
         (true, None) => Choice::NotMeant,
         (false, None) if !required.is_empty() => {
             Choice::CannotAsk("it is offline, and its tags are not known")

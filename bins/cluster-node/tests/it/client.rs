@@ -361,24 +361,3 @@ async fn rust_client_tells_direct_messages_from_broadcasts() {
     }
     assert_eq!(came, (0..200).map(is_direct).collect::<Vec<_>>());
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn rust_client_works_with_a_node_that_does_not_know_direct() {
-    let link = zmq_link::Link::start("old").unwrap();
-    let options = zmq_link::RouterOptions::new("old", "tcp://127.0.0.1:0", zmq_link::Security::PlainText);
-    let mut router = link.router(options).await.unwrap();
-    let endpoint = router.endpoint().to_owned();
-    tokio::spawn(async move {
-        while let Some(hello) = router.recv().await {
-            let welcome =
-                r#"{"members":[],"quorum":true,"messages":1,"bytes":1,"cursor":"a-0","resumed":true}"#;
-            let answer = match hello.message.get(2).is_some_and(|how| *how == "batches") {
-                true => ["welcome", welcome],
-                false => ["error", "invalid request 'hello' with 3 more frames"],
-            };
-            router.sender().try_send(&hello.from.id, answer.into_iter().collect()).unwrap();
-        }
-    });
-    let mut app = App::connect(&endpoint, 10).await.unwrap();
-    assert_eq!(app.next().await, Some(Event::Quorum(true)));
-}

@@ -12,9 +12,6 @@ use reception::Service;
 use super::address::authority;
 use super::schedule::ServicesSnapshot;
 
-/// keyrouter versions without node names reject a file with a greater weight.
-const MAX_WEIGHT_WITHOUT_NAMES: f64 = 1000.0;
-
 /// The attribute with an instance's relative share of the keys.
 const WEIGHT: &str = "weight";
 
@@ -65,7 +62,7 @@ pub fn render(snapshot: &ServicesSnapshot, names: bool) -> (String, Vec<String>)
             let heaviest = nodes.entry(node).or_insert(weight);
             *heaviest = heaviest.max(weight);
         }
-        fit_weights(&mut nodes, if names { MAX_WEIGHT } else { MAX_WEIGHT_WITHOUT_NAMES });
+        fit_weights(&mut nodes);
         nodes.retain(|_, weight| names || *weight > 0.0);
         let mut ids: BTreeMap<String, String> = ids.into_iter().map(|(id, node)| (node, id)).collect();
         ids.retain(|node, id| {
@@ -112,10 +109,10 @@ fn weight(service: &Service) -> Result<f64, String> {
 
 /// Brings the weights of one service into keyrouter's range, and keeps their ratios as far as that range allows.
 /// The factor is a power of ten, so it rarely changes when nodes come and go.
-fn fit_weights(nodes: &mut BTreeMap<String, f64>, most: f64) {
+fn fit_weights(nodes: &mut BTreeMap<String, f64>) {
     let heaviest = nodes.values().copied().fold(0.0, f64::max);
     let mut divisor = 1.0;
-    while heaviest / divisor > most {
+    while heaviest / divisor > MAX_WEIGHT {
         divisor *= 10.0;
     }
 
@@ -240,7 +237,7 @@ mod tests {
     #[test]
     fn weights_beyond_the_range_keep_their_ratio() {
         for (names, given, written) in [
-            (false, ["512", "4096"], ["51.2", "409.6"]),
+            (false, ["512", "4096"], ["512", "4096"]),
             (true, ["200000", "8000000"], ["200", "8000"]),
             (false, ["0.00001", "2"], ["0.001", "2"]),
         ] {

@@ -58,8 +58,6 @@ pub use options::{ConsulCheck, ConsulOptions, Options};
 pub use outage::Outage;
 pub use recovery::is_missing_from;
 pub use registration::{Presence, Registration};
-#[deprecated(note = "renamed to `registration_state`")]
-pub use registration_state as course;
 pub use service::{Attributes, Instance, Name, Scope, Service, Snapshot};
 pub use tags::Tag;
 pub use watcher::{View, Watcher};

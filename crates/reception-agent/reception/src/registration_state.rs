@@ -157,10 +157,6 @@ pub struct RegistrationMachine {
     phase: Phase,
 }
 
-/// The old name of [`RegistrationMachine`].
-#[deprecated(note = "renamed to `RegistrationMachine`")]
-pub type Course = RegistrationMachine;
-
 impl RegistrationMachine {
     /// Creates the state machine for a record or a candidate.
     pub fn new(candidate: bool, renew_every: Duration, now: Boottime) -> Self {

@@ -52,8 +52,6 @@ pub(super) struct Task {
     complete: bool,
     /// The node has said bye over the current connection.
     left: bool,
-    /// The node of this connection is too old to say which messages are direct.
-    is_old_node: bool,
     /// Number of messages from a peer that were lost before the next one.
     missed: u64,
     /// The members, and the quorum, as the program knows them.
@@ -99,7 +97,6 @@ impl Task {
             position: (String::new(), 0),
             complete: true,
             left: false,
-            is_old_node: false,
             missed: 0,
             members: BTreeSet::new(),
             quorum: None,
@@ -118,8 +115,7 @@ impl Task {
         let credit = self.credit.saturating_sub(self.unread).to_string();
         let credit = if self.credit > 0 { credit } else { String::new() };
         let cursor = if cursor.is_empty() { String::new() } else { format!("{cursor}+{counted}") };
-        let how = if self.is_old_node { "batches" } else { "batches direct" };
-        self.transmit(["hello".to_owned(), credit, how.to_owned(), cursor].into_iter().collect());
+        self.transmit(["hello".to_owned(), credit, "batches direct".to_owned(), cursor].into_iter().collect());
         self.unanswered.iter().for_each(|sent| self.transmit(sent.message.clone()));
     }
 
@@ -163,12 +159,6 @@ impl Task {
                 match read(incoming.message) {
                     // A reply to something sent on an earlier connection.
                     NodeMessage::Error(why) if why.starts_with("say hello") => {}
-                    NodeMessage::Error(why)
-                        if why.starts_with("invalid request 'hello'") && !self.is_old_node =>
-                    {
-                        self.is_old_node = true;
-                        self.say_hello();
-                    }
                     NodeMessage::Error(why) => refused = Some(why),
                     message => self.take(message),
                 }
@@ -192,7 +182,6 @@ impl Task {
                     Ok(dealer) => (self.link_events, self.dealer) = (dealer.events(), dealer),
                     Err(error) => return tracing::error!(%error, "cannot connect to the node, giving up"),
                 }
-                self.is_old_node = false;
                 self.say_hello();
             }
             self.send_next();

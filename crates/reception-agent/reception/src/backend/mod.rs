@@ -192,10 +192,6 @@ pub struct StoredRecord {
     pub until: Boottime,
 }
 
-/// The old name of [`StoredRecord`].
-#[deprecated(note = "renamed to `StoredRecord`")]
-pub type Tenure = StoredRecord;
-
 /// Result of a renewal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Renewal {

@@ -141,12 +141,6 @@ impl Timing {
         (self.extend_every / 4).clamp(MIN_REQUEST_TIMEOUT, MAX_RESERVED_REQUEST_TIME)
     }
 
-    /// The same as [`request_timeout`](Self::request_timeout).
-    #[deprecated(note = "renamed to `request_timeout`")]
-    pub fn patience(&self) -> Duration {
-        self.request_timeout()
-    }
-
     /// Maximum reconnect back-off: a sixtieth of the expiry, from 50 to 500 ms.
     pub fn longest_redial(&self) -> Duration {
         (self.expiry / 60).clamp(Duration::from_millis(50), Duration::from_millis(500))

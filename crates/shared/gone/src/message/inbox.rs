@@ -11,7 +11,6 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use zmq_link::{
     Authenticator, Incoming, Limits, Link, Multipart, PeerId, Router, RouterOptions, RouterSender, Security,
-    Snapshot,
 };
 
 use crate::message::Encryption;
@@ -55,7 +54,6 @@ pub struct Inbox {
     shared: Arc<InboxShared>,
     endpoint: String,
     intake: JoinHandle<()>,
-    sender: RouterSender,
     /// Taken by [`Inbox::close`].
     link: Option<Link>,
 }
@@ -149,9 +147,9 @@ impl Inbox {
             malformed: AtomicU64::new(0),
             unanswered: AtomicU64::new(0),
         });
-        let (endpoint, sender) = (router.endpoint().to_owned(), router.sender());
+        let endpoint = router.endpoint().to_owned();
         let intake = tokio::spawn(receive_loop(router, Arc::clone(&shared)));
-        Ok(Self { shared, endpoint, intake, sender, link: Some(link) })
+        Ok(Self { shared, endpoint, intake, link: Some(link) })
     }
 
     /// The address that was bound, with the real port.
@@ -210,11 +208,6 @@ impl Inbox {
     pub fn counts(&self) -> InboxCounts {
         let InboxShared { malformed, unanswered, .. } = &*self.shared;
         InboxCounts { malformed: malformed.load(Relaxed), unanswered: unanswered.load(Relaxed) }
-    }
-
-    /// The counters of the socket.
-    pub fn link_counters(&self) -> Snapshot {
-        self.sender.counters()
     }
 }
 

@@ -34,8 +34,6 @@ pub use holder::{Delivery, HolderLimits, NotGiven, Origin};
 pub use inbox::{Held, Inbox, InboxCounts, InboxOptions, Turn};
 pub use lookup::{InLock, Lookup, LookupFuture, whereabouts};
 pub use outbox::{Outbox, Receipt};
-#[expect(deprecated, reason = "re-exported for existing users")]
-pub use sender::Patience;
 pub use sender::{Delivered, SendOptions, Whereabouts};
 
 /// Encryption of connections. There is no default: plain text must be chosen explicitly.

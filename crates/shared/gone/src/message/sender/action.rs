@@ -37,10 +37,6 @@ pub struct SendOptions {
     pub wait: bool,
 }
 
-/// The same as [`SendOptions`].
-#[deprecated(note = "renamed to `SendOptions`")]
-pub type Patience = SendOptions;
-
 /// A message was acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Delivered {

@@ -7,8 +7,6 @@ mod action;
 mod availability;
 mod window;
 
-#[expect(deprecated, reason = "re-exported for existing users")]
-pub use action::Patience;
 pub use action::{Action, Delivered, SendOptions, Whereabouts};
 
 use std::collections::VecDeque;
