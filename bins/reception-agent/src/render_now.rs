@@ -40,7 +40,7 @@ pub fn run(start: &Start<Config>) -> anyhow::Result<()> {
         return Err(Failure::usage(what).into());
     }
     if !once && values.source(key!("wait")) == Source::Flag {
-        tracing::warn!("--wait has no effect on 'render --dry-run': leave it out");
+        return Err(Failure::usage("--wait has no effect on 'render --dry-run': leave it out").into());
     }
 
     start.one_shot();

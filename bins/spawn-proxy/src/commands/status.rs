@@ -4,7 +4,6 @@ use std::io::Write;
 
 use anyhow::ensure;
 use daemon::Failure;
-use daemon::cli::unit_status;
 use daemon::settings::{Loaded, key};
 use terminal_text::printable;
 
@@ -17,19 +16,9 @@ use crate::status_report::{Check, Outcome, Report};
 const PROXY_RESPONDS: &str = "proxy_responds";
 
 pub(crate) fn print(loaded: &Loaded, out: &mut impl Write) -> anyhow::Result<()> {
-    let fetched = Client::new(loaded).status();
-    if may_mean_unit(fetched.as_ref().ok())
-        && let Some(of_unit) = unit_status(loaded.program())
-    {
-        tracing::warn!(
-            "`status` for the unit is deprecated: use `service status`, or add --config for the state of the nodes"
-        );
-        return Ok(of_unit?);
-    }
-
     let as_json = loaded.values().switch(key!("json"));
     let shell = Shell::new(loaded);
-    let mut report = match fetched {
+    let mut report = match Client::new(loaded).status() {
         Ok(report) => report,
         Err(failure) => {
             if as_json {
@@ -47,12 +36,6 @@ pub(crate) fn print(loaded: &Loaded, out: &mut impl Write) -> anyhow::Result<()>
 
     ensure!(can_lose_a_machine, Failure::silent(1));
     Ok(())
-}
-
-/// Scripts use the bare word for the state of the unit. Among several proxies, that 0 would be a dangerous answer.
-fn may_mean_unit(report: Option<&Report>) -> bool {
-    let has_shared_log = report.is_some_and(|report| report.parts.iter().any(|part| part.kind == "redis"));
-    std::env::args_os().len() == 2 && !has_shared_log
 }
 
 fn proxy_responds(result: Outcome, findings: Vec<String>) -> Check {

@@ -115,7 +115,9 @@ impl Task {
         let credit = self.credit.saturating_sub(self.unread).to_string();
         let credit = if self.credit > 0 { credit } else { String::new() };
         let cursor = if cursor.is_empty() { String::new() } else { format!("{cursor}+{counted}") };
-        self.transmit(["hello".to_owned(), credit, "batches direct".to_owned(), cursor].into_iter().collect());
+        self.transmit(
+            ["hello".to_owned(), credit, "batches direct".to_owned(), cursor].into_iter().collect(),
+        );
         self.unanswered.iter().for_each(|sent| self.transmit(sent.message.clone()));
     }
 

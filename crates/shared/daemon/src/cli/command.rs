@@ -5,7 +5,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
 use super::help::{VARIABLE_NOTE, shaped_for};
-use super::unused::{Callee, UnusedFlags};
+use super::unused::{self, Callee};
 use super::{Action, Arguments, Call, service};
 use crate::settings::{Flags, Kind, Program, Setting, Subcommand, Treatment, nearest};
 
@@ -19,8 +19,8 @@ const BUILD_NOTE: &str = if cfg!(debug_assertions) { " (not optimised)" } else {
 /// What a command tree is built for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {
-    /// It accepts the flags that a subcommand does not use, but hides them. It lacks the values of choices, so that an
-    /// invalid one is reported together with all other problems.
+    /// It hides the flags that a subcommand does not use, but knows them, so that the refusal can give advice. It
+    /// lacks the values of choices, so that an invalid one is reported together with all other problems.
     Parsing,
     /// It lacks unused flags, since shells would offer hidden ones too.
     Completion,
@@ -293,7 +293,7 @@ pub fn parse(
 
     let callee = own.map_or(Callee::built_in(inner.subcommand_name().unwrap_or(word)), Callee::Own);
     let given = given_flags(program, &call, &matches);
-    call.unused.note(&given, program, callee, &name);
+    call.refusal = unused::refusal(&given, program, callee, &name).or(call.refusal);
 
     if own.is_none() {
         call.action = match word {
@@ -383,13 +383,10 @@ fn collect(program: &'static Program, own: Option<&'static Subcommand>, matches:
         Action::Run
     };
 
-    let mut unused = UnusedFlags::default();
-    if action == Action::Check && has_switch(matches, "print-config") {
-        unused
-            .warnings
-            .push("--print-config has no effect beside --check-config: give one at a time".to_owned());
-    }
-    Call { subcommand, flags, arguments, action, unused }
+    let has_both = action == Action::Check && has_switch(matches, "print-config");
+    let refusal = has_both
+        .then(|| "--print-config cannot be combined with --check-config: give one at a time".to_owned());
+    Call { subcommand, flags, arguments, action, refusal }
 }
 
 /// Condenses a clap usage error into one line.

@@ -115,13 +115,7 @@ fn act<C: Config>(
     host: Host,
     run: fn(Start<C>) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
-    // A call that runs has a log, and warns there, in the chosen format.
-    if call.action != Action::Run {
-        for warning in &call.unused.warnings {
-            complain(program, &format!("warning: {warning}"));
-        }
-    }
-    if let Some(refusal) = call.unused.refusal.take() {
+    if let Some(refusal) = call.refusal.take() {
         return Err(Failure::usage(refusal).into());
     }
 
@@ -158,7 +152,7 @@ fn act<C: Config>(
         Action::Print => write_stdout(&print_config(loaded.values())),
         _ => {
             let log = host.log(loaded.values());
-            for warning in call.unused.warnings.iter().chain(loaded.warnings()) {
+            for warning in loaded.warnings() {
                 tracing::warn!("{warning}");
             }
             crate::signals::ignore_sigpipe();

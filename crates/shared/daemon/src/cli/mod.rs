@@ -16,7 +16,6 @@ pub use command::{command, parse};
 pub use embedded::Embedded;
 pub use entry::{Start, main};
 pub use running::{Answer, ApiRequest, ask_running, call_running};
-pub use service::unit_status;
 
 /// A parsed command line.
 #[derive(Debug)]
@@ -29,7 +28,8 @@ pub struct Call {
     pub arguments: Arguments,
     /// The requested action.
     pub(crate) action: Action,
-    pub(crate) unused: unused::UnusedFlags,
+    /// Why it is refused, if it has flags that would have no effect.
+    pub(crate) refusal: Option<String>,
 }
 
 /// The positional arguments of a subcommand, by their declared names.

@@ -129,12 +129,6 @@ pub(super) fn perform(
     }
 }
 
-/// Does what `service status` does, if systemd has a unit of this program.
-pub fn unit_status(program: &Program) -> Option<Result<(), Failure>> {
-    let service = Service::at(Path::new("/"), program.name.to_owned());
-    service.systemctl(&["cat", program.name]).ok().map(|()| service.status().map(drop))
-}
-
 #[expect(clippy::needless_pass_by_value, reason = "made for `map_err`")]
 fn no_systemctl(error: std::io::Error) -> Failure {
     Failure::running(match error.kind() {

@@ -1,7 +1,7 @@
 //! Decides which flags of a call its subcommand does not use, and what the user is told about them.
 use std::collections::BTreeMap;
 
-use crate::settings::{Api, Program, Subcommand, Treatment};
+use crate::settings::{Api, Program, Setting, Subcommand, Treatment};
 
 /// The subcommands, as far as they differ in the flags that they use.
 #[derive(Debug, Clone, Copy)]
@@ -11,7 +11,9 @@ pub(super) enum Callee {
     /// `service install`.
     Install,
     Healthcheck,
-    /// It prints a fixed text, or controls a unit that has its flags already.
+    /// It controls a unit that has its flags already.
+    ControlsUnit,
+    /// It prints a fixed text.
     WithoutSettings,
 }
 
@@ -21,6 +23,7 @@ impl Callee {
         match word {
             "install" => Self::Install,
             "healthcheck" => Self::Healthcheck,
+            "remove" | "start" | "stop" | "status" => Self::ControlsUnit,
             _ => Self::WithoutSettings,
         }
     }
@@ -41,9 +44,19 @@ impl Callee {
                 of_unit.map_or(Treatment::Used, |own| Self::Own(own).treatment(program, flag))
             }
             Self::Healthcheck if locates_api(program, flag) => Treatment::Used,
-            Self::Healthcheck | Self::WithoutSettings => Treatment::NoEffect,
+            Self::ControlsUnit if names_job(program, flag) => Treatment::Used,
+            Self::Healthcheck | Self::ControlsUnit | Self::WithoutSettings => Treatment::UNUSED,
         }
     }
+}
+
+/// A unit is left alone if it runs another job than these flags name. spawn takes `--config` with its bare words too.
+fn names_job(program: &Program, flag: &str) -> bool {
+    let is_job = |setting: &&Setting| Some(setting.key) == program.unit.job;
+    let job = program.own_settings().find(is_job);
+
+    job.is_some_and(|job| job.flag == Some(flag))
+        || flag == "config" && (job.is_some() || program.bare_service_words)
 }
 
 fn locates_api(program: &Program, flag: &str) -> bool {
@@ -64,40 +77,18 @@ pub(super) fn keys_that_locate_api(program: &Program) -> Vec<&'static str> {
     keys
 }
 
-/// What has to be said about the flags of a call. It never has their values, which may be secret.
-#[derive(Debug, Default)]
-pub(crate) struct UnusedFlags {
-    pub(super) warnings: Vec<String>,
-    pub(super) refusal: Option<String>,
-}
-
-impl UnusedFlags {
-    /// Judges the given flags. `words` is the subcommand as it was typed.
-    pub(super) fn note(&mut self, given: &[&str], program: &Program, callee: Callee, words: &str) {
-        let mut without_effect = Vec::new();
-        let mut refused_by_advice: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-
-        for flag in given {
-            match callee.treatment(program, flag) {
-                Treatment::Used => {}
-                Treatment::NoEffect => without_effect.push(format!("--{flag}")),
-                Treatment::Refused(advice) => {
-                    refused_by_advice.entry(advice).or_default().push(format!("--{flag}"))
-                }
-            }
+/// Why a call with these flags is refused, if it is. `words` is the subcommand as it was typed. The text never has the
+/// flags' values, which may be secret.
+pub(super) fn refusal(given: &[&str], program: &Program, callee: Callee, words: &str) -> Option<String> {
+    let mut refused_by_advice: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for flag in given {
+        if let Treatment::Refused(advice) = callee.treatment(program, flag) {
+            refused_by_advice.entry(advice).or_default().push(format!("--{flag}"));
         }
-
-        self.warnings.extend(match without_effect.as_slice() {
-            [] => None,
-            [flag] => Some(format!("{flag} has no effect on '{words}': leave it out")),
-            flags => Some(format!("{} have no effect on '{words}': leave them out", flags.join(", "))),
-        });
-
-        let reasons: Vec<String> = refused_by_advice
-            .iter()
-            .map(|(advice, flags)| format!("{}: {advice}", flags.join(", ")))
-            .collect();
-        self.refusal = (!reasons.is_empty())
-            .then(|| format!("'{words}' cannot be combined with {}", reasons.join("; nor with ")));
     }
+
+    let reasons: Vec<String> =
+        refused_by_advice.iter().map(|(advice, flags)| format!("{}: {advice}", flags.join(", "))).collect();
+    (!reasons.is_empty())
+        .then(|| format!("'{words}' cannot be combined with {}", reasons.join("; nor with ")))
 }

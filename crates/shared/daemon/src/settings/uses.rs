@@ -4,7 +4,7 @@
 const ALWAYS_USED: [&str; 5] = ["config", "check-config", "print-config", "log-level", "log-format"];
 
 /// The program-wide flags that a subcommand uses, by their names without dashes. Its help and its completions show no
-/// others, and a call that has another gets a warning or is refused. So a flag that is added to the program later is
+/// others, and a call that has another is refused. So a flag that is added to the program later is
 /// never dropped in silence.
 ///
 /// This concerns only flags. The file and the environment serve all subcommands at once.
@@ -19,10 +19,12 @@ pub struct Uses {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Treatment {
     Used,
-    /// It warns and goes on, since scripts pass one set of flags to several subcommands.
-    NoEffect,
     /// A usage error, with this advice.
     Refused(&'static str),
+}
+
+impl Treatment {
+    pub(crate) const UNUSED: Self = Self::Refused("that has no effect on it, so leave it out");
 }
 
 impl Uses {
@@ -34,15 +36,15 @@ impl Uses {
 
     /// These lists of flags, and those for the settings file and the log.
     pub const fn only(used: &'static [&'static [&'static str]]) -> Self {
-        Self { used, refused: &[], rest: Treatment::NoEffect }
+        Self { used, refused: &[], rest: Treatment::UNUSED }
     }
 
-    /// Refuses flags that would make the user expect another result. Each comes with advice.
+    /// Gives advice of their own for flags that would make the user expect another result.
     pub const fn refusing(self, refused: &'static [(&'static str, &'static str)]) -> Self {
         Self { refused, ..self }
     }
 
-    /// Refuses every flag that has not been named, with this advice.
+    /// Gives this advice for every flag that has not been named.
     pub const fn refusing_the_rest(self, advice: &'static str) -> Self {
         Self { rest: Treatment::Refused(advice), ..self }
     }

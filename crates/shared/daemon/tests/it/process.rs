@@ -63,19 +63,16 @@ fn subcommands_have_flags_and_words_of_their_own() {
 }
 
 #[test]
-fn a_flag_without_effect_is_named_in_one_line_of_the_log() {
+fn a_flag_without_effect_is_refused() {
     for words in [["--round-robin", "greet", "you"], ["greet", "you", "--round-robin"]] {
-        let (code, out, error) = outcome(&call(&[&words[..], &["--log-format", "json"]].concat()));
+        let (code, out, error) = outcome(&call(&words));
 
-        assert_eq!((code, out.as_str(), error.lines().count()), (0, "hello, you\n", 1), "{error}");
-        assert!(
-            error.starts_with('{') && error.contains("--round-robin has no effect on 'greet'"),
-            "{error}"
-        );
+        assert_eq!((code, out.as_str(), error.lines().count()), (2, "", 1), "{error}");
+        assert!(error.contains("'greet' cannot be combined with --round-robin: "), "{error}");
     }
 
     let (code, _, error) = outcome(&call(&["--check-config", "--print-config"]));
-    assert!(code == 0 && error.contains("--print-config has no effect"), "{error}");
+    assert!(code == 2 && error.contains("give one at a time"), "{error}");
 }
 
 #[test]

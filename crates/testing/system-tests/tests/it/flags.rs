@@ -69,8 +69,7 @@ fn a_subcommand_lists_a_flag_or_says_that_it_does_not_use_it() {
             let output =
                 call(daemon, &format!("{words} --print-config {place} {flags} {}", arguments(&help)));
             let said = String::from_utf8(output.stderr).unwrap();
-            let is_verdict =
-                |line: &&str| line.contains("no effect on") || line.contains("cannot be combined");
+            let is_verdict = |line: &&str| line.contains("cannot be combined");
             let named: BTreeSet<&str> = said.lines().filter(is_verdict).flat_map(flags_in).collect();
 
             assert!(unlisted.is_subset(&named), "{daemon} {words} {flags}: {said}");

@@ -87,7 +87,7 @@ async fn the_package_installs_runs_and_leaves_nothing() {
         host.sh(&format!("! test -e /etc/systemd/system/{name}.service"));
     }
     // The legacy spawnctl verbs, without `service`.
-    host.sh("spawn-proxy install --config /etc/spawn-proxy/spawn-proxy.toml && spawn-proxy start && spawn-proxy status");
+    host.sh("spawn-proxy install --config /etc/spawn-proxy/spawn-proxy.toml && spawn-proxy start && spawn-proxy service status");
     host.sh("spawn-proxy stop && spawn-proxy remove && ! test -e /etc/systemd/system/spawn-proxy.service");
 
     // A second job gets its own unit, which the package does not own.
