@@ -2,10 +2,7 @@
 
 use std::time::Duration;
 
-/// Interval between the first two log lines about a failure; it doubles.
-const FIRST: Duration = Duration::from_secs(10);
-/// The longest interval between two log lines.
-const LONGEST: Duration = Duration::from_secs(300);
+use common::LogThrottle;
 
 /// A message to log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,8 +28,7 @@ pub struct OutageLog(Option<Lasting>);
 #[derive(Clone, Debug)]
 struct Lasting {
     since: Duration,
-    next: Duration,
-    interval: Duration,
+    throttle: LogThrottle,
     why: String,
 }
 
@@ -40,34 +36,24 @@ impl OutageLog {
     /// Records the current error, if any, and returns the message to log. Call it on each change and at the
     /// time given by [`OutageLog::due`].
     pub fn update(&mut self, now: Duration, why: Option<String>) -> Option<Report> {
-        match (&mut self.0, why) {
-            (None, None) => None,
-            (None, Some(why)) => {
-                self.0 = Some(Lasting { since: now, next: now + FIRST, interval: FIRST, why: why.clone() });
-                Some(Report::Fails { lasting: Duration::ZERO, why })
-            }
-            (Some(lasting), Some(why)) => {
-                lasting.why = why;
-                self.tick(now)
-            }
-            (Some(lasting), None) => {
-                let lasted = now.saturating_sub(lasting.since);
-                self.0 = None;
-                Some(Report::Works { lasted })
-            }
-        }
+        let Some(why) = why else {
+            return self.0.take().map(|lasting| Report::Works { lasted: now.saturating_sub(lasting.since) });
+        };
+
+        let begun = Lasting { since: now, throttle: LogThrottle::default(), why: String::new() };
+        self.0.get_or_insert(begun).why = why;
+        self.tick(now)
     }
 
     /// When to log the failure again; `None` if nothing is failing.
     pub fn due(&self) -> Option<Duration> {
-        self.0.as_ref().map(|lasting| lasting.next)
+        self.0.as_ref().map(|lasting| lasting.throttle.quiet_until())
     }
 
     /// Returns a reminder if one is due.
     pub fn tick(&mut self, now: Duration) -> Option<Report> {
-        let lasting = self.0.as_mut().filter(|lasting| lasting.next <= now)?;
-        lasting.interval = (lasting.interval * 2).min(LONGEST);
-        lasting.next = now + lasting.interval;
+        let lasting = self.0.as_mut()?;
+        lasting.throttle.admit(now)?;
         Some(Report::Fails { lasting: now.saturating_sub(lasting.since), why: lasting.why.clone() })
     }
 }

@@ -3,13 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use common::LogThrottle;
 use supervise::Boottime;
 use tokio::sync::watch;
 
 use crate::error::Error;
-
-/// Minimum interval between two log lines about outages: some requests may fail while others succeed.
-const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The state of outages, shared by all registrations and watches of a client. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -22,8 +20,8 @@ pub struct Outage {
     pub why: Option<String>,
     /// Number of outages so far.
     pub count: u64,
-    /// When this was last logged.
-    logged_at: Option<Boottime>,
+    /// Outages can follow each other quickly, since some requests may fail while others succeed.
+    throttle: LogThrottle,
 }
 
 impl Outages {
@@ -40,13 +38,12 @@ impl Outages {
         if !matches!(error, Error::Silent { .. } | Error::Disconnected { .. } | Error::NoServers { .. }) {
             return;
         }
-        let now = Boottime::now();
+        let now = Duration::from_nanos(Boottime::now().as_nanos());
         self.0.send_if_modified(|outage| {
             let begins = outage.why.is_none();
             outage.why = Some(error.to_string());
             outage.count += u64::from(begins);
-            if begins && outage.logged_at.is_none_or(|logged_at| now.since(logged_at) >= LOG_INTERVAL) {
-                outage.logged_at = Some(now);
+            if begins && outage.throttle.admit(now).is_some() {
                 tracing::warn!(%error, "cannot reach the store, retrying");
             }
             begins
@@ -70,7 +67,7 @@ mod tests {
         outages.failed(&Error::Refused { backend: backend.clone(), what: "no".to_owned() });
         assert_eq!(outage(), Outage::default());
         for _ in 0..2 {
-            outages.failed(&Error::Silent { backend: backend.clone(), within: LOG_INTERVAL });
+            outages.failed(&Error::Silent { backend: backend.clone(), within: Duration::from_secs(10) });
         }
         assert_eq!((outage().why.as_deref(), outage().count), (Some("b: no response within 10s"), 1));
         outages.answered();

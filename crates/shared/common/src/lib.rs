@@ -6,10 +6,12 @@
 
 mod backoff;
 pub mod delivery;
+mod log_throttle;
 mod mask;
 pub mod node;
 pub mod queue;
 pub mod ring;
 
 pub use backoff::Backoff;
+pub use log_throttle::LogThrottle;
 pub use mask::{MASK, mask_target};

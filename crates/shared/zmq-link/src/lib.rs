@@ -35,7 +35,7 @@ mod inbox;
 mod key;
 pub mod key_file;
 mod link;
-mod log_throttle;
+mod log_kinds;
 mod message;
 mod options;
 mod outbox;

@@ -1,7 +1,6 @@
 //! Publishes the lease's state and the store's outages, and logs each change once.
 
-use std::time::Duration;
-
+use common::LogThrottle;
 use tokio::sync::watch;
 
 use crate::error::LockError;
@@ -10,9 +9,6 @@ use crate::lease::{End, State};
 use crate::lock::{Id, Lock};
 
 use super::clock;
-
-/// Minimum interval between log lines about one outage.
-const OUTAGE_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The sending side of [`Handle::watch`](super::Handle::watch).
 pub(super) struct StatePublisher {
@@ -76,29 +72,27 @@ fn log_transition(id: &Id, previous: &State, current: &State) {
 pub(super) struct OutageReporter {
     /// Why the last attempt to reach the store failed; `None` once a request has succeeded.
     reason: watch::Sender<Option<String>>,
-    last_logged_at: Duration,
+    throttle: LogThrottle,
 }
 
 impl OutageReporter {
     pub(super) fn new(reason: watch::Sender<Option<String>>) -> Self {
-        Self { reason, last_logged_at: Duration::ZERO }
+        Self { reason, throttle: LogThrottle::default() }
     }
 
     fn is_ongoing(&self) -> bool {
         self.reason.borrow().is_some()
     }
 
-    /// Logs the start of an outage at once, and a change of its reason only after [`OUTAGE_LOG_INTERVAL`].
+    /// Logs the start of an outage at once, and a change of its reason only after a pause.
     pub(super) fn report_failure(&mut self, id: &Id, error: &LockError) {
         let reason = error.to_string();
-        let now = clock::now();
+        let previous = self.reason.send_replace(Some(reason.clone()));
+        if previous.is_none() {
+            self.throttle = LogThrottle::default();
+        }
 
-        let should_log = match self.reason.send_replace(Some(reason.clone())) {
-            None => true,
-            Some(previous) => previous != reason && now >= self.last_logged_at + OUTAGE_LOG_INTERVAL,
-        };
-        if should_log {
-            self.last_logged_at = now;
+        if previous != Some(reason) && self.throttle.admit(clock::now()).is_some() {
             tracing::warn!(%id, %error, "cannot reach the lock store, retrying");
         }
     }

@@ -11,7 +11,7 @@ use crate::counters::{many, one};
 use crate::error::SendError;
 use crate::event::{Discard, EventKind};
 use crate::ffi;
-use crate::log_throttle::LogThrottle;
+use crate::log_kinds::ThrottleByKind;
 use crate::message::{Incoming, Multipart, Peer, PeerId, received};
 use crate::options::{Limits, SocketOptions};
 use crate::outbox::{Freed, Outgoing};
@@ -60,7 +60,7 @@ pub(super) struct Driver {
     /// Receive buffer, holding the latest frame.
     pub(super) frame: Message,
     pub(super) scratch: Scratch,
-    pub(super) log_throttle: LogThrottle<LogKind>,
+    pub(super) log_throttle: ThrottleByKind<LogKind>,
 }
 
 /// Whether the socket listens or connects.

@@ -30,7 +30,7 @@ use self::reconnect::Reconnector;
 use self::sender_auth::SenderAuth;
 use crate::error::LinkError;
 use crate::key::KeyPair;
-use crate::log_throttle::LogThrottle;
+use crate::log_kinds::ThrottleByKind;
 use crate::message::{Peer, PeerId};
 use crate::options::{DealerOptions, RouterOptions, Security, ServerSecurity, SocketOptions};
 use crate::shared::Shared;
@@ -345,7 +345,7 @@ impl Owner {
             rebinding: None,
             frame: Message::new(),
             scratch: Scratch::default(),
-            log_throttle: LogThrottle::default(),
+            log_throttle: ThrottleByKind::default(),
         });
         self.due.insert(opened.id, Some(Instant::now()));
         Ok(opened)

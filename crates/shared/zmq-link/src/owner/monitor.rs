@@ -10,7 +10,7 @@ use crate::counters::one;
 use crate::event::{EventKind, HandshakeFailure};
 use crate::ffi;
 use crate::key::KeyId;
-use crate::log_throttle::LogThrottle;
+use crate::log_kinds::ThrottleByKind;
 use crate::shared::Shared;
 use crate::zap::Domain;
 
@@ -34,7 +34,7 @@ pub(super) struct Monitor {
     socket: Socket,
     shared: Arc<Shared>,
     tracker: ConnectionTracker,
-    log_throttle: LogThrottle<(&'static str, String)>,
+    log_throttle: ThrottleByKind<(&'static str, String)>,
     /// Our own key, for the log; none without CURVE.
     own_key: Option<KeyId>,
     /// Set on a listening CURVE socket.
@@ -83,7 +83,7 @@ impl Monitor {
         socket.set_linger(0)?;
         socket.connect(&endpoint)?;
         let tracker = ConnectionTracker::default();
-        let log_throttle = LogThrottle::default();
+        let log_throttle = ThrottleByKind::default();
         Ok(Self {
             socket,
             shared,
