@@ -43,7 +43,7 @@ pub async fn run(
     let mut task = FileTask::new(spec, &counters, &readers).await;
     let mut look = tokio::time::interval(CHECK_INTERVAL);
     look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut stopping = stop.draining();
+    let mut stopping = std::pin::pin!(stop.draining());
     let mut watched = true;
     let first = views.borrow_and_update().clone();
     task.schedule.update(start.elapsed(), &first);

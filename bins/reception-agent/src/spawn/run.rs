@@ -37,7 +37,7 @@ pub async fn run(
     stop: Drain,
 ) {
     let clock = PlanClock::start();
-    let mut stopping = stop.draining();
+    let mut stopping = std::pin::pin!(stop.draining());
     let Some(mut task) = ProxyTask::new(spec, dir, &counters, clock, &stop).await else { return };
     let mut watched = true;
     loop {
