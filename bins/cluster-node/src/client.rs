@@ -49,17 +49,18 @@ impl<'a> Client<'a> {
     fn data(&self, call: ApiRequest<'_>) -> anyhow::Result<Value> {
         let mut answer = call_running(self.loaded, &call)?;
         // Only now: a trusted local user may read without being allowed to read the secrets.
-        if answer.status == "401" {
+        if answer.status == 401 {
             let token = token(self.loaded.values(), self.command)?;
             answer = call_running(self.loaded, &ApiRequest { token: Some(&token), ..call })?;
         }
 
-        let mut json: Value = serde_json::from_str(&answer.body).unwrap_or_default();
+        let mut json: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
         if json["success"] != true {
             let why = json["error"].as_str().unwrap_or("the response is not from cluster-node's API");
             return Err(Failure::running(format!(
                 "the node refuses `{}` ({}): {why}",
-                self.command, answer.status
+                self.command,
+                answer.status.as_u16()
             ))
             .into());
         }

@@ -23,14 +23,16 @@ pub fn run(start: &Start<Config>, services: &[String], to: &mut impl Write) -> a
     for service in services {
         let path = format!("/confirm-empty/{}", utf8_percent_encode(service, NON_ALPHANUMERIC));
         let answer = ask_running(&start.loaded, "POST", &path, token.as_ref().map(|token| token.as_str()))?;
-        let json: Value = serde_json::from_str(&answer.body).unwrap_or_default();
-        if answer.status != "200" {
-            let error = match (answer.status.as_str(), &token) {
-                ("401", None) => "the daemon requires a token: give its file with --api-token-file",
-                ("401", Some(_)) => "the token in --api-token-file is not the daemon's",
+        let json: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+        if answer.status != 200 {
+            let error = match (answer.status.as_u16(), &token) {
+                (401, None) => "the daemon requires a token: give its file with --api-token-file",
+                (401, Some(_)) => "the token in --api-token-file is not the daemon's",
                 _ => json["error"].as_str().unwrap_or("the response is not from keyrouter's API"),
             };
-            return Err(Failure::running(format!("not confirmed ({}): {error}", answer.status)).into());
+            return Err(
+                Failure::running(format!("not confirmed ({}): {error}", answer.status.as_u16())).into()
+            );
         }
         writeln!(to, "{service}: {} nodes", json["nodes"])?;
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use daemon::Failure;
 use daemon::cli::{Answer, ApiRequest, call_running};
 use daemon::settings::{Loaded, key};
+use http::StatusCode;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -24,7 +25,7 @@ pub(super) struct Client<'a> {
 
 /// A response without its envelope.
 struct Response {
-    status: String,
+    status: StatusCode,
     data: Value,
 }
 
@@ -40,7 +41,7 @@ impl<'a> Client<'a> {
 
     pub(super) fn status(&self) -> Result<Report, Failure> {
         let response = self.send(ApiRequest { method: "GET", path: "/status", ..ApiRequest::default() })?;
-        if response.status == "404" {
+        if response.status == StatusCode::NOT_FOUND {
             return Err(Failure::running(
                 "the proxy or its leader is of an earlier version, which has no /status",
             ));
@@ -68,13 +69,13 @@ impl<'a> Client<'a> {
 
     fn send(&self, request: ApiRequest<'_>) -> Result<Response, Failure> {
         let mut answer = self.send_once(request)?;
-        if answer.status == "401" && self.token.get().is_none() {
+        if answer.status == StatusCode::UNAUTHORIZED && self.token.get().is_none() {
             let token = self.read_token()?;
             self.token.get_or_init(|| token);
             answer = self.send_once(request)?;
         }
 
-        let mut json: Value = serde_json::from_str(&answer.body).unwrap_or_default();
+        let mut json: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
         let data = json.get_mut("data").map(Value::take).unwrap_or(json);
         Ok(Response { status: answer.status, data })
     }
@@ -97,12 +98,12 @@ impl<'a> Client<'a> {
 
 impl Response {
     fn parse<T: DeserializeOwned>(self, purpose: &str) -> Result<T, Failure> {
-        if !self.status.starts_with('2') {
+        if !self.status.is_success() {
             let message = self.data["message"].as_str().unwrap_or_default();
             let info = self.data["info"].as_str().unwrap_or_default();
             return Err(Failure::running(format!(
                 "cannot {purpose} (HTTP {}): {message}. {info}",
-                self.status
+                self.status.as_u16()
             )));
         }
 

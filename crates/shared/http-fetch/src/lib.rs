@@ -102,6 +102,11 @@ impl Fetch {
     /// # Errors
     /// [`FetchError::Tls`] when certificates or a key cannot be used.
     pub fn new(tls: Option<&Tls>, limits: Limits) -> Result<Self, FetchError> {
+        Ok(Self::with_tls_config(tls::client_config(tls)?, limits))
+    }
+
+    /// Like [`Self::new`], for a caller that checks the server's certificate in a way of its own.
+    pub fn with_tls_config(tls: rustls::ClientConfig, limits: Limits) -> Self {
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
@@ -110,7 +115,7 @@ impl Fetch {
         tcp.set_keepalive_interval(Some(KEEPALIVE / 3));
         tcp.set_keepalive_retries(Some(3));
         let connector = HttpsConnectorBuilder::new()
-            .with_tls_config(tls::client_config(tls)?)
+            .with_tls_config(tls)
             .https_or_http()
             .enable_http1()
             .wrap_connector(tcp);
@@ -119,7 +124,7 @@ impl Fetch {
             .pool_idle_timeout(IDLE_FOR)
             .pool_max_idle_per_host(IDLE)
             .build(connector);
-        Ok(Self { client, limits })
+        Self { client, limits }
     }
 
     /// Sends a request to an absolute URL and reads the whole response. `within` is the timeout for all of

@@ -20,8 +20,8 @@ pub(super) fn check(program: &Program, values: &Values) -> Result<String, Failur
     interpret(&api.address, &api.ask("GET", "/readyz", None)?)
 }
 
-fn interpret(address: &Address, Answer { status, body }: &Answer) -> Result<String, Failure> {
-    let report: serde_json::Value = serde_json::from_str(body).unwrap_or_default();
+fn interpret(address: &Address, Answer { status, body, .. }: &Answer) -> Result<String, Failure> {
+    let report: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
     let all = report["conditions"].as_array().cloned().unwrap_or_default();
     let failed: Vec<String> = all
         .iter()
@@ -29,9 +29,9 @@ fn interpret(address: &Address, Answer { status, body }: &Answer) -> Result<Stri
         .map(|condition| format!("{}: {}", text(&condition["name"]), text(&condition["detail"])))
         .collect();
     let reasons = if failed.is_empty() { String::new() } else { format!(" ({})", failed.join("; ")) };
-    match status.as_str() {
-        "200" if report["conditions"].is_array() => Ok(format!("ready{reasons}\n")),
-        "503" => Err(Failure::running(format!("not ready{reasons}"))),
+    match status.as_u16() {
+        200 if report["conditions"].is_array() => Ok(format!("ready{reasons}\n")),
+        503 => Err(Failure::running(format!("not ready{reasons}"))),
         _ => {
             Err(Failure::running(format!("{address} is not this daemon's API: it responded with '{status}'")))
         }
@@ -46,21 +46,19 @@ fn text(value: &serde_json::Value) -> &str {
 mod tests {
     use super::*;
 
-    fn interpreted(answer: &str) -> Result<String, String> {
-        interpret(&Address::new("h", 1), &Answer::parse(answer)).map_err(|failure| failure.to_string())
+    fn interpreted(status: u16, body: &'static str) -> Result<String, String> {
+        let answer =
+            Answer { status: status.try_into().unwrap(), headers: Default::default(), body: body.into() };
+        interpret(&Address::new("h", 1), &answer).map_err(|failure| failure.to_string())
     }
 
     #[test]
     fn health_is_reported_in_one_line() {
-        assert_eq!(
-            interpreted("HTTP/1.0 200 OK\r\n\r\n{\"ready\":true,\"conditions\":[]}").unwrap(),
-            "ready\n"
-        );
+        assert_eq!(interpreted(200, r#"{"ready":true,"conditions":[]}"#).unwrap(), "ready\n");
+
         let detail = r#"{"conditions":[{"name":"log","ok":false,"detail":"full"},{"name":"x","ok":true}]}"#;
-        let answer = |status| format!("HTTP/1.0 {status} X\r\nA: b\r\n\r\n{detail}");
-        assert_eq!(interpreted(&answer(200)).unwrap(), "ready (log: full)\n");
-        assert_eq!(interpreted(&answer(503)).unwrap_err(), "not ready (log: full)");
-        assert!(interpreted("HTTP/1.1 200 OK\r\n\r\nhello").unwrap_err().contains("not this daemon's API"));
-        assert!(interpreted("SSH-2.0-x").unwrap_err().contains("not this daemon's API"));
+        assert_eq!(interpreted(200, detail).unwrap(), "ready (log: full)\n");
+        assert_eq!(interpreted(503, detail).unwrap_err(), "not ready (log: full)");
+        assert!(interpreted(200, "hello").unwrap_err().contains("not this daemon's API"));
     }
 }

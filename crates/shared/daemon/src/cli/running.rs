@@ -1,26 +1,22 @@
-//! A minimal HTTP client for the running daemon's API, located through the settings it was started with.
-use std::io::{Read, Write};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, ToSocketAddrs};
-use std::path::PathBuf;
+//! Calls the running daemon's API, which is located through the settings that it was started with.
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
+
+use bytes::Bytes;
+use http::header::AUTHORIZATION;
+use http::{Request, StatusCode};
+/// The daemon's response.
+pub use http_fetch::Response as Answer;
+use http_fetch::{Fetch, FetchError, Limits};
 
 use crate::error::Failure;
 use crate::settings::{Address, Api, Key, Loaded, Program, Values};
+use crate::tls::OwnVerifier;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum response size in bytes. The largest has the replies of a whole cluster.
-const MOST: u64 = 64 << 20;
-/// The first byte of a TLS alert, which is how a TLS server answers plain HTTP.
-const TLS_ALERT: char = '\x15';
-
-/// The daemon's response.
-#[derive(Debug)]
-pub struct Answer {
-    /// The status code, such as `200`. If the response is not HTTP, its second word.
-    pub status: String,
-    /// The body.
-    pub body: String,
-}
+const TLS_ADVICE: &str = "if it expects TLS, write its address with https://, or give this command the daemon's TLS \
+                          settings; if it wants a client certificate, use curl with --cert";
 
 /// Sends `METHOD /path` without a body to the daemon that runs with these settings. `token` is the bearer
 /// token. It is sent only to a server that has named itself as this daemon and, over TLS, presents the
@@ -83,23 +79,14 @@ impl OwnApi {
 
     /// Checks that this program answers at the address.
     fn identify(self, program: &Program) -> Result<Self, Failure> {
-        let Answer { status, body } = self.ask("GET", "/version", None)?;
-        let version: serde_json::Value = serde_json::from_str(&body).unwrap_or_default();
-        if status == "200" && version["name"] == program.name {
+        let Answer { status, body, .. } = self.ask("GET", "/version", None)?;
+        let version: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
+        if status == StatusCode::OK && version["name"] == program.name {
             return Ok(self);
         }
-        // What a server or a proxy before it says to plain HTTP on a port for TLS, or to a client that it does not trust.
-        let why = match body.to_lowercase() {
-            body if status != "200" && body.contains("certificate") => {
-                "it does not trust this client's certificate, or lacks one; use curl with --cert"
-            }
-            body if status == "400" && body.contains("https") => {
-                "it expects TLS; run this command with its TLS settings"
-            }
-            _ => "another program listens there; check the address",
-        };
+
         Err(Failure::running(format!(
-            "{} does not respond as the API of {}: {why}",
+            "{} does not respond as the API of {} ({status}): check the address; {TLS_ADVICE}",
             self.address, program.name
         )))
     }
@@ -129,89 +116,64 @@ impl OwnApi {
     }
 
     fn call(&self, call: &ApiRequest<'_>) -> Result<Answer, Failure> {
-        let ApiRequest { method, path, token, body, wait } = *call;
+        let pinned = self.certificate.as_deref().filter(|_| self.is_pinned || call.token.is_some());
+        if self.has_tls && call.token.is_some() && pinned.is_none() {
+            return Err(Failure::running(format!(
+                "the certificate of {} is not trusted, so no token is sent there: name its certificate with --tls-cert",
+                self.address
+            )));
+        }
+
+        let cannot_call = |error| Failure::running(format!("cannot call {}: {error:#}", self.address));
+        let verifier = OwnVerifier::new(pinned).map_err(cannot_call)?;
+        let send = || {
+            let limits = Limits { connect: TIMEOUT, ..Limits::default() };
+            let fetch = Fetch::with_tls_config(verifier.client_config()?, limits);
+            anyhow::Ok(
+                threads::local_runtime()?.block_on(fetch.send(self.request(call)?, TIMEOUT + call.wait)),
+            )
+        };
+
+        let answer = send().map_err(cannot_call)?;
+        answer.map_err(|error| self.explain(&error, pinned.filter(|_| verifier.has_refused())))
+    }
+
+    fn request(&self, call: &ApiRequest<'_>) -> http::Result<Request<Bytes>> {
+        let scheme = if self.has_tls { "https" } else { "http" };
+        let url = format!("{scheme}://{}{}", authority(&self.address), call.path);
+
+        let mut request = Request::builder().method(call.method).uri(url);
+        if let Some(token) = call.token {
+            request = request.header(AUTHORIZATION, format!("Bearer {token}"));
+        }
+        request.body(Bytes::copy_from_slice(call.body))
+    }
+
+    /// `unmatched` is the file of the pinned certificate, if the server has presented another.
+    fn explain(&self, error: &FetchError, unmatched: Option<&Path>) -> Failure {
         let address = &self.address;
-        let silent = |error| Failure::running(format!("{address} does not respond: {error}"));
-        let authorization =
-            token.map(|token| format!("Authorization: Bearer {token}\r\n")).unwrap_or_default();
-        let length =
-            if body.is_empty() { String::new() } else { format!("Content-Length: {}\r\n", body.len()) };
-        let head = format!("{method} {path} HTTP/1.0\r\nHost: {address}\r\n{authorization}{length}\r\n");
-        let request = [head.as_bytes(), body].concat();
-
-        let stream = connect(address, TIMEOUT + wait).map_err(silent)?;
-        let text = match self.certificate.as_deref() {
-            _ if !self.has_tls => send_and_read(stream, &request),
-            None if token.is_some() => {
-                let advice = "so no token is sent there: name its certificate with --tls-cert";
-                return Err(Failure::running(format!(
-                    "the certificate of {address} is not trusted, {advice}"
-                )));
+        Failure::running(match (unmatched, error) {
+            (Some(file), _) => format!(
+                "the certificate of {address} is not the one in {}, so the token was not sent. Check the address; if \
+                 you replaced that file, reload the daemon first",
+                file.display()
+            ),
+            (None, FetchError::Broken { .. }) => {
+                format!("{address} does not respond ({error}): {TLS_ADVICE}")
             }
-            file => {
-                let stream =
-                    crate::tls::connect_to_own(stream, file.filter(|_| self.is_pinned || token.is_some()))
-                        .map_err(|error| {
-                            Failure::running(format!("no TLS connection to {address}: {error}"))
-                        })?;
-                send_and_read(stream, &request)
-            }
-        };
-        let text = text.map_err(silent)?;
-        if text.starts_with(TLS_ALERT) {
-            let advice = "write its address with https://, or give this command the daemon's TLS settings";
-            return Err(Failure::running(format!("{address} expects TLS: {advice}")));
-        }
-        Ok(Answer::parse(&text))
+            (None, _) => format!("{address} does not respond: {error}"),
+        })
     }
 }
 
-impl Answer {
-    pub(super) fn parse(text: &str) -> Self {
-        let status = text.split_whitespace().nth(1).unwrap_or("");
-        let body = text.split_once("\r\n\r\n").map_or("", |(_, body)| body);
-        Self { status: status.to_owned(), body: body.to_owned() }
-    }
-}
-
-/// Connects to the first address that accepts. A daemon on the wildcard address is reached over loopback.
-fn connect(address: &Address, read_timeout: Duration) -> std::io::Result<TcpStream> {
-    let candidates: Vec<SocketAddr> = match address.host() {
-        None => vec![(Ipv4Addr::LOCALHOST, address.port()).into()],
-        Some(host) => (host, address.port()).to_socket_addrs()?.map(reachable).collect(),
+/// A daemon on the wildcard address is reached over loopback.
+fn authority(address: &Address) -> String {
+    let host = address.host().unwrap_or("0.0.0.0");
+    let ip: IpAddr = match host.parse() {
+        Ok(IpAddr::V4(Ipv4Addr::UNSPECIFIED)) => Ipv4Addr::LOCALHOST.into(),
+        Ok(IpAddr::V6(Ipv6Addr::UNSPECIFIED)) => Ipv6Addr::LOCALHOST.into(),
+        Ok(ip) => ip,
+        Err(_) => return format!("{host}:{}", address.port()),
     };
-    let mut last = std::io::Error::other("the host name resolves to no address");
-    for candidate in candidates {
-        match TcpStream::connect_timeout(&candidate, TIMEOUT) {
-            Ok(stream) => {
-                stream.set_read_timeout(Some(read_timeout))?;
-                stream.set_write_timeout(Some(TIMEOUT))?;
-                return Ok(stream);
-            }
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
-}
-
-fn reachable(mut address: SocketAddr) -> SocketAddr {
-    if address.ip().is_unspecified() {
-        let loopback = match address.ip() {
-            IpAddr::V4(_) => IpAddr::from(Ipv4Addr::LOCALHOST),
-            IpAddr::V6(_) => IpAddr::from(std::net::Ipv6Addr::LOCALHOST),
-        };
-        address.set_ip(loopback);
-    }
-    address
-}
-
-fn send_and_read(mut stream: impl Read + Write, request: &[u8]) -> std::io::Result<String> {
-    stream.write_all(request)?;
-    stream.flush()?;
-    let mut answer = Vec::new();
-    match stream.take(MOST).read_to_end(&mut answer) {
-        // TLS peers may close without `close_notify`. Only a missing response is an error.
-        Err(error) if answer.is_empty() => Err(error),
-        _ => Ok(String::from_utf8_lossy(&answer).into_owned()),
-    }
+    SocketAddr::new(ip, address.port()).to_string()
 }

@@ -17,7 +17,7 @@ use rustls::{RootCertStore, ServerConfig};
 
 pub use client::ClientFiles;
 pub use configured::{ListenerTls, TlsKeys, key_pair};
-pub(crate) use own::connect_to_own;
+pub(crate) use own::OwnVerifier;
 
 /// What is wrong with the files, in one sentence that names the file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
