@@ -23,6 +23,7 @@ LAYERS = {
     "http1": 0,
     "http-fetch": 0,
     "mmap-watch": 0,
+    "proc-info": 0,
     "safe-path": 0,
     "text-file": 0,
     "threads": 0,

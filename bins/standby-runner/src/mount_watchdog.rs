@@ -10,6 +10,7 @@ use std::os::unix::process::parent_id;
 use std::time::Duration;
 
 use mirror::Mount;
+use proc_info::Process;
 
 use crate::helper::Helper;
 
@@ -29,8 +30,7 @@ pub fn enter() {
 
 /// True for a process that was killed, even if one of its other threads cannot end.
 pub(crate) fn has_main_thread_ended(pid: u32) -> bool {
-    let status = std::fs::read(format!("/proc/{pid}/status")).unwrap_or_default();
-    String::from_utf8_lossy(&status).lines().any(|line| line.starts_with("State:\tZ"))
+    Process::Pid(pid.cast_signed()).stat().is_some_and(|stat| stat.state == 'Z')
 }
 
 /// Dropping the helper leaves the mount alone.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use proc_info::{Process, TcpState, UdpState};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -9,10 +10,6 @@ const INTERVAL: Duration = Duration::from_millis(200);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// After this time, the log says what the agent is waiting for.
 const PATIENCE: Duration = Duration::from_secs(10);
-
-/// The states in the kernel's tables of a listening TCP socket, and of a UDP socket without a peer.
-const TCP_LISTEN: &str = "0A";
-const UDP_UNCONNECTED: &str = "07";
 
 /// Returns once the port takes clients.
 pub(super) async fn until_open(address: &str, port: u16) {
@@ -32,47 +29,39 @@ pub(super) async fn until_open(address: &str, port: u16) {
 /// The kernel's tables also cover UDP, and a public address that the host cannot reach itself. A connection covers
 /// a port that is forwarded, and a socket at one address.
 async fn is_open(address: &str, port: u16) -> bool {
-    let is_in_tables = threads::blocking(move || {
-        let table = |name: &str| std::fs::read_to_string(format!("/proc/net/{name}")).unwrap_or_default();
-        ["tcp", "tcp6", "udp", "udp6"]
-            .into_iter()
-            .any(|name| serves_port(&table(name), name.starts_with("udp"), port))
-    });
-    is_in_tables.await
+    threads::blocking(move || has_server(port)).await
         || matches!(timeout(CONNECT_TIMEOUT, TcpStream::connect((address, port))).await, Ok(Ok(_)))
 }
 
-/// Whether the table has a UDP server on the port, or a TCP server for all addresses.
-fn serves_port(table: &str, is_udp: bool, port: u16) -> bool {
-    let suffix = format!(":{port:04X}");
-    table.lines().any(|line| {
-        let fields: Vec<&str> = line.split_whitespace().take(4).collect();
-        let [_, local, _, state] = fields[..] else { return false };
-        let Some(address) = local.strip_suffix(&suffix) else { return false };
+/// Whether this host has a UDP server on the port, or a TCP server for all addresses.
+fn has_server(port: u16) -> bool {
+    let mut listeners = Process::Own.tcp_sockets().filter(|socket| socket.state == TcpState::Listen);
+    let mut without_peer = Process::Own.udp_sockets().filter(|socket| socket.state == UdpState::Close);
 
-        if is_udp {
-            state == UDP_UNCONNECTED
-        } else {
-            state == TCP_LISTEN && address.bytes().all(|digit| digit == b'0')
-        }
-    })
+    listeners.any(|socket| socket.local_address.port() == port && socket.local_address.ip().is_unspecified())
+        || without_peer.any(|socket| socket.local_address.port() == port)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::net::{TcpListener, UdpSocket};
+
     use super::*;
 
     #[test]
     fn only_servers_count() {
-        for (line, is_udp, expected) in [
-            ("0: 00000000:1F90 00000000:0000 0A", false, true),
-            ("0: 0100007F:1F90 00000000:0000 0A", false, false),
-            ("0: 00000000:1F91 00000000:0000 0A", false, false),
-            ("0: 0100007F:1F90 0100007F:8000 06", false, false),
-            ("0: 0100007F:1F90 00000000:0000 07", true, true),
-            ("0: 0100007F:1F90 0100007F:0035 01", true, false),
-        ] {
-            assert_eq!(serves_port(line, is_udp, 8080), expected, "{line}");
+        let port = testkit::free_port();
+        // A table can skip an entry while other tests close their sockets.
+        let is_found = || (0..3).any(|_| has_server(port));
+
+        for (address, counts) in [("127.0.0.1", false), ("0.0.0.0", true)] {
+            let _listener = TcpListener::bind((address, port)).unwrap();
+            assert_eq!(is_found(), counts, "{address}");
         }
+
+        let udp = UdpSocket::bind(("127.0.0.1", port)).unwrap();
+        assert!(is_found());
+        udp.connect("127.0.0.1:9").unwrap();
+        assert!(!is_found());
     }
 }

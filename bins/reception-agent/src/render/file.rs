@@ -9,6 +9,7 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use proc_info::Process;
 use rustix::fs::{Access, XattrFlags, access, fremovexattr, fsetxattr, getxattr};
 
 use super::readers::{ACL, Readers, for_another_group};
@@ -260,9 +261,7 @@ fn hidden(path: &Path, suffix: &str) -> PathBuf {
 
 /// The umask, which no system call reads without changing it. If it is unknown, files are private.
 fn umask() -> u32 {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let octal = status.lines().find_map(|line| line.strip_prefix("Umask:"));
-    octal.and_then(|octal| u32::from_str_radix(octal.trim(), 8).ok()).unwrap_or(0o077)
+    Process::Own.status().and_then(|status| status.umask).unwrap_or(0o077)
 }
 
 /// Gives the very first file the usual mode, and the group that may read its template.

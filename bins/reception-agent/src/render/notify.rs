@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use proc_info::Process;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
 use super::check::FILE;
@@ -137,13 +138,8 @@ fn number_of(name: &str) -> Option<Signal> {
 
 /// Whether the process catches the signal, or blocks it in order to wait for it. True if unknown.
 fn handles(pid: Pid, signal: Signal) -> bool {
-    let Ok(status) = std::fs::read_to_string(format!("/proc/{pid}/status")) else { return true };
-    let mask = |key: &str| {
-        let line = status.lines().find_map(|line| line.strip_prefix(key));
-        line.and_then(|text| u64::from_str_radix(text.trim(), 16).ok())
-    };
-    let (Some(caught), Some(blocked)) = (mask("SigCgt:"), mask("SigBlk:")) else { return true };
-    (caught | blocked) & 1 << (signal.as_raw() - 1) != 0
+    let Some(status) = Process::Pid(pid.as_raw_pid()).status() else { return true };
+    (status.sigcgt | status.sigblk) & 1 << (signal.as_raw() - 1) != 0
 }
 
 async fn run(words: &[String], timeout: Duration, path: &Path) -> Result<(), String> {

@@ -3,6 +3,7 @@
 use std::time::UNIX_EPOCH;
 
 use jiff::Timestamp;
+use proc_info::Process;
 use serde_json::{Value, json};
 
 use super::RequestContext;
@@ -42,13 +43,9 @@ fn release_date() -> Option<String> {
 
 /// Resident memory, formatted as in the legacy program, and the number of threads.
 fn process() -> (String, u64) {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let number = |key: &str| {
-        let value = status.lines().find_map(|line| line.strip_prefix(key))?;
-        value.split_whitespace().next()?.parse::<u32>().ok()
-    };
-    let kilobytes = number("VmRSS:").unwrap_or_default();
-    (format!("{:.2}MB", f64::from(kilobytes) / 1024.0), number("Threads:").map_or(1, u64::from))
+    let status = Process::Own.status();
+    let kilobytes = status.as_ref().and_then(|status| status.vmrss).unwrap_or_default();
+    (format!("{:.2}MB", kilobytes as f64 / 1024.0), status.map_or(1, |status| status.threads))
 }
 
 #[cfg(test)]

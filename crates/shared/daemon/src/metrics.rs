@@ -163,9 +163,7 @@ impl Collector for Process {
 }
 
 fn resident_bytes() -> Option<u64> {
-    let statm = std::fs::read_to_string("/proc/self/statm").ok()?;
-    let pages: u64 = statm.split_whitespace().nth(1)?.parse().ok()?;
-    Some(pages * rustix::param::page_size() as u64)
+    Some(proc_info::Process::Own.status()?.vmrss? * 1024)
 }
 
 fn open_files() -> Option<usize> {
@@ -174,12 +172,8 @@ fn open_files() -> Option<usize> {
 }
 
 fn cpu_seconds() -> Option<f64> {
-    let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
-    // The process name is in parentheses and may contain spaces, so count the fields after it.
-    let mut fields = stat.rsplit_once(')')?.1.split_whitespace().skip(11);
-    let user: f64 = fields.next()?.parse().ok()?;
-    let system: f64 = fields.next()?.parse().ok()?;
-    Some((user + system) / rustix::param::clock_ticks_per_second() as f64)
+    let stat = proc_info::Process::Own.stat()?;
+    Some((stat.utime + stat.stime) as f64 / proc_info::ticks_per_second() as f64)
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
+use proc_info::Process;
 use serde::{Deserialize, Serialize};
 use supervise::Fence;
 
@@ -207,9 +208,8 @@ pub(crate) fn close_abandoned() {
 }
 
 pub(crate) fn cgroup_of(pid: i32) -> Option<PathBuf> {
-    let rows = fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
-    let path = rows.lines().find_map(|row| row.strip_prefix("0::/"))?;
-    Some(Path::new(CGROUPS).join(path))
+    let path = Process::Pid(pid).cgroup()?;
+    Some(Path::new(CGROUPS).join(path.strip_prefix('/')?))
 }
 
 #[cfg(test)]

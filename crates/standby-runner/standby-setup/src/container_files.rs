@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
 use managed_service::{OpenFiles, caches, places};
+use proc_info::Process;
 use rustix::time::{ClockId, clock_gettime};
 
 /// Many images write their settings anew at each start. Docker takes a start for complete after this time.
@@ -19,8 +20,6 @@ const LONGEST_SEARCH: Duration = Duration::from_secs(20);
 const MOST_PENDING_DIRECTORIES: usize = 500_000;
 const MOST_PLACES: usize = 100;
 const MOST_DESCRIPTORS: usize = 100_000;
-/// The unit of the times in `/proc`.
-const TICK: Duration = Duration::from_millis(10);
 
 /// What one container would lose. All paths are as the container sees them.
 #[derive(Debug, Default)]
@@ -135,12 +134,10 @@ fn modified(file: &Path) -> Option<SystemTime> {
 
 /// Rounded down, since the times of files lag behind the clock.
 fn start_of(pid: i32) -> Option<SystemTime> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The 22nd field. The second is the program's name, which may have spaces.
-    let ticks: f64 = stat.rsplit_once(") ")?.1.split(' ').nth(19)?.parse().ok()?;
+    let seconds = Process::Pid(pid).stat()?.starttime as f64 / proc_info::ticks_per_second() as f64;
 
     let since_boot = Duration::try_from(clock_gettime(ClockId::Boottime)).ok()?;
-    Some(SystemTime::now() - since_boot + TICK.mul_f64(ticks) - Duration::from_secs(1))
+    Some(SystemTime::now() - since_boot + Duration::from_secs_f64(seconds) - Duration::from_secs(1))
 }
 
 #[cfg(test)]

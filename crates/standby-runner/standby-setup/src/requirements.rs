@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::bail;
 use firewall::Admission;
 use managed_service::{Description, EngineNeeds, Service, Tool};
+use proc_info::Process;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use terminal_text::word;
@@ -200,12 +201,10 @@ fn accounts(usage: &Usage, description: &Description) -> Vec<Account> {
 
 /// The users and groups that a process acts as. It has none once it has ended. It blocks.
 pub fn ids_of_process(pid: i32) -> BTreeSet<(Kind, u32)> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    let ids_in = |kind: Kind, field: &str| {
-        let ids = status.lines().find_map(|line| line.strip_prefix(field)).unwrap_or_default();
-        ids.split_whitespace().filter_map(move |id| Some((kind, id.parse().ok()?)))
-    };
-    ids_in(Kind::User, "Uid:").chain(ids_in(Kind::Group, "Gid:")).collect()
+    let Some(status) = Process::Pid(pid).status() else { return BTreeSet::new() };
+    let users = [status.ruid, status.euid, status.suid, status.fuid].map(|id| (Kind::User, id));
+    let groups = [status.rgid, status.egid, status.sgid, status.fgid].map(|id| (Kind::Group, id));
+    users.into_iter().chain(groups).collect()
 }
 
 /// Empty where there is no dpkg.

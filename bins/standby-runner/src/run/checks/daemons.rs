@@ -5,12 +5,13 @@
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fs, io};
 
 use managed_service::OpenFiles;
 use managed_service::sockets::{self, Endpoint};
+use proc_info::Process;
 use tokio::time::{Instant, sleep};
 
 use super::usage::tell;
@@ -160,18 +161,15 @@ fn can_matter(endpoint: &Endpoint) -> bool {
 /// A process other than systemd that has the listening socket.
 fn listener_at(endpoint: &Endpoint) -> Option<i32> {
     let inode = *sockets::endpoints().get(endpoint)?;
-    let entries = fs::read_dir("/proc").ok()?.flatten();
 
-    let mut pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    pids.find(|pid| {
+    proc_info::pids().ok()?.find(|pid| {
         *pid != PID_OF_SYSTEMD && OpenFiles::of(&[*pid], MOST_DESCRIPTORS).socket_inodes.contains(&inode)
     })
 }
 
 /// The system's service that has this process.
 fn unit_of(pid: i32) -> Option<String> {
-    let rows = fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
-    let path = rows.lines().find_map(|row| row.strip_prefix("0::"))?;
+    let path = Process::Pid(pid).cgroup()?;
 
     let unit = path.split('/').find(|name| name.ends_with(".service"))?;
     // The runner of another group passes its clients on to wherever its service and its data are.

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use managed_service::places;
+use proc_info::Process;
 use terminal_text::word;
 use tokio::time::sleep;
 
@@ -36,7 +37,7 @@ fn look(processes: &Processes) -> Observations {
     for pid in main_processes(processes) {
         let program = fs::read_link(format!("/proc/{pid}/exe")).unwrap_or_default();
         programs.extend(replaced(&program.to_string_lossy()));
-        libraries.extend(replaced_code(&fs::read_to_string(format!("/proc/{pid}/maps")).unwrap_or_default()));
+        libraries.extend(replaced_code(&Process::Pid(pid).text("maps")));
     }
 
     let of_program = |program: &String| {
@@ -62,16 +63,10 @@ fn look(processes: &Processes) -> Observations {
 /// the programs of a container are those of its image.
 fn main_processes(processes: &Processes) -> Vec<i32> {
     let pids: BTreeSet<i32> = processes.list().into_iter().collect();
-    let is_main = |pid: &i32| parent_of(*pid).is_some_and(|parent| !pids.contains(&parent));
+    let is_main = |pid: &i32| Process::Pid(*pid).stat().is_some_and(|stat| !pids.contains(&stat.ppid));
 
     let main = pids.iter().copied().filter(is_main).take(MOST_MAIN_PROCESSES);
     main.filter(|pid| View::of(*pid).is_some_and(|view| !view.is_container())).collect()
-}
-
-fn parent_of(pid: i32) -> Option<i32> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The fourth field. The second is the program's name, which may have spaces.
-    stat.rsplit_once(") ")?.1.split(' ').nth(1)?.parse().ok()
 }
 
 /// The files with code among the mappings of a process that have lost their names.

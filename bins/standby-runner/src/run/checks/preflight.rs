@@ -1,7 +1,7 @@
 //! Finds out on a standby whether the service could start here, so that a failover is not the first try.
 
 use std::convert::Infallible;
-use std::fs::{self, File, Metadata};
+use std::fs::{File, Metadata};
 use std::io::{ErrorKind, Read};
 use std::net::TcpListener;
 use std::os::unix::fs::MetadataExt;
@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use daemon::settings::Address;
 use managed_service::{Service, sockets};
+use proc_info::Process;
 use rustix::process::geteuid;
 use supervise::User;
 use tokio::time::sleep;
@@ -100,9 +101,7 @@ fn mount_obstacle(mount: &Path) -> Option<String> {
 }
 
 fn user_obstacle(user: &User) -> Option<String> {
-    let status = fs::read_to_string("/proc/self/status").ok()?;
-    let capabilities = status.lines().find_map(|line| line.strip_prefix("CapEff:"))?;
-    let may_change_user = u64::from_str_radix(capabilities.trim(), 16).ok()? & CHANGE_USER == CHANGE_USER;
+    let may_change_user = Process::Own.status()?.capeff & CHANGE_USER == CHANGE_USER;
 
     (user.uid != geteuid().as_raw() && !may_change_user).then(|| {
         "its runner may not change to --user: run it as root, or with CAP_SETUID and CAP_SETGID".to_owned()
@@ -193,6 +192,7 @@ fn interpreters(script: &Path) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;

@@ -48,8 +48,7 @@ pub(crate) fn obstacle_at(bare: &Path) -> Option<String> {
     };
 
     let mut seen_namespaces = BTreeSet::from([fs::read_link("/proc/self/ns/mnt").ok()?]);
-    let processes =
-        fs::read_dir("/proc").ok()?.flatten().filter_map(|entry| entry.file_name().into_string().ok());
+    let processes = proc_info::pids().ok()?.map(|pid| pid.to_string());
     let mut first_of_each_namespace = processes.filter(|pid| {
         fs::read_link(format!("/proc/{pid}/ns/mnt")).is_ok_and(|namespace| seen_namespaces.insert(namespace))
     });

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use managed_service::OpenFiles;
 use managed_service::sockets::{self, Socket};
 use mirror::{MountInfo, mounts_of};
+use proc_info::Process;
 
 use crate::mount_name::is_ours;
 
@@ -32,9 +33,8 @@ impl Processes {
         match self {
             Self::Below(guard) => supervise::is_descendant_of(pid, *guard),
             Self::InCgroup(cgroup) => {
-                let rows = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
-                let mut paths = rows.lines().filter_map(|row| row.strip_prefix("0::")).map(Path::new);
-                paths.any(|path| path.iter().any(|name| Some(name) == cgroup.file_name()))
+                let path = Process::Pid(pid).cgroup().unwrap_or_default();
+                Path::new(&path).iter().any(|name| Some(name) == cgroup.file_name())
             }
         }
     }

@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::bail;
+use proc_info::Process;
 use terminal_text::word;
 
 use super::processes::{MOST_DESCRIPTORS, Processes, View};
@@ -19,16 +20,13 @@ pub(crate) fn check_has_no_user(directory: &Path, service: Option<&Processes>) -
             || service.is_some_and(|service| service.contains(pid))
     };
 
-    let pids =
-        fs::read_dir("/proc")?.flatten().filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
-    for pid in pids {
+    for pid in proc_info::pids()? {
         let process = PathBuf::from(format!("/proc/{pid}"));
         let Some(used) = used_by(pid, &process, directory).filter(|_| !is_ours(pid)) else { continue };
 
-        let name = fs::read_to_string(process.join("comm")).unwrap_or_default();
         bail!(
             "process {pid} ({}) uses {}, and is no part of the service: stop it, or have it leave {}",
-            name.trim_end(),
+            Process::Pid(pid).name(),
             word(used),
             word(directory)
         );

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::net::SocketAddr;
 
-use super::{Endpoint, TCP_ESTABLISHED, connections, endpoints, parse_address};
+use proc_info::{Process, TcpNetEntry, TcpState};
+
+use super::{Endpoint, connections, endpoints};
 
 /// The endpoints of this network namespace to which the other namespaces of these processes are connected. It blocks.
 pub fn called_from_other_networks(pids: &[i32]) -> BTreeSet<Endpoint> {
@@ -15,10 +17,9 @@ pub fn called_from_other_networks(pids: &[i32]) -> BTreeSet<Endpoint> {
 
     let mut peers = BTreeSet::new();
     let mut called = BTreeSet::new();
-    for pid in networks.into_values() {
-        let table = |name: &str| fs::read_to_string(format!("/proc/{pid}/net/{name}")).unwrap_or_default();
-        peers.extend([table("tcp"), table("tcp6")].iter().flat_map(|table| outer_peers(table)));
-        called.extend(foreign_paths(&table("unix")));
+    for process in networks.into_values().map(Process::Pid) {
+        peers.extend(process.tcp_sockets().filter_map(|socket| outer_peer(&socket)));
+        called.extend(foreign_paths(&process.text("net/unix")));
     }
 
     // The peer is on the host if the host has that end of a connection.
@@ -32,13 +33,10 @@ pub fn called_from_other_networks(pids: &[i32]) -> BTreeSet<Endpoint> {
     called
 }
 
-/// The other ends of the connections in a table of TCP. A loopback address is the container's own.
-fn outer_peers(table: &str) -> impl Iterator<Item = SocketAddr> {
-    let peer = |row: &str| match row.split_whitespace().take(4).collect::<Vec<_>>()[..] {
-        [_, _, peer, TCP_ESTABLISHED] => parse_address(peer),
-        _ => None,
-    };
-    table.lines().filter_map(peer).filter(|peer| !peer.ip().is_loopback())
+/// The other end of a connection. A loopback address is the container's own.
+fn outer_peer(socket: &TcpNetEntry) -> Option<SocketAddr> {
+    let peer = SocketAddr::new(socket.remote_address.ip().to_canonical(), socket.remote_address.port());
+    (socket.state == TcpState::Established && !peer.ip().is_loopback()).then_some(peer)
 }
 
 /// The kernel lists the server's end of a Unix connection with its client's, under the path that the server has bound.
@@ -60,11 +58,18 @@ mod tests {
 
     #[test]
     fn only_a_connection_that_leaves_the_container_has_an_outer_peer() {
-        let hex = |octets| format!("{:08X}", u32::from_ne_bytes(octets));
-        let [host, own] = [[172, 18, 0, 1], [127, 0, 0, 1]].map(hex);
-        let table = format!("0: 0:1 {host}:1538 01\n1: 0:2 {own}:1538 01\n2: 0:3 {host}:0050 06");
+        let _listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut socket = Process::Own.tcp_sockets().next().unwrap();
 
-        assert!(outer_peers(&table).eq(["172.18.0.1:5432".parse().unwrap()]));
+        for (peer, state, expected) in [
+            ("[::ffff:172.18.0.1]:5432", TcpState::Established, "172.18.0.1:5432".parse().ok()),
+            ("127.0.0.1:5432", TcpState::Established, None),
+            ("172.18.0.1:80", TcpState::TimeWait, None),
+        ] {
+            socket.remote_address = peer.parse().unwrap();
+            socket.state = state;
+            assert_eq!(outer_peer(&socket), expected, "{peer}");
+        }
     }
 }
 

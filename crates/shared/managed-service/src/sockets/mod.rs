@@ -5,17 +5,15 @@ mod local;
 mod netlink;
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
+
+use proc_info::{Process, TcpState, UdpState};
 
 pub use containers::called_from_other_networks;
 pub use local::{Endpoint, LocalConnection, endpoints, local_connections};
 
-/// The states in which a socket takes what anyone sends.
-const TCP_LISTENING: &str = "0A";
-const TCP_ESTABLISHED: &str = "01";
-const UDP_UNCONNECTED: &str = "07";
+/// The flags of a listener in the table of Unix sockets, which `procfs` leaves out.
 const UNIX_LISTENING: &str = "00010000";
 
 /// An IP socket.
@@ -33,6 +31,12 @@ pub struct Socket {
     pub has_interface: bool,
 }
 
+impl Socket {
+    fn of_table(address: SocketAddr, inode: u64, uid: u32) -> Self {
+        Self { ip: address.ip().to_canonical(), port: address.port(), inode, uid, has_interface: false }
+    }
+}
+
 /// The TCP listeners of this network namespace.
 pub fn listeners() -> Vec<Socket> {
     // A standby asks every second. The tables have all connections too, and take 10 ms even on an idle machine.
@@ -40,51 +44,43 @@ pub fn listeners() -> Vec<Socket> {
 }
 
 fn listeners_in_tables() -> Vec<Socket> {
-    read(["/proc/net/tcp", "/proc/net/tcp6"], TCP_LISTENING)
+    tcp_sockets(Process::Own, TcpState::Listen)
 }
 
 /// The listeners in the network namespace of a process.
 pub fn listeners_beside(pid: i32) -> Vec<Socket> {
-    read([&format!("/proc/{pid}/net/tcp"), &format!("/proc/{pid}/net/tcp6")], TCP_LISTENING)
+    tcp_sockets(Process::Pid(pid), TcpState::Listen)
 }
 
 /// The TCP connections of this network namespace, each by its own end.
 pub fn connections() -> Vec<Socket> {
-    read(["/proc/net/tcp", "/proc/net/tcp6"], TCP_ESTABLISHED)
+    tcp_sockets(Process::Own, TcpState::Established)
 }
 
 /// What waits for the program at a TCP port, by the two ends of each socket: the bytes that it has not read, or for a
 /// listener the connections that it has not accepted. `beside` is a process in its network namespace, if that is not ours.
 pub fn unread_input(port: u16, beside: Option<i32>) -> BTreeMap<String, u64> {
-    let process = beside.map_or("self".to_owned(), |pid| pid.to_string());
-    let tables = ["tcp", "tcp6"]
-        .map(|name| fs::read_to_string(format!("/proc/{process}/net/{name}")).unwrap_or_default());
-    tables.iter().flat_map(|table| table.lines()).filter_map(|row| parse_unread(row, port)).collect()
-}
-
-fn parse_unread(row: &str, port: u16) -> Option<(String, u64)> {
-    let fields: Vec<&str> = row.split_whitespace().take(5).collect();
-    let [_, local, remote, _, queues] = fields[..] else { return None };
-
-    let own_port = u16::from_str_radix(local.split_once(':')?.1, 16).ok()?;
-    let unread = u64::from_str_radix(queues.split_once(':')?.1, 16).ok()?;
-    (own_port == port && unread > 0).then(|| (format!("{local} {remote}"), unread))
+    let sockets = beside.map_or(Process::Own, Process::Pid).tcp_sockets();
+    sockets
+        .filter(|socket| socket.local_address.port() == port && socket.rx_queue > 0)
+        .map(|socket| (format!("{} {}", socket.local_address, socket.remote_address), socket.rx_queue.into()))
+        .collect()
 }
 
 /// UDP sockets whose port was chosen on purpose. Those of a client, as for DNS, get one from the kernel's range.
 pub fn udp_servers() -> Vec<Socket> {
-    let range = fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();
-    let first_of_clients =
-        range.split_whitespace().next().and_then(|first| first.parse().ok()).unwrap_or(32768);
+    let first_of_clients = *proc_info::random_ports().start();
 
-    let mut sockets = read(["/proc/net/udp", "/proc/net/udp6"], UDP_UNCONNECTED);
-    sockets.retain(|socket| socket.port < first_of_clients);
-    sockets
+    let without_peer = Process::Own.udp_sockets().filter(|socket| socket.state == UdpState::Close);
+    without_peer
+        .filter(|socket| socket.local_address.port() < first_of_clients)
+        .map(|socket| Socket::of_table(socket.local_address, socket.inode, socket.uid))
+        .collect()
 }
 
 /// The inode and the path of each listening Unix socket that has a path.
 pub fn unix_listeners() -> Vec<(u64, String)> {
-    listeners_in_unix_table(&fs::read_to_string("/proc/net/unix").unwrap_or_default())
+    listeners_in_unix_table(&Process::Own.text("net/unix"))
 }
 
 fn listeners_in_unix_table(table: &str) -> Vec<(u64, String)> {
@@ -102,42 +98,20 @@ pub(crate) fn inode_in_link(target: &Path) -> Option<u64> {
     target.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok()
 }
 
-fn read(tables: [&str; 2], state: &str) -> Vec<Socket> {
-    let tables = tables.map(|table| fs::read_to_string(table).unwrap_or_default());
-    tables.iter().flat_map(|table| table.lines()).filter_map(|row| parse(row, state)).collect()
-}
-
-fn parse(row: &str, wanted_state: &str) -> Option<Socket> {
-    let fields: Vec<&str> = row.split_whitespace().collect();
-    let [_, local, _, state, _, _, _, uid, _, inode, ..] = fields[..] else { return None };
-    let own = (state == wanted_state).then(|| parse_address(local))??;
-    Some(Socket {
-        ip: own.ip(),
-        port: own.port(),
-        inode: inode.parse().ok()?,
-        uid: uid.parse().ok()?,
-        has_interface: false,
-    })
-}
-
-fn parse_address(field: &str) -> Option<SocketAddr> {
-    let (ip, port) = field.split_once(':')?;
-
-    // The kernel prints each four bytes as a number in the machine's order.
-    let words = (0..ip.len()).step_by(8).filter_map(|at| u32::from_str_radix(ip.get(at..at + 8)?, 16).ok());
-    let bytes: Vec<u8> = words.flat_map(u32::to_ne_bytes).collect();
-    let ip = match <[u8; 16]>::try_from(&bytes[..]) {
-        Ok(version_6) => IpAddr::from(version_6),
-        Err(_) => IpAddr::from(<[u8; 4]>::try_from(&bytes[..]).ok()?),
-    };
-
-    Some(SocketAddr::new(ip.to_canonical(), u16::from_str_radix(port, 16).ok()?))
+fn tcp_sockets(beside: Process, state: TcpState) -> Vec<Socket> {
+    let in_state = beside.tcp_sockets().filter(|socket| socket.state == state);
+    in_state.map(|socket| Socket::of_table(socket.local_address, socket.inode, socket.uid)).collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use std::ffi::OsStr;
     use std::io::{Read, Write};
     use std::net::{TcpListener, TcpStream};
+    use std::os::unix::ffi::OsStrExt;
+    use std::os::unix::net::UnixListener;
+
+    use testkit::TempDir;
 
     use super::*;
 
@@ -166,6 +140,18 @@ mod tests {
 
         assert_eq!(asked.len(), bound.len());
         assert_eq!(asked, thrice(listeners_in_tables));
+    }
+
+    #[test]
+    fn a_unix_socket_whose_name_is_not_utf_8_hides_no_other() {
+        let directory = TempDir::new();
+        let path = directory.join("db.sock");
+        let _listener = UnixListener::bind(&path).unwrap();
+        let _odd =
+            UnixListener::bind(directory.join("odd").with_extension(OsStr::from_bytes(b"\xff"))).unwrap();
+
+        let thrice = [unix_listeners(), unix_listeners(), unix_listeners()].concat();
+        assert!(thrice.iter().any(|(_, listed)| Path::new(listed) == path));
     }
 
     #[test]

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use managed_service::Tool;
+use proc_info::{Process, Status};
 
 use crate::accounts::{Kind, Renumbering};
 
@@ -16,47 +16,44 @@ const LONGEST_JOB: Duration = Duration::from_secs(15 * 60);
 /// Fails if a process has the account's id, and could not be stopped and started again.
 pub(super) fn units(renumbering: &Renumbering) -> anyhow::Result<BTreeSet<String>> {
     let Renumbering { kind, name, old, .. } = renumbering;
-    let read = |process: &Path, file: &str| fs::read_to_string(process.join(file)).unwrap_or_default();
-    let namespace = |process: &Path| fs::read_link(process.join("ns/pid")).ok();
-
-    let this = Path::new("/proc/self");
-    let own_unit = service_in(&read(this, "cgroup"));
-    let is_process = |entry: &fs::DirEntry| entry.file_name().to_string_lossy().parse::<u32>().is_ok();
+    let namespace = |process: Process| fs::read_link(format!("/proc/{process}/ns/pid")).ok();
+    let service_of = |process: Process| service_in(&process.cgroup()?);
+    let own_unit = service_of(Process::Own);
 
     let mut units = BTreeSet::new();
-    for entry in fs::read_dir("/proc")?.flatten().filter(is_process) {
-        let process = entry.path();
+    for process in proc_info::pids()?.map(Process::Pid) {
         // In a container, the same number is another account.
-        if !has_id(&read(&process, "status"), *kind, *old) || namespace(&process) != namespace(this) {
+        let has_id = process.status().is_some_and(|status| has_id(&status, *kind, *old));
+        if !has_id || namespace(process) != namespace(Process::Own) {
             continue;
         }
 
-        match service_in(&read(&process, "cgroup")).filter(|unit| Some(unit) != own_unit.as_ref()) {
+        match service_of(process).filter(|unit| Some(unit) != own_unit.as_ref()) {
             Some(unit) => drop(units.insert(unit)),
             // A session only keeps the old group until it ends.
             None if *kind == Kind::Group => {}
             None => bail!(
-                "the user {name} needs another id than {old}, but has the process {} ({}): end that, and run this \
+                "the user {name} needs another id than {old}, but has the process {process} ({}): end that, and run this \
                  as root from a session that is not {name}'s",
-                entry.file_name().display(),
-                read(&process, "comm").trim()
+                process.name()
             ),
         }
     }
     Ok(units)
 }
 
-/// `status` is the file of that name in `/proc`.
-fn has_id(status: &str, kind: Kind, id: u32) -> bool {
-    let keys: &[&str] = if kind == Kind::User { &["Uid"] } else { &["Gid", "Groups"] };
-    let rows = status.lines().filter_map(|line| line.split_once(':')).filter(|(key, _)| keys.contains(key));
-    rows.flat_map(|(_, ids)| ids.split_whitespace()).any(|found| found.parse() == Ok(id))
+fn has_id(status: &Status, kind: Kind, id: u32) -> bool {
+    match kind {
+        Kind::User => [status.ruid, status.euid, status.suid, status.fuid].contains(&id),
+        Kind::Group => {
+            [status.rgid, status.egid, status.sgid, status.fgid].contains(&id) || status.groups.contains(&id)
+        }
+    }
 }
 
-/// The system's service in a process's file `cgroup`. One of a user or of a runner is not ours to restart.
-fn service_in(cgroups: &str) -> Option<String> {
-    let path = cgroups.lines().find_map(|line| line.strip_prefix("0::"))?;
-    let mut inner = path.rsplit_once("/system.slice/")?.1.split('/');
+/// The system's service that has this cgroup. One of a user or of a runner is not ours to restart.
+fn service_in(cgroup: &str) -> Option<String> {
+    let mut inner = cgroup.rsplit_once("/system.slice/")?.1.split('/');
     inner.find(|name| name.ends_with(".service")).map(str::to_owned)
 }
 
@@ -105,19 +102,19 @@ mod tests {
 
     #[test]
     fn a_process_has_each_of_its_ids() {
-        let status = "Pid:\t7\nUid:\t0\t101\t0\t0\nGid:\t5\t5\t5\t5\nGroups:\t110 111\n";
+        let mut status = Process::Own.status().unwrap();
+        status.euid = 60_101;
+        status.groups = vec![60_110, 60_111];
 
-        assert!(has_id(status, Kind::User, 101) && has_id(status, Kind::Group, 111));
-        assert!(!has_id(status, Kind::User, 7) && !has_id(status, Kind::Group, 101));
+        assert!(has_id(&status, Kind::User, 60_101) && has_id(&status, Kind::Group, 60_111));
+        assert!(!has_id(&status, Kind::User, 60_111) && !has_id(&status, Kind::Group, 60_101));
     }
 
     #[test]
     fn only_a_service_of_the_system_can_be_restarted() {
-        let service = |path: &str| service_in(&format!("0::{path}\n"));
-
-        assert_eq!(service("/system.slice/etcd.service").unwrap(), "etcd.service");
-        assert_eq!(service("/system.slice/system-db.slice/db@a.service/inner").unwrap(), "db@a.service");
-        assert_eq!(service("/user.slice/user-1000.slice/user@1000.service/init.scope"), None);
-        assert_eq!(service("/muster.slice/muster-standby.slice/muster-standby-a.slice/a.service"), None);
+        assert_eq!(service_in("/system.slice/etcd.service").unwrap(), "etcd.service");
+        assert_eq!(service_in("/system.slice/system-db.slice/db@a.service/inner").unwrap(), "db@a.service");
+        assert_eq!(service_in("/user.slice/user-1000.slice/user@1000.service/init.scope"), None);
+        assert_eq!(service_in("/muster.slice/muster-standby.slice/muster-standby-a.slice/a.service"), None);
     }
 }

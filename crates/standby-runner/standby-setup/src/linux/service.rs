@@ -10,7 +10,7 @@ use transparent_relay::{PrivatePort, Rebinding};
 use super::platform;
 use crate::host::Installation;
 use crate::settings::{Settings, plan_of};
-use crate::survey::{Subject, Survey, random_ports};
+use crate::survey::{Subject, Survey};
 
 /// Stands for the name of a group that has none yet.
 const NEW_GROUP: &str = "new";
@@ -67,7 +67,7 @@ impl Installation for InstalledService {
         let description = settings.plan()?.describe()?;
 
         // systemd may hold the ports of socket units by itself.
-        let random = random_ports();
+        let random = proc_info::random_ports();
         let is_of_systemd = |port: &u16| description.ports.iter().any(|address| address.port() == *port);
         let expected = settings.port_numbers().filter(|port| !random.contains(port) && !is_of_systemd(port));
 

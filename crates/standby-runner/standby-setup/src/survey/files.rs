@@ -2,7 +2,6 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, VecDeque};
-use std::fs;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -91,11 +90,9 @@ pub(super) struct LocalFiles {
 
 impl LocalFiles {
     pub(super) fn new() -> io::Result<Self> {
-        let table = fs::read("/proc/self/mounts")?;
-        Ok(Self {
-            remote_mounts: remote_mounts(&String::from_utf8_lossy(&table)),
-            unreadable: RefCell::default(),
-        })
+        let remote =
+            mirror::mounts_of("self")?.into_iter().filter(|mount| is_remote(&mount.kind, &mount.path));
+        Ok(Self { remote_mounts: remote.map(|mount| mount.path).collect(), unreadable: RefCell::default() })
     }
 
     fn if_present<T>(&self, path: &Path, read: io::Result<T>) -> Option<T> {
@@ -158,13 +155,9 @@ impl Files for LocalFiles {
 }
 
 /// A machine whose root is such a file system has no other.
-fn remote_mounts(table: &str) -> Vec<PathBuf> {
-    let remote = |row: &str| {
-        let [_, place, kind, ..] = row.split(' ').collect::<Vec<_>>()[..] else { return None };
-        let is_remote = REMOTE_FILE_SYSTEMS.contains(&kind.split('.').next()?) && place != "/";
-        is_remote.then(|| PathBuf::from(place.replace("\\040", " ")))
-    };
-    table.lines().filter_map(remote).collect()
+fn is_remote(file_system: &str, place: &Path) -> bool {
+    let family = file_system.split_once('.').map_or(file_system, |(family, _)| family);
+    REMOTE_FILE_SYSTEMS.contains(&family) && place != "/"
 }
 
 #[cfg(test)]
@@ -176,7 +169,7 @@ mod tests {
     #[test]
     fn a_walk_says_when_it_was_cut_short() {
         let top = TempDir::new();
-        fs::create_dir(top.join("a")).unwrap();
+        std::fs::create_dir(top.join("a")).unwrap();
         top.write("a/deep", "");
         top.write("b", "");
         let files = LocalFiles { remote_mounts: Vec::new(), unreadable: RefCell::default() };
@@ -203,7 +196,10 @@ mod tests {
 
     #[test]
     fn network_file_systems_are_recognised() {
-        let table = "/dev/vda / ext4 rw\nnas:/a /mnt/my\\040nas nfs4 rw\nb: /srv/b fuse.sshfs rw\n/dev/vdb /c fuseblk rw";
-        assert_eq!(remote_mounts(table), ["/mnt/my nas", "/srv/b"].map(PathBuf::from));
+        let place = Path::new("/srv");
+        assert!(is_remote("nfs4", place) && is_remote("fuse.sshfs", place));
+        assert!(
+            !is_remote("ext4", place) && !is_remote("fuseblk", place) && !is_remote("nfs4", Path::new("/"))
+        );
     }
 }

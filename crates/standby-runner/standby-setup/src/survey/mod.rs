@@ -50,7 +50,6 @@ use machine::Machine;
 use neighbours::Neighbour;
 use packages::Packages;
 use ports::Sockets;
-pub(crate) use ports::random_ports;
 use search::Findings;
 use units::{Belongings, Inquiry};
 use usage::Usage;
@@ -149,7 +148,7 @@ impl Survey {
 
         survey.not_covered.extend(usage.description.not_covered.iter().cloned());
         survey.hazards = Hazard::of_service(&usage.description);
-        let random = random_ports();
+        let random = proc_info::random_ports();
         let is_fixed = |port| ports::is_fixed(port, &random, &usage, &findings.settings);
         Sockets::observe(&usage).add_to(&mut survey, subject.own_ip, subject.ask, &is_fixed);
 

@@ -1,7 +1,6 @@
 //! The ports of a service. None becomes reachable from more places than before.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::RangeInclusive;
 
@@ -11,8 +10,6 @@ use managed_service::{Tool, sockets};
 use super::mentions::has_word;
 use super::usage::Usage;
 use super::{Ask, Survey};
-
-const USUAL_RANDOM_PORTS: RangeInclusive<u16> = 32768..=60999;
 
 /// The sockets of a service at one moment.
 #[derive(Debug, Default)]
@@ -24,15 +21,6 @@ pub(super) struct Sockets {
     interfaces: BTreeMap<u16, String>,
     udp: BTreeSet<u16>,
     unix: BTreeSet<String>,
-}
-
-/// The ports from which the kernel picks one for a program that leaves the choice to it.
-pub(crate) fn random_ports() -> RangeInclusive<u16> {
-    let text = fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();
-    match text.split_whitespace().filter_map(|number| number.parse().ok()).collect::<Vec<u16>>()[..] {
-        [first, last] => first..=last,
-        _ => USUAL_RANDOM_PORTS,
-    }
 }
 
 impl Sockets {
@@ -198,7 +186,7 @@ mod tests {
 
     fn survey_of(sockets: &Sockets, settings: &str) -> Survey {
         let mut survey = Survey::default();
-        let is_fixed = |port| is_fixed(port, &USUAL_RANDOM_PORTS, &Usage::default(), settings);
+        let is_fixed = |port| is_fixed(port, &proc_info::USUAL_RANDOM_PORTS, &Usage::default(), settings);
         sockets.add_to(&mut survey, "10.0.0.1".parse().unwrap(), &|_| None, &is_fixed);
         survey
     }
