@@ -24,3 +24,10 @@ need_kubernetes() { need_from_conda kube-apiserver kubernetes-server=1.34.3; }
 
 # `vault agent` has consul-template's engine in it.
 need_vault() { need_from_conda vault vault=2.0.1; }
+
+# Without micromamba, it is built.
+need_cargo_deny() {
+    local version=0.19.0
+    { has micromamba && need_from_conda cargo-deny cargo-deny=$version; } || need_crate cargo-deny $version ||
+        die "this needs cargo-deny:  cargo install --locked cargo-deny"
+}
