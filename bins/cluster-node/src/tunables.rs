@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster::Settings;
-use daemon::settings::{Key, Values, format_duration, key, parse_duration, parse_size};
+use daemon::settings::{Key, Values, format_duration, key, parse_duration, parse_size, read_as};
 use serde_json::{Map, Value, json};
 
 /// The settings that can change at run time.
@@ -17,7 +17,7 @@ pub struct Tunables {
 
 type Of<T> = fn(&mut Tunables) -> &mut T;
 
-const DURATIONS: &[(Key, Of<Duration>)] = &[
+const DURATIONS: &[(Key<read_as::Duration>, Of<Duration>)] = &[
     (key!("ping-interval"), |all| &mut all.cluster.ping_interval),
     (key!("join-delay"), |all| &mut all.cluster.join_delay),
     (key!("read-timeout"), |all| &mut all.cluster.read_timeout),
@@ -26,17 +26,28 @@ const DURATIONS: &[(Key, Of<Duration>)] = &[
     (key!("resend-for"), |all| &mut all.cluster.resend_for),
     (key!("token-duration"), |all| &mut all.token_duration),
 ];
-const SIZES: &[(Key, Of<usize>)] = &[
+const SIZES: &[(Key<read_as::Size>, Of<usize>)] = &[
     (key!("window"), |all| &mut all.cluster.window_bytes),
     (key!("max-message"), |all| &mut all.cluster.max_message),
     (key!("buffer-bytes"), |all| &mut all.cluster.buffer_bytes),
 ];
-const COUNTS: &[(Key, Of<usize>)] = &[
+const COUNTS: &[(Key<usize>, Of<usize>)] = &[
     (key!("window-messages"), |all| &mut all.cluster.window_messages),
     (key!("buffer"), |all| &mut all.cluster.buffer),
 ];
-const LOG_TRAFFIC: Key = key!("log-traffic");
-const EXPECT: Key = key!("expect");
+const LOG_TRAFFIC: Key<read_as::Switch> = key!("log-traffic");
+const EXPECT: Key<usize> = key!("expect");
+
+/// The sizes and the counts, which are alike in JSON.
+fn numbers() -> impl Iterator<Item = (Key, Of<usize>)> {
+    let sizes = SIZES.iter().map(|(key, of)| (key.untyped(), *of));
+    sizes.chain(COUNTS.iter().map(|(key, of)| (key.untyped(), *of)))
+}
+
+fn keys() -> impl Iterator<Item = Key> {
+    let durations = DURATIONS.iter().map(|(key, _)| key.untyped());
+    durations.chain(numbers().map(|(key, _)| key)).chain([LOG_TRAFFIC.untyped(), EXPECT.untyped()])
+}
 const SHORTEST_LOGIN: Duration = Duration::from_secs(1);
 const LONGEST_LOGIN: Duration = Duration::from_secs(31_536_000);
 
@@ -72,9 +83,7 @@ impl Tunables {
 
     /// The first setting that one of the [`problems`](Self::problems) names.
     pub fn key_in(problem: &str) -> Option<Key> {
-        let numbers = SIZES.iter().chain(COUNTS).map(|(key, _)| *key);
-        let keys = DURATIONS.iter().map(|(key, _)| *key).chain(numbers).chain([EXPECT]);
-        problem.split(' ').find_map(|word| keys.clone().find(|key| key.name() == word))
+        problem.split(' ').find_map(|word| keys().find(|key| key.name() == word))
     }
 
     /// As JSON, with flags' names as keys.
@@ -84,7 +93,7 @@ impl Tunables {
         for (key, of) in DURATIONS {
             fields.insert(key.to_string(), format_duration(*of(&mut all)).into());
         }
-        for (key, of) in SIZES.iter().chain(COUNTS) {
+        for (key, of) in numbers() {
             fields.insert(key.to_string(), (*of(&mut all)).into());
         }
         fields.insert(LOG_TRAFFIC.to_string(), self.cluster.log_traffic.into());
@@ -127,9 +136,7 @@ impl Tunables {
                 value => Some(number(value).ok_or_else(|| wrong("a number of nodes or null"))?),
             };
         } else {
-            let known = DURATIONS.iter().map(|(key, _)| *key);
-            let known = known.chain(SIZES.iter().chain(COUNTS).map(|(key, _)| *key));
-            let known: Vec<&str> = known.chain([LOG_TRAFFIC, EXPECT]).map(Key::name).collect();
+            let known: Vec<&str> = keys().map(Key::name).collect();
             return Err(format!(
                 "'{key}' is not a setting that can be changed at run time; those are {}",
                 known.join(", ")
@@ -146,8 +153,8 @@ impl Tunables {
         for (_, of) in DURATIONS {
             follow(&mut all, &mut before, &mut now, *of);
         }
-        for (_, of) in SIZES.iter().chain(COUNTS) {
-            follow(&mut all, &mut before, &mut now, *of);
+        for (_, of) in numbers() {
+            follow(&mut all, &mut before, &mut now, of);
         }
         follow(&mut all, &mut before, &mut now, |all| &mut all.cluster.log_traffic);
         follow(&mut all, &mut before, &mut now, |all| &mut all.cluster.expect);

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use daemon::settings::{Address, Config as DaemonConfig, Key, Problems, Values, key};
+use daemon::settings::{Address, Config as DaemonConfig, Key, Problems, Values, key, read_as};
 use gone::lease::Timing;
 use gone::lock::{Id, Lock};
 use gone::message::stdin::Form;
@@ -362,11 +362,11 @@ fn limits(values: &Values, problems: &mut Problems, max_message: usize) -> Optio
 }
 
 /// The part after `tcp://`.
-fn endpoint(values: &Values, problems: &mut Problems, key: Key) -> Option<Option<String>> {
+fn endpoint(values: &Values, problems: &mut Problems, key: Key<read_as::Text>) -> Option<Option<String>> {
     let Some(text) = values.opt_text(key) else { return Some(None) };
     let rest = text.strip_prefix("tcp://").map(str::to_owned);
     if rest.is_none() {
-        problems.report(values, key, format!("'{text}' is not an endpoint; write tcp://HOST:PORT"));
+        problems.report(values, key.untyped(), format!("'{text}' is not an endpoint; write tcp://HOST:PORT"));
     }
     rest.map(Some)
 }

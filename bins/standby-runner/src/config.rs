@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use daemon::Failure;
-use daemon::settings::{Address, Key, Problems, Values, key};
+use daemon::settings::{Address, Key, Problems, Values, key, read_as};
 use floating_address::FloatingAddress;
 use gone::lease::Timing;
 use gone::lock::{Id, Lock};
@@ -189,8 +189,8 @@ impl Reader<'_> {
         result.map_err(|problem| self.problems.report(self.values, key, problem)).ok()
     }
 
-    fn parse<T>(&mut self, key: Key, parse: fn(&str) -> Result<T, String>) -> Option<T> {
-        self.accept(key, parse(&self.values.opt_text(key)?))
+    fn parse<T>(&mut self, key: Key<read_as::Text>, parse: fn(&str) -> Result<T, String>) -> Option<T> {
+        self.accept(key.untyped(), parse(&self.values.opt_text(key)?))
     }
 
     fn lock(&mut self) -> Option<Arc<dyn Lock>> {
@@ -266,9 +266,9 @@ impl Reader<'_> {
         }
     }
 
-    fn subjects(&mut self, key: Key) -> Option<Vec<Subject>> {
+    fn subjects(&mut self, key: Key<read_as::Texts>) -> Option<Vec<Subject>> {
         let subjects = self.values.texts(key).iter().map(|text| text.parse::<Subject>()).collect();
-        self.accept(key, subjects)
+        self.accept(key.untyped(), subjects)
     }
 
     fn declared(&mut self) -> Option<Declared> {
@@ -370,9 +370,10 @@ impl Reader<'_> {
 }
 
 pub(crate) fn floating_addresses(values: &Values, problems: &mut Problems) -> Vec<FloatingAddress> {
-    let key = key!("floating-address");
-    let parse =
-        |text: &String| text.parse().map_err(|problem: String| problems.report(values, key, problem)).ok();
+    let key: Key<read_as::Texts> = key!("floating-address");
+    let parse = |text: &String| {
+        text.parse().map_err(|problem: String| problems.report(values, key.untyped(), problem)).ok()
+    };
     values.texts(key).iter().filter_map(parse).collect()
 }
 

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
-use daemon::settings::{Key, Problems, Values, key};
+use daemon::settings::{Key, Problems, Values, key, read_as};
 use daemon::{Failure, Start};
 use floating_address::FloatingAddress;
 use managed_service::Service;
@@ -22,7 +22,7 @@ use crate::peer::Keys;
 /// The subcommands of the installer.
 pub const SUBCOMMANDS: [&str; 7] = ["setup", "join", "token", "leave", "recover", "invite", "dismiss"];
 
-const FILES_OF_API: [Key; 4] =
+const FILES_OF_API: [Key<read_as::Path>; 4] =
     [key!("api.token-file"), key!("tls.cert"), key!("tls.key"), key!("tls.client-ca")];
 
 const PUBLIC_ADDRESS_COMES_LATER: &str = "--public-address is for the token of a backup, which this command does not print: give it to `token` afterwards";
@@ -39,11 +39,11 @@ pub struct Config {
 
 impl daemon::settings::Config for Config {
     fn from_values(values: &Values, problems: &mut Problems) -> Option<Self> {
-        let mut ip = |key, parse: fn(&str) -> Option<IpAddr>| {
-            let text = values.knows(key).then(|| values.opt_text(key))??;
+        let mut ip = |key: Key<read_as::Text>, parse: fn(&str) -> Option<IpAddr>| {
+            let text = values.knows(key.untyped()).then(|| values.opt_text(key))??;
             let ip = parse(&text);
             if ip.is_none() {
-                problems.report(values, key, format!("'{text}' is not an IP address"));
+                problems.report(values, key.untyped(), format!("'{text}' is not an IP address"));
             }
             ip
         };
@@ -91,7 +91,9 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
         || join_token::read(start.arguments.get("token"), values.opt_path(key!("token-file")).as_deref());
 
     let ended = match subcommand {
-        "setup" if values.is_set(key!("from")) => setup_from_backup(config, values, host),
+        "setup" if let Some(backup) = values.opt_path(key!("from")) => {
+            setup_from_backup(config, values, &backup, host)
+        }
         "setup" => {
             let mut options = setup_options(config, values)?;
             let host = host()?;
@@ -102,8 +104,9 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
             options.service = options.service.as_running()?;
             standby_setup::setup(&host, &options)
         }
-        "join" if values.is_set(key!("backup")) => {
-            let directory = backup_directory(config, values)?;
+        "join" if let Some(directory) = values.opt_path(key!("backup")) => {
+            check_flags_of_backup(config, values)?;
+            let directory = real_path(&directory)?;
             let token = token()?;
             standby_setup::join_as_backup(&host()?, &token, &directory)
         }
@@ -173,6 +176,7 @@ fn reachability(config: &Config, values: &Values) -> Reachability {
 fn setup_from_backup(
     config: &Config,
     values: &Values,
+    backup: &Path,
     host: impl FnOnce() -> anyhow::Result<standby_setup::Host>,
 ) -> anyhow::Result<()> {
     let of_service = [
@@ -194,7 +198,7 @@ fn setup_from_backup(
     let advertised = advertised_address(config, values)?;
     let host = host()?;
 
-    let directory = real_path(&values.path(key!("from")))?;
+    let directory = real_path(backup)?;
     let chosen = Chosen::find(&directory, values)?;
     let description = standby_setup::open_description(&chosen.archive, &chosen.state)?;
     ensure!(
@@ -227,7 +231,7 @@ fn setup_from_backup(
     standby_setup::setup_from(&host, &backup)
 }
 
-fn backup_directory(config: &Config, values: &Values) -> anyhow::Result<PathBuf> {
+fn check_flags_of_backup(config: &Config, values: &Values) -> anyhow::Result<()> {
     let is_for_member = values.switch(key!("witness"))
         || values.switch(key!("ignore-firewall"))
         || values.switch(key!("ignore-platform"))
@@ -240,7 +244,7 @@ fn backup_directory(config: &Config, values: &Values) -> anyhow::Result<PathBuf>
              --backup, --token-file and --yes"
         )
     );
-    Ok(real_path(&values.path(key!("backup")))?)
+    Ok(())
 }
 
 fn ignored_paths(values: &Values) -> Result<Vec<PathBuf>, Failure> {
@@ -301,7 +305,7 @@ fn choices_of_machine(values: &Values) -> anyhow::Result<Choices> {
 }
 
 /// Links stay as they are, since a renewal of a certificate points them at another file.
-fn chosen_file(values: &Values, key: Key) -> anyhow::Result<Option<(&'static str, String)>> {
+fn chosen_file(values: &Values, key: Key<read_as::Path>) -> anyhow::Result<Option<(&'static str, String)>> {
     let Some(file) = values.opt_path(key) else { return Ok(None) };
     Ok(Some((key.name(), text_of(&std::path::absolute(file)?))))
 }

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use daemon::settings::{Key, Row, Values, key};
+use daemon::settings::{Key, Row, Values, key, read_as};
 
 /// The top-level keys and table keys that name input files.
-const KEYS: &[Key] = &[key!("api.token-file"), key!("tls.cert"), key!("tls.key"), key!("tls.client-ca")];
-const OF_ROWS: &[(Key, &[Key])] = &[
+const KEYS: &[Key<read_as::Path>] =
+    &[key!("api.token-file"), key!("tls.cert"), key!("tls.key"), key!("tls.client-ca")];
+const OF_ROWS: &[(Key<read_as::Tables>, &[Key<read_as::Path>])] = &[
     (key!("render"), &[key!("template"), key!("pid_file")]),
     (key!("spawn"), &[key!("token_file"), key!("ca_file"), key!("cert_file"), key!("key_file")]),
 ];
@@ -21,10 +22,10 @@ pub fn files(values: &Values) -> BTreeMap<PathBuf, String> {
         }
     };
     add(values.file().map(PathBuf::from), "this configuration");
-    for key in KEYS.iter().copied().filter(|&key| values.knows(key)) {
+    for key in KEYS.iter().copied().filter(|&key| values.knows(key.untyped())) {
         add(values.opt_path(key), &format!("'{key}'"));
     }
-    for (table, keys) in OF_ROWS.iter().copied().filter(|&(table, _)| values.knows(table)) {
+    for (table, keys) in OF_ROWS.iter().copied().filter(|&(table, _)| values.knows(table.untyped())) {
         for row in values.tables(table) {
             let Row::Table(row) = row else { continue };
             keys.iter().for_each(|&key| add(row.opt_path(key), &format!("the '{key}' of a [[{table}]]")));

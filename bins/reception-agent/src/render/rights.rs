@@ -4,7 +4,7 @@ use std::fs::{File, Metadata, Permissions};
 use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 
-use daemon::settings::{Key, Problems, Values, key};
+use daemon::settings::{Key, Problems, Values, key, read_as};
 use nix::unistd::{Group, User};
 
 use super::readers::Readers;
@@ -25,9 +25,9 @@ pub struct Rights {
 impl Rights {
     /// Reads them from a `[[render]]`, and looks up the names. Returns `None` after reporting to `problems`.
     pub fn read(row: &Values, problems: &mut Problems) -> Option<Self> {
-        let mut read = |key: Key, parse: fn(&str) -> Result<u32, String>| {
+        let mut read = |key: Key<read_as::Text>, parse: fn(&str) -> Result<u32, String>| {
             let parsed = row.opt_text(key).map(|text| parse(&text)).transpose();
-            parsed.map_err(|problem| problems.report(row, key, problem)).ok()
+            parsed.map_err(|problem| problems.report(row, key.untyped(), problem)).ok()
         };
 
         let owner = read(key!("owner"), user_id);

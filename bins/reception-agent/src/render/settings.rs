@@ -208,7 +208,7 @@ fn on_change(row: &Values, problems: &mut Problems) -> Option<OnChange> {
         (key!("command"), "command"),
         (key!("command_timeout"), "command"),
     ] {
-        let checks = key == key!("command_timeout") && row.is_set(key!("check"));
+        let checks = key.name() == "command_timeout" && row.is_set(key!("check"));
         if row.is_set(key) && chosen != of && !checks {
             problems.report(row, key, format!("'{key}' requires on_change = \"{of}\", not \"{chosen}\""));
             good = false;
@@ -252,9 +252,9 @@ pub fn check(values: &Values, problems: &mut Problems) {
                 let message = format!("directory {} does not exist", folder.display());
                 // A service's runtime directory is absent while the service is stopped.
                 if folder.starts_with("/run") {
-                    problems.warn(row, key, message);
+                    problems.warn(row, key.untyped(), message);
                 } else {
-                    problems.report(row, key, message);
+                    problems.report(row, key.untyped(), message);
                 }
             }
         }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use daemon::http::Token;
-use daemon::settings::{Key, Problems, Row, Values, key};
+use daemon::settings::{Key, Problems, Row, Values, key, read_as};
 use http::Uri;
 use http_fetch::Tls;
 use reception::Name;
@@ -113,11 +113,11 @@ fn api(row: &Values, problems: &mut Problems) -> Option<String> {
 #[expect(clippy::option_option, reason = "the outer one says whether the configuration is usable")]
 fn tls(row: &Values, problems: &mut Problems, https: bool) -> Option<Option<Tls>> {
     let mut good = true;
-    let mut read = |key: Key| {
+    let mut read = |key: Key<read_as::Path>| {
         let path = row.opt_path(key)?;
         let bytes = http_fetch::pem::read(&path);
         if let Err(error) = &bytes {
-            problems.report(row, key, format!("{}: {error}", path.display()));
+            problems.report(row, key.untyped(), format!("{}: {error}", path.display()));
             good = false;
         }
         bytes.ok()
@@ -159,7 +159,7 @@ pub fn check(values: &Values, problems: &mut Problems) {
         let Row::Table(row) = row else { continue };
         for key in [key!("token_file"), key!("key_file")] {
             if row.opt_path(key).is_some_and(|path| is_open(&path)) {
-                problems.warn(row, key, "is world-readable: run chmod 600");
+                problems.warn(row, key.untyped(), "is world-readable: run chmod 600");
             }
         }
     }

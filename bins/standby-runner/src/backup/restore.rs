@@ -40,7 +40,7 @@ impl daemon::settings::Config for Config {
         for (key, flag) in [(key!("list"), "--list"), (key!("verify"), "--verify")] {
             if values.switch(key) && target.is_some() {
                 let advice = format!("it restores nothing: leave out either {flag} or --into");
-                problems.report_combination(values, key, advice);
+                problems.report_combination(values, key.untyped(), advice);
             }
         }
         for key in [key!("at"), key!("path"), key!("partial")] {

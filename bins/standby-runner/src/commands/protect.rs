@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use daemon::Failure;
-use daemon::settings::{Key, Values, key};
+use daemon::settings::{Key, Values, key, read_as};
 use standby::Amendments;
 use standby::status::Check;
 use standby_setup::{Host, RunningGroup, Wish, unprotect};
@@ -114,7 +114,7 @@ fn absolute(path: &str) -> anyhow::Result<PathBuf> {
 }
 
 fn named(values: &Values) -> anyhow::Result<Amendments> {
-    let paths = |key: Key| {
+    let paths = |key: Key<read_as::Texts>| {
         values.texts(key).iter().map(|path| absolute(path)).collect::<anyhow::Result<BTreeSet<_>>>()
     };
     let with_kind = |unit: String| match unit.parse() {

@@ -190,7 +190,7 @@ fn greet(start: &Start<Settings>) -> anyhow::Result<()> {
     if name == "nobody" {
         return Err(Failure::running("nobody cannot be greeted").into());
     }
-    for _ in 0..start.loaded.values().integer::<u32>(key!("times")) {
+    for _ in 0..start.loaded.values().integer::<u64>(key!("times")) {
         writeln!(std::io::stdout(), "{}, {name}", start.config.greeting)?;
     }
     Ok(())

@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use daemon::settings::{Key, Problems, Row, Values, key};
+use daemon::settings::{Key, Problems, Row, Values, key, read_as};
 use http::Method;
 use regex::bytes::Regex;
 
@@ -10,7 +10,7 @@ use crate::config::ordering::{OrderRule, Ordering, OrderingRules};
 use crate::config::rules::{Class, Pattern, Patterns, RequestRule, Rules};
 
 pub(super) fn ordering(values: &Values, problems: &mut Problems) -> Option<OrderingRules> {
-    let ordering = |values: &Values, key: Key| {
+    let ordering = |values: &Values, key: Key<read_as::Choice>| {
         Some(match values.opt_choice(key)?.as_ref() {
             "causal" => Ordering::Causal,
             "path" => Ordering::Path,
@@ -65,11 +65,13 @@ pub(super) fn rules(values: &Values, problems: &mut Problems) -> Option<Rules> {
 
 /// The methods of reads and of writes. One that the user lists leaves the other list's default.
 fn methods(values: &Values, problems: &mut Problems) -> Option<(Vec<Method>, Vec<Method>)> {
-    let mut listed = |key: Key| -> Option<Vec<Method>> {
-        values.texts(key).iter().for_each(|name| check_method(values, key, name, problems));
+    let mut listed = |key: Key<read_as::Texts>| -> Option<Vec<Method>> {
+        values.texts(key).iter().for_each(|name| check_method(values, key.untyped(), name, problems));
         let parsed = values.texts(key).into_iter().map(|name| Method::from_str(&name).map_err(|_| name));
         let parsed: Result<_, _> = parsed.collect();
-        parsed.map_err(|name| problems.report(values, key, format!("'{name}' is not a method"))).ok()
+        parsed
+            .map_err(|name| problems.report(values, key.untyped(), format!("'{name}' is not a method")))
+            .ok()
     };
     let (reads, writes) = (listed(key!("reads.methods")), listed(key!("updates.methods")));
     let (mut reads, mut writes) = (reads?, writes?);
@@ -85,7 +87,11 @@ fn methods(values: &Values, problems: &mut Problems) -> Option<(Vec<Method>, Vec
     Some((reads, writes))
 }
 
-pub(super) fn request_rules(values: &Values, key: Key, problems: &mut Problems) -> Option<Vec<RequestRule>> {
+pub(super) fn request_rules(
+    values: &Values,
+    key: Key<read_as::Tables>,
+    problems: &mut Problems,
+) -> Option<Vec<RequestRule>> {
     values.tables(key).iter().map(|row| request_rule(row, problems)).collect()
 }
 
@@ -201,10 +207,10 @@ fn check_method(values: &Values, key: Key, name: &str, problems: &mut Problems) 
 fn patterns(values: &Values, problems: &mut Problems) -> Option<Patterns> {
     fn optional<T>(
         values: &Values,
-        key: Key,
+        key: Key<read_as::Text>,
         parse: impl Fn(&str) -> Result<T, String>,
     ) -> Result<Option<T>, (Key, String)> {
-        values.opt_text(key).map(|text| parse(&text)).transpose().map_err(|message| (key, message))
+        values.opt_text(key).map(|text| parse(&text)).transpose().map_err(|message| (key.untyped(), message))
     }
     check_pattern(values, problems);
     let pattern = |text: &str| Pattern::new(text).map_err(|error| error.to_string());

@@ -96,13 +96,14 @@ impl OwnApi {
             Api::None => return Err(Failure::usage(format!("{} has no API to query", program.name))),
             Api::Address { address: key, certificates } => {
                 let unset = || Failure::usage(format!("'{key}' is not set, so there is no API to query"));
-                (values.opt_address(Key(key)).ok_or_else(unset)?, certificates)
+                (values.opt_address(Key::unchecked(key)).ok_or_else(unset)?, certificates)
             }
-            Api::HostPort { host, port, certificates } => {
-                (Address::new(&values.text(Key(host)), values.integer(Key(port))), certificates)
-            }
+            Api::HostPort { host, port, certificates } => (
+                Address::new(&values.text(Key::unchecked(host)), values.integer(Key::unchecked(port))),
+                certificates,
+            ),
         };
-        let certificate = certificates.iter().find_map(|key| values.opt_path(Key(key)));
+        let certificate = certificates.iter().find_map(|key| values.opt_path(Key::unchecked(key)));
         Ok(Self {
             has_tls: certificate.is_some() || address.is_https(),
             is_pinned: false,

@@ -159,7 +159,7 @@ fn words(
 
 /// The maximum duration of a graceful shutdown with these settings.
 fn stop_within(program: &Program, values: &Values) -> Duration {
-    let own = program.unit.stop_after.iter().map(|key| Key(key));
+    let own = program.unit.stop_after.iter().map(|key| Key::unchecked(key));
     let keys = [key!("drain-delay"), key!("drain-timeout")].into_iter().chain(own);
     keys.filter_map(|key| values.opt_duration(key)).fold(Duration::ZERO, Duration::saturating_add)
 }
@@ -169,9 +169,9 @@ fn stop_within(program: &Program, values: &Values) -> Duration {
 fn state_dir(program: &Program, values: &Values) -> Option<PathBuf> {
     let flag = program.unit.state_flag?;
     let own = program.settings_for(program.unit.subcommand);
-    let named = Key(own.iter().find(|setting| setting.flag == Some(flag))?.key);
-    let dir = values.opt_path(named).filter(|_| values.is_set(named))?;
-    match values.source(named) {
+    let named = Key::unchecked(own.iter().find(|setting| setting.flag == Some(flag))?.key);
+    let dir = values.opt_path(named).filter(|_| values.is_set(named.untyped()))?;
+    match values.source(named.untyped()) {
         Source::Flag => std::path::absolute(dir).ok(),
         _ => Some(dir).filter(|dir| dir.is_absolute()),
     }
@@ -181,7 +181,8 @@ fn state_dir(program: &Program, values: &Values) -> Option<PathBuf> {
 fn shared_folders(program: &Program, values: &Values) -> Result<Vec<PathBuf>, Failure> {
     let mut folders = Vec::new();
     for setting in program.settings_for(program.unit.subcommand) {
-        let url = matches!(setting.kind, Kind::Url).then(|| values.opt_text(Key(setting.key))).flatten();
+        let url =
+            matches!(setting.kind, Kind::Url).then(|| values.opt_text(Key::unchecked(setting.key))).flatten();
         let Some(folder) = url.as_deref().and_then(|url| url.strip_prefix("file:")) else { continue };
         let hidden = hidden_top(program, Path::new(folder)).is_some();
         if !hidden && folder.starts_with('/') {
@@ -256,7 +257,7 @@ impl Service {
         let values = written::values(program, &request.root, flags);
         let written = written::folders(program, &values);
         self.check_job(program, flags, &values)?;
-        let manages = program.unit.manages_with.iter().any(|key| values.is_set(Key(key)));
+        let manages = program.unit.manages_with.iter().any(|key| values.is_set(Key::unchecked(key)));
         if manages && request.user.is_some() && !program.unit.mounts {
             return Err(Failure::usage("only root can run units or containers: leave out --user"));
         }
@@ -298,7 +299,7 @@ impl Service {
         let (Some(key), Ok(text)) = (program.unit.job, std::fs::read_to_string(&self.unit)) else {
             return Ok(());
         };
-        let job_of = |flags: &Flags| written::values(program, root, flags).opt_text(Key(key));
+        let job_of = |flags: &Flags| written::values(program, root, flags).opt_text(Key::unchecked(key));
 
         match (job_of(&flags_of(&text, key)), job_of(flags)) {
             (Some(installed), Some(meant)) if installed != meant => Err(Failure::usage(format!(
@@ -316,7 +317,7 @@ impl Service {
         };
         let installed = flags_of(&text, key);
         let old = Loaded::best_effort(program, program.unit.subcommand, &installed, &Environment::default());
-        let (old_job, job) = (old.opt_text(Key(key)), values.opt_text(Key(key)));
+        let (old_job, job) = (old.opt_text(Key::unchecked(key)), values.opt_text(Key::unchecked(key)));
         let config = flags.config.as_ref().and_then(|path| std::path::absolute(path).ok());
         let same = match (&old_job, &job) {
             (Some(old), Some(new)) => old == new,

@@ -40,14 +40,13 @@ pub(super) fn hidden(program: &Program, values: &Values) -> String {
 fn named(values: &Values) -> Vec<PathBuf> {
     let mut paths = Vec::new();
     for setting in &values.settings {
-        let key = Key(setting.key);
         match setting.kind {
-            Kind::Path => paths.extend(values.opt_path(key)),
+            Kind::Path => paths.extend(values.opt_path(Key::unchecked(setting.key))),
             Kind::Texts if setting.key == "command" => {
-                paths.extend(values.texts(key).first().map(PathBuf::from));
+                paths.extend(values.texts(Key::unchecked(setting.key)).first().map(PathBuf::from));
             }
             Kind::Tables(_) => {
-                for row in values.tables(key) {
+                for row in values.tables(Key::unchecked(setting.key)) {
                     if let Row::Table(row) = row {
                         paths.extend(named(row));
                     }
@@ -66,9 +65,9 @@ pub(super) fn folders(program: &Program, values: &Values) -> BTreeSet<PathBuf> {
     let own = program.unit.extra.iter().find_map(|line| line.strip_prefix("RuntimeDirectory="));
     let own = own.map(|name| Path::new("/run").join(name));
     for (table, key) in program.unit.writes {
-        for row in values.tables(Key(table)) {
+        for row in values.tables(Key::unchecked(table)) {
             let Row::Table(row) = row else { continue };
-            let folder = row.opt_path(Key(key)).and_then(|path| path.parent().map(Path::to_owned));
+            let folder = row.opt_path(Key::unchecked(key)).and_then(|path| path.parent().map(Path::to_owned));
             folders.extend(folder.filter(|folder| folder.is_absolute() && own.as_ref() != Some(folder)));
         }
     }

@@ -44,7 +44,7 @@ pub enum UntrustedUser {
 impl LocalUsers {
     /// Reads [`LOCAL_USERS_SETTING`].
     pub fn from_values(values: &Values) -> Self {
-        Self::from_entries(&values.texts(Key(LOCAL_USERS_SETTING.key())))
+        Self::from_entries(&values.texts(Key::unchecked(LOCAL_USERS_SETTING.key())))
     }
 
     fn from_entries(entries: &[String]) -> Self {

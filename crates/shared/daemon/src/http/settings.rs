@@ -47,11 +47,11 @@ pub static LISTENER_SETTINGS: &[Setting] = &[
 impl Limits {
     /// Builds the limits from [`LISTENER_SETTINGS`]; `None` if one of them has no usable value.
     pub fn from_values(values: &Values) -> Option<Self> {
-        let mut limits = Self::new(values.opt_integer(Key("max-connections"))?);
-        limits.max_head_bytes = usize::try_from(values.opt_size(Key("max-header"))?).ok()?;
-        limits.header_timeout = values.opt_duration(Key("header-timeout"))?;
-        limits.idle_timeout = values.opt_duration(Key("keep-alive"))?;
-        limits.send_timeout = values.opt_duration(Key("send-timeout"))?;
+        let mut limits = Self::new(values.opt_integer(Key::unchecked("max-connections"))?);
+        limits.max_head_bytes = usize::try_from(values.opt_size(Key::unchecked("max-header"))?).ok()?;
+        limits.header_timeout = values.opt_duration(Key::unchecked("header-timeout"))?;
+        limits.idle_timeout = values.opt_duration(Key::unchecked("keep-alive"))?;
+        limits.send_timeout = values.opt_duration(Key::unchecked("send-timeout"))?;
         Some(limits)
     }
 }

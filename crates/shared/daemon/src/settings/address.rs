@@ -20,7 +20,7 @@ pub enum AddressError {
 }
 
 /// A host, or every interface, and a port.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Address {
     host: Option<String>,
     port: u16,

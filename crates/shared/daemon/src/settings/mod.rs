@@ -17,6 +17,7 @@ mod problems;
 mod profile;
 mod program;
 mod protections;
+pub mod read_as;
 mod setting;
 mod size;
 mod uses;

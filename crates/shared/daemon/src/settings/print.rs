@@ -18,7 +18,7 @@ pub fn print_config(values: &Values) -> String {
             Some(entry) => {
                 let from = match entry.source {
                     Source::Default => "default".to_owned(),
-                    _ => values.place(Key(setting.key)).to_string(),
+                    _ => values.place(Key::unchecked(setting.key)).to_string(),
                 };
                 text.push_str(&format!("{key} = {}  # {from}\n", shown(setting, &entry.value, "")));
             }

@@ -34,9 +34,6 @@ pub struct Problems {
 
 impl Problems {
     /// Reports a problem with the value of `key`. The message names the value, not the place, which is added.
-    ///
-    /// # Panics
-    /// If `key` belongs to another table.
     pub fn report(&mut self, values: &Values, key: Key, message: impl Into<String>) {
         // If the value was already rejected, this check saw only the default.
         if !values.broken.contains(key.name()) {
@@ -46,9 +43,6 @@ impl Problems {
 
     /// Reports that the value of `key` conflicts with others. This is an error of the configuration (exit 78), even if
     /// the value came from a flag.
-    ///
-    /// # Panics
-    /// If `key` belongs to another table.
     pub fn report_combination(&mut self, values: &Values, key: Key, message: impl Into<String>) {
         if !values.broken.contains(key.name()) {
             self.at(&Place { usage: false, ..values.place(key) }, message);
@@ -61,9 +55,6 @@ impl Problems {
     }
 
     /// Adds a warning about the value of `key`.
-    ///
-    /// # Panics
-    /// If `key` belongs to another table.
     pub fn warn(&mut self, values: &Values, key: Key, message: impl Into<String>) {
         self.warn_at(&values.place(key), message);
     }

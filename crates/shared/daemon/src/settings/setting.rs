@@ -67,23 +67,6 @@ impl Kind {
         matches!(self, Self::Texts | Self::Tables(_))
     }
 
-    /// The getter of [`Values`](super::Values) for such a setting.
-    pub(crate) const fn getter(&self) -> &'static str {
-        match self {
-            Self::Switch => "opt_switch",
-            Self::Text | Self::Host | Self::Url | Self::Regex => "opt_text",
-            Self::Integer { .. } => "opt_integer",
-            Self::Number => "opt_number",
-            Self::Duration { .. } => "opt_duration",
-            Self::Size { .. } => "opt_size",
-            Self::Choice(_) => "opt_choice",
-            Self::Address => "opt_address",
-            Self::Path => "opt_path",
-            Self::Texts => "texts",
-            Self::Tables(_) => "tables",
-        }
-    }
-
     pub(crate) const fn value_name(&self) -> &'static str {
         match self {
             Self::Switch => "BOOL",

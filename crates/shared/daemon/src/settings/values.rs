@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::address::Address;
 use super::key::Key;
 use super::place::Place;
+use super::read_as::{self, ReadAs, WithDefault};
 use super::setting::Setting;
 
 /// Where a value came from.
@@ -49,8 +50,8 @@ pub(crate) struct Entry {
 
 /// The values of a table of settings: a daemon's own, or those of one row of an array of tables.
 ///
-/// A getter panics if the key belongs to another table or has another kind, because that is a bug in the
-/// daemon.
+/// The compiler checks that a key fits its getter. It cannot tell which subcommand's table a key is used with: a key of
+/// another table is a bug that a development build asserts against, and otherwise counts as not set.
 #[derive(Debug, Clone)]
 pub struct Values {
     pub(crate) program: &'static str,
@@ -108,23 +109,20 @@ impl TextRow {
 }
 
 macro_rules! getters {
-    ($($(#[$doc:meta])* $name:ident, $optional:ident -> $type:ty, $variant:ident, $convert:expr;)*) => { $(
+    ($($(#[$doc:meta])* $name:ident, $optional:ident: $read_as:ident -> $type:ty, $variant:ident;)*) => { $(
         $(#[$doc])*
-        ///
-        /// # Panics
-        /// If the key belongs to another table, has another kind, or has neither a value nor a default.
-        pub fn $name(&self, key: Key) -> $type {
-            self.$optional(key).unwrap_or_else(|| no_value(key, concat!("opt_", stringify!($name))))
+        pub fn $name(&self, key: Key<WithDefault<read_as::$read_as>>) -> $type {
+            match self.value(key) {
+                Some(Value::$variant(value)) => value.clone().into(),
+                _ => Default::default(),
+            }
         }
 
         $(#[$doc])*
         /// `None` if it is not set and has no default.
-        ///
-        /// # Panics
-        /// If the key belongs to another table or has another kind.
-        pub fn $optional(&self, key: Key) -> Option<$type> {
-            match self.value(key, stringify!($optional))? {
-                Value::$variant(value) => Some($convert(value)),
+        pub fn $optional(&self, key: Key<read_as::$read_as>) -> Option<$type> {
+            match self.value(key)? {
+                Value::$variant(value) => Some(value.clone().into()),
                 _ => None,
             }
         }
@@ -133,52 +131,45 @@ macro_rules! getters {
 
 impl Values {
     getters! {
-        /// A switch; off by default (see [`Values::switch`]).
-        switch_given, opt_switch -> bool, Switch, |value: &bool| *value;
         /// A string, host, URL or regular expression.
-        text, opt_text -> String, Text, |value: &String| value.clone();
+        text, opt_text: Text -> String, Text;
         /// A choice, as spelled in the settings table.
-        choice, opt_choice -> String, Text, |value: &String| value.clone();
+        choice, opt_choice: Choice -> String, Text;
         /// A file or directory.
-        path, opt_path -> PathBuf, Text, |value: &String| PathBuf::from(value);
+        path, opt_path: Path -> PathBuf, Text;
         /// A number that may have decimals.
-        number, opt_number -> f64, Number, |value: &f64| *value;
+        number, opt_number: Number -> f64, Number;
         /// A duration.
-        duration, opt_duration -> Duration, Duration, |value: &Duration| *value;
+        duration, opt_duration: Duration -> Duration, Duration;
         /// A number of bytes.
-        size, opt_size -> u64, Size, |value: &u64| *value;
+        size, opt_size: Size -> u64, Size;
         /// An address with a port.
-        address, opt_address -> Address, Address, |value: &Address| value.clone();
+        address, opt_address: Address -> Address, Address;
     }
 
     /// A switch; off if it is not set.
-    ///
-    /// # Panics
-    /// If the key belongs to another table or has another kind.
-    pub fn switch(&self, key: Key) -> bool {
+    pub fn switch(&self, key: Key<read_as::Switch>) -> bool {
         self.opt_switch(key).unwrap_or(false)
     }
 
+    /// A switch; `None` if it is not set and has no default.
+    pub fn opt_switch(&self, key: Key<read_as::Switch>) -> Option<bool> {
+        match self.value(key)? {
+            Value::Switch(is_on) => Some(*is_on),
+            _ => None,
+        }
+    }
+
     /// A whole number in the type that the daemon wants.
-    ///
-    /// # Panics
-    /// If the key belongs to another table or has another kind, if there is no value, or if the value does
-    /// not fit in `T`.
-    pub fn integer<T: TryFrom<i64>>(&self, key: Key) -> T {
-        self.opt_integer(key).unwrap_or_else(|| no_value(key, "opt_integer"))
+    pub fn integer<T: ReadAs + TryFrom<i64> + Default>(&self, key: Key<WithDefault<T>>) -> T {
+        self.opt_integer(Key::unchecked(key.name())).unwrap_or_default()
     }
 
     /// A whole number; `None` if it is not set and has no default.
-    ///
-    /// # Panics
-    /// If the key belongs to another table or has another kind, or if the value does not fit in `T`.
-    pub fn opt_integer<T: TryFrom<i64>>(&self, key: Key) -> Option<T> {
-        let Value::Integer(number) = self.value(key, "opt_integer")? else { return None };
-        match T::try_from(*number) {
-            Ok(number) => Some(number),
-            Err(_) => {
-                panic!("the bounds of setting '{key}' let {number} through, which its type cannot hold")
-            }
+    pub fn opt_integer<T: ReadAs + TryFrom<i64>>(&self, key: Key<T>) -> Option<T> {
+        match self.value(key)? {
+            Value::Integer(number) => T::try_from(*number).ok(),
+            _ => None,
         }
     }
 
@@ -188,50 +179,35 @@ impl Values {
     }
 
     /// A list of strings; empty if it is not set.
-    ///
-    /// # Panics
-    /// If the key belongs to another table or has another kind.
-    pub fn texts(&self, key: Key) -> Vec<String> {
-        match self.value(key, "texts") {
+    pub fn texts(&self, key: Key<read_as::Texts>) -> Vec<String> {
+        match self.value(key) {
             Some(Value::Texts(texts)) => texts.clone(),
             _ => Vec::new(),
         }
     }
 
     /// The rows of an array of tables; empty if it is not set.
-    ///
-    /// # Panics
-    /// If the key belongs to another table or has another kind.
-    pub fn tables(&self, key: Key) -> &[Row] {
-        match self.value(key, "tables") {
+    pub fn tables(&self, key: Key<read_as::Tables>) -> &[Row] {
+        match self.value(key) {
             Some(Value::Rows(rows)) => rows,
             _ => &[],
         }
     }
 
     /// Whether a value was given, even if it equals the default.
-    ///
-    /// # Panics
-    /// If the key belongs to another table.
     pub fn is_set(&self, key: Key) -> bool {
         self.source(key) != Source::Default
     }
 
     /// Where the value came from.
-    ///
-    /// # Panics
-    /// If the key belongs to another table.
     pub fn source(&self, key: Key) -> Source {
-        let key = self.setting(key).key;
-        self.entries.get(key).map_or(Source::Default, |entry| entry.source)
+        let entry = self.setting(key).and_then(|setting| self.entries.get(setting.key));
+        entry.map_or(Source::Default, |entry| entry.source)
     }
 
     /// The location of the key's value for error messages, or where it should be set if it is missing.
-    ///
-    /// # Panics
-    /// If the key belongs to another table.
     pub fn place(&self, key: Key) -> Place {
-        let setting = self.setting(key);
+        let Some(setting) = self.setting(key) else { return Place::named(key.name()) };
         let file = self.file.as_deref();
         match (self.source(key), setting.flag, file) {
             (Source::File { line }, _, Some(file)) => Place::file(file, line),
@@ -255,23 +231,16 @@ impl Values {
         self.json
     }
 
-    pub(crate) fn setting(&self, key: Key) -> &'static Setting {
-        match self.settings.iter().find(|setting| setting.key == key.name()) {
-            Some(setting) => setting,
-            None => panic!("setting '{key}' is not in the table"),
-        }
+    fn setting<T: ReadAs>(&self, key: Key<T>) -> Option<&'static Setting> {
+        let setting = self.settings.iter().copied().find(|setting| setting.key == key.name());
+        debug_assert!(
+            setting.is_some_and(|setting| T::DEMAND.is_met_by(setting)),
+            "setting '{key}' is not in this table, or cannot be read in this way"
+        );
+        setting
     }
 
-    /// The value for this getter. A wrong getter panics even if nothing is set, so that the first run exposes
-    /// the bug.
-    fn value(&self, key: Key, getter: &str) -> Option<&Value> {
-        let setting = self.setting(key);
-        let right = setting.kind.getter();
-        assert!(getter == right, "setting '{key}' is read by {right}, not by {getter}");
-        self.entries.get(setting.key).map(|entry| &entry.value)
+    fn value<T: ReadAs>(&self, key: Key<T>) -> Option<&Value> {
+        self.entries.get(self.setting(key)?.key).map(|entry| &entry.value)
     }
-}
-
-fn no_value(key: Key, instead: &str) -> ! {
-    panic!("setting '{key}' has neither a value nor a default; ask for it by {instead}")
 }

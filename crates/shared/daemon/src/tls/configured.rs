@@ -5,23 +5,26 @@ use std::sync::Arc;
 use rustls::ServerConfig;
 
 use super::{ClientAuth, TlsFiles};
-use crate::settings::{Key, Problems, Values};
+use crate::settings::{Key, Problems, Values, read_as};
 
 /// The keys of a listener's TLS settings.
 #[derive(Debug, Clone, Copy)]
 pub struct TlsKeys {
     /// The certificate with its chain.
-    pub certificate: Key,
+    pub certificate: Key<read_as::Path>,
     /// Its private key.
-    pub key: Key,
+    pub key: Key<read_as::Path>,
     /// The CA for client certificates.
-    pub client_ca: Key,
+    pub client_ca: Key<read_as::Path>,
 }
 
 impl TlsKeys {
     /// The keys for a daemon with one listener.
-    pub const ONE: Self =
-        Self { certificate: Key("tls.cert"), key: Key("tls.key"), client_ca: Key("tls.client-ca") };
+    pub const ONE: Self = Self {
+        certificate: Key::unchecked("tls.cert"),
+        key: Key::unchecked("tls.key"),
+        client_ca: Key::unchecked("tls.client-ca"),
+    };
 }
 
 /// The paths of a certificate and its private key, which must be set together. `None` if a problem was
@@ -29,7 +32,7 @@ impl TlsKeys {
 pub fn key_pair(
     values: &Values,
     problems: &mut Problems,
-    [certificate, key]: [Key; 2],
+    [certificate, key]: [Key<read_as::Path>; 2],
 ) -> Option<Option<(PathBuf, PathBuf)>> {
     let (given, lacking, sentence) = match (values.opt_path(certificate), values.opt_path(key)) {
         (Some(certificate), Some(key)) => return Some(Some((certificate, key))),
@@ -37,7 +40,7 @@ pub fn key_pair(
         (Some(_), None) => (certificate, key, "a certificate needs its key"),
         (None, Some(_)) => (key, certificate, "a key needs its certificate"),
     };
-    problems.report_combination(values, given, format!("{sentence}: set {lacking} too"));
+    problems.report_combination(values, given.untyped(), format!("{sentence}: set {lacking} too"));
     None
 }
 
@@ -68,7 +71,7 @@ impl ListenerTls {
             }
             let sentence = "client certificates require TLS: set";
             let message = format!("{sentence} {} and {} too", keys.certificate, keys.key);
-            problems.report_combination(values, keys.client_ca, message);
+            problems.report_combination(values, keys.client_ca.untyped(), message);
             return None;
         };
         let files = TlsFiles { certificate, key, client_auth };
@@ -78,7 +81,11 @@ impl ListenerTls {
                 let name = [keys.key, keys.client_ca].into_iter().find(|name| {
                     values.opt_path(*name).is_some_and(|path| path.display().to_string() == error.file())
                 });
-                problems.report_combination(values, name.unwrap_or(keys.certificate), error.to_string());
+                problems.report_combination(
+                    values,
+                    name.unwrap_or(keys.certificate).untyped(),
+                    error.to_string(),
+                );
                 None
             }
         }

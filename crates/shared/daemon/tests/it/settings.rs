@@ -348,15 +348,9 @@ fn the_reference_table_has_every_setting() {
 }
 
 #[test]
-#[should_panic(expected = "setting 'weight' is not in the table")]
+#[should_panic(expected = "setting 'weight' is not in this table")]
 fn asking_for_a_key_of_another_table_is_a_mistake_of_the_daemon() {
-    Given::new(&[]).good().text(key!("weight"));
-}
-
-#[test]
-#[should_panic(expected = "setting 'log' is read by opt_text, not by opt_duration")]
-fn a_getter_for_another_kind_is_a_mistake_of_the_daemon() {
-    Given::new(&[]).good().opt_duration(key!("log"));
+    Given::new(&[]).good().is_set(key!("weight"));
 }
 
 #[test]
