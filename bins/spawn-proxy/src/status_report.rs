@@ -1,6 +1,7 @@
 //! The JSON of `/status`, which the API writes and the commands read. What a proxy of 0.5.0 does not send has a default.
 
 use common::node::NodeId;
+use common::status::{Check, Outcome};
 use replication::Repair;
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -66,26 +67,6 @@ pub(crate) enum NodeCommand {
     FinishClone { node: String },
     CancelClone { node: String },
     Forget { node: String },
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Check {
-    /// Its name, which stays the same in later versions.
-    pub(crate) code: String,
-    pub(crate) result: Outcome,
-    /// Each thing that it has found, as a clause.
-    pub(crate) findings: Vec<String>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum Outcome {
-    Passed,
-    /// It has found something that does not by itself forbid the loss of a machine.
-    Warning,
-    Failed,
-    /// It cannot be made while an earlier check fails.
-    Unknown,
 }
 
 impl Report {

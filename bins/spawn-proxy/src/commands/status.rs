@@ -3,6 +3,7 @@
 use std::io::Write;
 
 use anyhow::ensure;
+use common::status::{Check, Outcome};
 use daemon::Failure;
 use daemon::settings::{Loaded, key};
 use terminal_text::printable;
@@ -10,7 +11,7 @@ use terminal_text::printable;
 use super::client::Client;
 use super::rows;
 use super::shell::Shell;
-use crate::status_report::{Check, Outcome, Report};
+use crate::status_report::Report;
 
 /// The one check that the proxy cannot make itself.
 const PROXY_RESPONDS: &str = "proxy_responds";

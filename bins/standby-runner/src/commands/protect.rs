@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use common::status::Check;
 use daemon::Failure;
 use daemon::settings::{Key, Values, key, read_as};
 use standby::Amendments;
-use standby::status::Check;
 use standby_setup::{Host, RunningGroup, Wish, unprotect};
 use tokio::time::{Instant, sleep};
 

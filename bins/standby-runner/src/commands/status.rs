@@ -4,9 +4,10 @@ use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
 use anyhow::anyhow;
+use common::status::{Check, Outcome};
 use daemon::settings::{Values, key};
 use gone::lock::Member;
-use standby::status::{Activity, Check, Outcome, Row, Status, StoreMember};
+use standby::status::{Activity, Row, Status, StoreMember};
 use standby::{Integrity, Record};
 use standby_setup::InstalledGroup;
 

@@ -11,6 +11,7 @@ mod mask;
 pub mod node;
 pub mod queue;
 pub mod ring;
+pub mod status;
 
 pub use backoff::Backoff;
 pub use log_throttle::LogThrottle;

@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use common::status::{Check, Outcome};
 use serde::{Deserialize, Serialize};
 
 use crate::copy::Local;
@@ -42,31 +43,6 @@ pub struct Status {
     pub advice: String,
     /// All checks, in the order of their urgency. Empty if the group's record cannot be read.
     pub checks: Vec<Check>,
-}
-
-/// The result of one check.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Check {
-    /// Its name, which stays the same in later versions.
-    pub code: String,
-    /// Any that has failed makes `status` exit with 1.
-    pub result: Outcome,
-    /// Each thing that it has found, with what to do.
-    pub findings: Vec<String>,
-}
-
-/// How a check has ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Outcome {
-    /// It has found nothing.
-    Passed,
-    /// It has found something that the group can do without for now.
-    Warning,
-    /// The service does not work, or a failover would lose something.
-    Failed,
-    /// It needs a primary, and there is none.
-    Unknown,
 }
 
 /// The codes of the checks that fail until the owner has used `protect` or `ignore`, or has installed or set something.

@@ -2,8 +2,10 @@
 //!
 //! A check is one function, one row of [`RULES`], and an entry with its code in `docs/troubleshooting/spawn-proxy.md`.
 
+use common::status::{Check, Outcome};
+
 use crate::config::Ack;
-use crate::status_report::{Check, HAS_LEADER, Outcome, Part};
+use crate::status_report::{HAS_LEADER, Part};
 
 /// All that the checks look at.
 pub(super) struct Facts<'a> {

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use common::node::NodeId;
+use common::status::Outcome;
 use daemon::Failure;
 use serde::Deserialize;
 use terminal_text::word;
 
 use crate::commands::client::Client;
-use crate::status_report::{HAS_LEADER, NodeCommand, Outcome, Part, Report};
+use crate::status_report::{HAS_LEADER, NodeCommand, Part, Report};
 
 pub(super) struct Snapshot {
     /// In the order of the list.

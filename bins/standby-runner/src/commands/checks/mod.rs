@@ -19,7 +19,8 @@ mod versions;
 
 use std::collections::BTreeSet;
 
-use standby::status::{CHECKS_OF_COVERAGE, Check, Outcome};
+use common::status::{Check, Outcome};
+use standby::status::CHECKS_OF_COVERAGE;
 
 use super::group::Survey;
 use super::images;
