@@ -1,9 +1,11 @@
-//! The JSON of `/status`, which the API writes and the commands read. What a proxy of 0.5.0 does not send has a default.
+//! The JSON of `/status`, which the API writes and the commands read.
 
 use common::node::NodeId;
 use common::status::{Check, Outcome};
+use daemon::release::{self, TooOld};
 use replication::Repair;
 use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::Value;
 
 /// The check that fails while several proxies have no leader. What is known of the nodes is then old.
 pub(crate) const HAS_LEADER: &str = "has_leader";
@@ -15,7 +17,6 @@ pub(crate) struct Report {
     pub(crate) advice: String,
     pub(crate) parts: Vec<Part>,
     /// The most urgent comes first.
-    #[serde(default)]
     pub(crate) checks: Vec<Check>,
 }
 
@@ -33,8 +34,7 @@ pub(crate) struct Part {
     /// The summary and the advice as one text, with the calls of the API for each repair.
     pub(crate) detail: String,
     /// Why it is in that state.
-    pub(crate) summary: Option<String>,
-    #[serde(default)]
+    pub(crate) summary: String,
     pub(crate) advice: Vec<Advice>,
     /// Whether an active node responds. Most states hide that.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -69,6 +69,11 @@ pub(crate) enum NodeCommand {
     Forget { node: String },
 }
 
+/// Releases up to 0.6.0 tell no number, and older ones make the same calls. Their status has no checks, or is a 404.
+pub(crate) fn check_release(status: &Value) -> Result<(), TooOld> {
+    release::check(None, status.get("checks").is_some())
+}
+
 impl Report {
     pub(crate) fn new(parts: Vec<Part>, checks: Vec<Check>) -> Self {
         let failed = checks.iter().filter(|check| check.result == Outcome::Failed);
@@ -90,7 +95,7 @@ impl Part {
             ok,
             state: state.to_owned(),
             detail: summary.clone(),
-            summary: Some(summary),
+            summary,
             ..Self::default()
         }
     }
@@ -111,11 +116,6 @@ impl Part {
 
     pub(crate) fn is_node(&self) -> bool {
         self.kind == "node"
-    }
-
-    /// What stands in its row. A proxy of 0.5.0 sends only the detail.
-    pub(crate) fn summary(&self) -> &str {
-        self.summary.as_ref().unwrap_or(&self.detail)
     }
 
     pub(crate) fn repairs(&self) -> impl Iterator<Item = &NodeCommand> {
@@ -147,7 +147,7 @@ impl From<&Repair> for NodeCommand {
 
 /// During an upgrade, the leader may advise a command that this version lacks. That must not make `status` fail.
 fn known_command<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<NodeCommand>, D::Error> {
-    let json = serde_json::Value::deserialize(deserializer)?;
+    let json = Value::deserialize(deserializer)?;
     Ok(serde_json::from_value(json).ok())
 }
 
@@ -158,14 +158,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_status_of_an_earlier_version_is_read() {
-        let part =
-            json!({ "kind": "node", "name": "a:80", "ok": false, "state": "down", "detail": "refused" });
-        let json = json!({ "can_lose_a_machine": false, "advice": "Do not.", "parts": [part] });
-        let report: Report = serde_json::from_value(json).unwrap();
-
-        assert_eq!(report.parts[0].summary(), "refused");
-        assert!(report.checks.is_empty());
+    fn the_status_of_release_0_5_is_refused() {
+        let status = json!({ "can_lose_a_machine": false, "advice": "Do not.", "parts": [] });
+        assert_eq!(check_release(&status), Err(TooOld));
+        assert_eq!(check_release(&json!(Report::new(Vec::new(), Vec::new()))), Ok(()));
     }
 
     #[test]

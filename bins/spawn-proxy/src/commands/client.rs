@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use zeroize::Zeroizing;
 
-use crate::status_report::Report;
+use crate::status_report::{Report, check_release};
 
 /// The exit code for a service that is not running, as in `systemctl status`.
 const NOT_RUNNING: u8 = 3;
@@ -41,10 +41,8 @@ impl<'a> Client<'a> {
 
     pub(super) fn status(&self) -> Result<Report, Failure> {
         let response = self.send(ApiRequest { method: "GET", path: "/status", ..ApiRequest::default() })?;
-        if response.status == StatusCode::NOT_FOUND {
-            return Err(Failure::running(
-                "the proxy or its leader is of an earlier version, which has no /status",
-            ));
+        if [StatusCode::OK, StatusCode::NOT_FOUND].contains(&response.status) {
+            check_release(&response.data).map_err(|too_old| Failure::running(too_old.to_string()))?;
         }
         response.parse("get the status")
     }

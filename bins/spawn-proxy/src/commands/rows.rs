@@ -21,7 +21,7 @@ fn table(parts: &[Part]) -> String {
     let mut rows = vec![["PART", "ADDRESS", "STATE", "NAME", ""]];
     for part in parts {
         let node_name = part.node_name.as_deref().unwrap_or_default();
-        rows.push([&part.kind, &part.name, &part.state, node_name, part.summary()]);
+        rows.push([&part.kind, &part.name, &part.state, node_name, &part.summary]);
     }
 
     if parts.iter().any(|part| part.node_name.is_some()) {

@@ -1,6 +1,7 @@
 //! The messages in a pipe. Pure.
 
 use bytes::{Buf, Bytes};
+use daemon::release::Release;
 use http1::Fields;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -27,6 +28,8 @@ pub enum Call {
         before: Option<String>,
         /// What it has now.
         now: String,
+        /// Every proxy begins with this call. Release 0.6.0 tells none.
+        release: Option<Release>,
     },
     /// Tells what the caller has seen.
     Report(Report),
@@ -69,18 +72,15 @@ pub struct Extent {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Report {
     /// A random number of the caller's process, and its name for people.
-    #[serde(default)]
     pub from: (u32, String),
     /// The number of active nodes that the caller is known to reach. One that the leader cannot reach counts only
     /// after a new check.
     pub reach: usize,
     /// The number of active nodes that passed the caller's last health check, however old it is.
-    #[serde(default)]
     pub healthy: usize,
     /// Nodes that have gone or are back, or that lacked a target.
     pub suspects: Vec<String>,
     /// Nodes that it reaches again after a time in which the leader has checked them too.
-    #[serde(default)]
     pub long_away: Vec<String>,
     /// For each node: answered and failed reads since the last report.
     pub reads: Vec<(String, u64, u64)>,

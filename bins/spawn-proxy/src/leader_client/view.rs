@@ -4,6 +4,7 @@ use std::fmt;
 
 use common::node::{Node, NodeId, Priority};
 use common::queue::{Cursor, Sequence};
+use daemon::release::Release;
 use replication::Access;
 use serde::{Deserialize, Serialize};
 use update_log::{LogUsage, NodeQueue};
@@ -20,6 +21,8 @@ pub struct View {
     pub term: u64,
     /// Where it takes calls.
     pub leader: u64,
+    /// Release 0.6.0 tells none.
+    pub release: Option<Release>,
     /// How it delivers writes.
     pub settings: Option<WriteSettings>,
     /// The sequence of the next write.

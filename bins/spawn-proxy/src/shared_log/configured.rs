@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use common::node::Node;
+use daemon::release::{self, Release};
 use daemon::state_dir::StateDir;
 use tokio::sync::{Mutex, watch};
 
@@ -17,10 +18,11 @@ use crate::leader_client::{LeaderClient, RETRY_DELAY};
 use crate::nodes::store::{self, StoredNodes};
 use crate::nodes::{ChangeError, LoadError, Nodes, addresses};
 use crate::state::Shared;
+use crate::status_report;
 
 const COPY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The status with which the leader refuses the addresses of a configuration. Asking again would not help.
+/// The status with which the leader refuses a proxy's release, or the addresses of its configuration. Asking again would not help.
 const REFUSED: u16 = 409;
 
 pub(super) struct Configured {
@@ -93,8 +95,12 @@ impl Configured {
 
     /// Asks until a leader has applied or refused the nodes.
     async fn apply_at_start(&self) -> Result<(), String> {
+        let apply = async || {
+            self.check_release_of_leader().await?;
+            self.apply(None, RETRY_DELAY).await
+        };
         loop {
-            match self.apply(None, RETRY_DELAY).await {
+            match apply().await {
                 Ok(()) => break,
                 Err(LoadError::Refused(reason)) => return Err(reason),
                 Err(LoadError::Failed(_)) => tokio::time::sleep(RETRY_DELAY).await,
@@ -103,6 +109,23 @@ impl Configured {
 
         self.peers.catch_up().await;
         Ok(())
+    }
+
+    async fn check_release_of_leader(&self) -> Result<(), LoadError> {
+        self.peers.await_leader().await;
+        let told = self.peers.view.load().release.clone();
+        let verdict = match told {
+            Some(told) => release::check(Some(&told), true),
+            None => status_report::check_release(&self.status_of_leader().await.map_err(LoadError::Failed)?),
+        };
+        verdict.map_err(|too_old| LoadError::Refused(too_old.to_string()))
+    }
+
+    async fn status_of_leader(&self) -> Result<serde_json::Value, String> {
+        let call = Call::Api { method: "GET".to_owned(), target: "/status".to_owned(), masked: false };
+        let pipe = self.peers.call(&Message::new(call, ""), RETRY_DELAY).await?;
+        let (_, _, status) = pipe.whole_answer().await.ok_or("the leader did not respond")?;
+        serde_json::from_slice(&status).map_err(|error| error.to_string())
     }
 
     /// Applies the nodes of a reloaded configuration.
@@ -122,7 +145,11 @@ impl Configured {
         let mut lists = self.lists.lock().await;
         let request = request.unwrap_or_else(|| lists.request.clone());
 
-        let call = Call::Configure { before: lists.copy.as_ref().map(text), now: text(&request) };
+        let call = Call::Configure {
+            before: lists.copy.as_ref().map(text),
+            now: text(&request),
+            release: Some(release::own()),
+        };
         let pipe = self.peers.call(&Message::new(call, ""), timeout).await.map_err(LoadError::Failed)?;
         let list = match pipe.whole_answer().await {
             Some((REFUSED, Some(reason), _)) => return Err(LoadError::Refused(reason)),
@@ -146,7 +173,17 @@ impl Configured {
 }
 
 /// At the leader: applies another proxy's configuration, and answers with the resulting list.
-pub(super) async fn serve(nodes: &Nodes, pipe: Pipe, before: Option<String>, now: &str) -> Option<()> {
+pub(super) async fn serve(
+    nodes: &Nodes,
+    pipe: Pipe,
+    before: Option<String>,
+    now: &str,
+    release: Option<Release>,
+) -> Option<()> {
+    if let Err(too_old) = release::check(release.as_ref(), true) {
+        return pipe.answer(REFUSED, Some(too_old.to_string()), "".into()).await;
+    }
+
     let before = before.map(|before| StoredNodes::from_json(before.as_bytes())).transpose().ok()?;
     let request = StoredNodes::from_json(now.as_bytes()).ok()?;
     let adopted = nodes.adopt(before, &request.configured, &request.renamed).await;

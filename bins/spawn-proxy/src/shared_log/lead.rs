@@ -282,7 +282,9 @@ impl Calls {
             Call::Api { method, target, masked } => {
                 api::serve_forwarded(&self.executor, pipe, &method, &target, masked, &data).await
             }
-            Call::Configure { before, now } => configured::serve(nodes, pipe, before, &now).await,
+            Call::Configure { before, now, release } => {
+                configured::serve(nodes, pipe, before, &now, release).await
+            }
             Call::Pairs { node, known } => tables::serve(&nodes.shared, self.term, pipe, &node, known).await,
             Call::Report(report) => {
                 reports::take(&nodes.shared, self.began.elapsed(), &report, data);

@@ -33,6 +33,7 @@ pub(super) fn of(shared: &Shared) -> View {
         nodes: table.entries().iter().map(|entry| node(shared, entry)).collect(),
         floor: floor.sequence(),
         tail: shared.tail().0,
+        release: Some(daemon::release::own()),
         settings: Some(WriteSettings::of(&shared.config.load())),
         probed: shared.driver().inspect(|group| group.probed_targets().map(View::hash).collect()),
         ..View::default()

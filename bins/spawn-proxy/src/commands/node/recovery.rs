@@ -47,10 +47,10 @@ fn judge(node: &Node, waited: Duration, downtime: Duration) -> Progress<String> 
         ))
     } else if !node.row.ok || !node.has_writes_from(waited) {
         Progress::Waiting(format!("{id} has {} pending write(s); {}", node.queue.pending, node.condition()))
-    } else if node.row.summary().is_empty() {
+    } else if node.row.summary.is_empty() {
         Progress::Done(format!("{id} is in sync, and serves clients."))
     } else {
-        Progress::Done(format!("{id} serves clients. {}.", node.row.summary()))
+        Progress::Done(format!("{id} serves clients. {}.", node.row.summary))
     }
 }
 

@@ -163,7 +163,7 @@ impl Plan {
                 None => id.to_string(),
             };
             let state = node.map_or("new", |node| &node.row.state);
-            let summary = node.map_or("It is not in the list, and will be added", |node| node.row.summary());
+            let summary = node.map_or("It is not in the list, and will be added", |node| &node.row.summary);
 
             [fate.to_owned(), label, state.to_owned(), summary.to_owned()]
         };

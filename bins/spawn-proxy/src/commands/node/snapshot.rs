@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use common::node::NodeId;
-use common::status::Outcome;
+use common::status::{Check, Outcome};
 use daemon::Failure;
 use serde::Deserialize;
 use terminal_text::word;
@@ -117,16 +117,9 @@ impl Snapshot {
 }
 
 fn check_is_usable(report: &Report) -> Result<(), Failure> {
-    match report.checks.iter().find(|check| check.code == HAS_LEADER) {
-        Some(check) if check.result == Outcome::Passed => Ok(()),
-        Some(check) => {
-            let why = check.findings.join("; ");
-            Err(Failure::running(format!("no repair is possible now, because {why}")))
-        }
-        None => Err(Failure::running(
-            "the proxy or its leader is of an earlier version: upgrade it, or make the calls that `status` shows",
-        )),
-    }
+    let is_lack_of_leader = |check: &&Check| check.code == HAS_LEADER && check.result != Outcome::Passed;
+    let Some(check) = report.checks.iter().find(is_lack_of_leader) else { return Ok(()) };
+    Err(Failure::running(format!("no repair is possible now, because {}", check.findings.join("; "))))
 }
 
 /// The address that an argument stands for: that of the `known` node with this name, or else the argument itself.
@@ -199,7 +192,7 @@ impl Node {
 
     /// Its state, and why it is in it.
     pub(super) fn condition(&self) -> String {
-        match self.row.summary() {
+        match self.row.summary.as_str() {
             "" => self.row.state.clone(),
             summary => format!("{}: {summary}", self.row.state),
         }
