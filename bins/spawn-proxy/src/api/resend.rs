@@ -92,7 +92,7 @@ fn danger_of_repeat(shared: &Shared, id: &NodeId, from: Sequence, repeats: Repea
     let finding = out_of_sync.map(|out_of_sync| out_of_sync.finding);
     let first_missed =
         finding.filter(|found| found.reason == Reason::Missed).and_then(|found| found.sequence);
-    let does_harm_twice = |evidence: Evidence| !Fingerprint(evidence.fingerprint).is_idempotent();
+    let does_harm_twice = |evidence: Evidence| !Fingerprint::from_bits(evidence.fingerprint).is_idempotent();
 
     let repeated = match repeats {
         Repeats::Refused if first_missed == Some(Sequence::FIRST.0) => {

@@ -295,7 +295,7 @@ impl Attempt {
         let mut was_endless = None;
         self.shared().log.outcomes(self.write.sequence, &mut |own| {
             if own.progress.state == DeliveryState::Delivered {
-                let is_endless = Fingerprint(own.progress.evidence.fingerprint).is_endless();
+                let is_endless = Fingerprint::from_bits(own.progress.evidence.fingerprint).is_endless();
                 was_endless = was_endless.max(Some(is_endless));
             }
         });

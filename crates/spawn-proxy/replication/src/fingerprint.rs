@@ -39,7 +39,7 @@ const TOP: u32 = 0;
 
 /// What an answer said, and how its write may be judged. The bits are stored, so their meaning must not change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Fingerprint(pub u64);
+pub struct Fingerprint(u64);
 
 /// Set in every fingerprint, so that none is 0.
 const PRESENT: u64 = 1;
@@ -53,7 +53,7 @@ const IDEMPOTENT: u64 = 1 << 4;
 const DELETE: u64 = 1 << 5;
 /// Only in [`Fingerprint::OF_CACHE_PURGE`].
 const CACHE_PURGE: u64 = 1 << 6;
-/// The higher bits have the layout below. Without it they are two hashes of 28 bits, as earlier versions stored them.
+/// The higher bits have the layout below. Without it they are 0, and the answer cannot be compared.
 const LAYOUT_2: u64 = 1 << 7;
 /// Every id ends in a number, and the hash of the ids grows with these numbers.
 const COUNTERS: u64 = 1 << 8;
@@ -69,8 +69,6 @@ const FIELDS: Bits = Bits { first: 14, width: 4 };
 const IDS: Bits = Bits { first: 18, width: 24 };
 /// The hash of the other fields. Without [`BODY_KNOWN`], that of an [unread body](Fingerprint::with_unread_body), or 0.
 const BODY: Bits = Bits { first: 42, width: 22 };
-/// The hash of the ids, without [`LAYOUT_2`].
-const OLD_IDS: Bits = Bits { first: 36, width: 28 };
 
 /// A number within a fingerprint.
 #[derive(Clone, Copy)]
@@ -131,6 +129,16 @@ impl Fingerprint {
             .with(BODY, sums.body.hash)
     }
 
+    /// Reads [`Self::bits`]. Releases up to 0.2.0 have stored other hashes, so only what they say of the write is kept.
+    pub fn from_bits(bits: u64) -> Self {
+        Self(if bits & LAYOUT_2 == 0 { bits & (PRESENT | IDEMPOTENT | DELETE) } else { bits })
+    }
+
+    /// What is stored.
+    pub fn bits(self) -> u64 {
+        self.0
+    }
+
     /// Adds what is known of the write.
     #[must_use]
     pub fn of_write(self, idempotent: bool, delete: bool) -> Self {
@@ -167,18 +175,14 @@ impl Fingerprint {
 
     /// See [`with_endless`](Self::with_endless).
     pub fn is_endless(self) -> bool {
-        self.has(LAYOUT_2 | ENDLESS)
+        self.has(ENDLESS)
     }
 
     /// Whether the location and the ids are equal; `None` if they cannot be compared.
     pub(crate) fn same_ids(self, other: Self) -> Option<bool> {
-        let are_made_alike =
-            (self.0 ^ other.0) & (LAYOUT_2 | BODY_KNOWN) == 0 && self.is_strict() == other.is_strict();
+        let are_made_alike = self.has(LAYOUT_2) && (self.0 ^ other.0) & (LAYOUT_2 | BODY_KNOWN | STRICT) == 0;
         if !are_made_alike {
             return None;
-        }
-        if !self.has(LAYOUT_2) {
-            return Some(self.get(OLD_IDS) == other.get(OLD_IDS));
         }
         if self.get(ID_FIELDS) == other.get(ID_FIELDS) {
             return Some(self.get(IDS) == other.get(IDS));
@@ -192,7 +196,7 @@ impl Fingerprint {
 
     /// Whether the rest of the bodies is equal, without times; `None` if it is unknown, or the fields differ.
     pub(crate) fn same_body(self, other: Self) -> Option<bool> {
-        let are_known = self.has(LAYOUT_2 | BODY_KNOWN) && other.has(LAYOUT_2 | BODY_KNOWN);
+        let are_known = self.has(BODY_KNOWN) && other.has(BODY_KNOWN);
         (are_known && self.get(FIELDS) == other.get(FIELDS)).then(|| self.get(BODY) == other.get(BODY))
     }
 
@@ -201,7 +205,7 @@ impl Fingerprint {
     }
 
     pub(crate) fn has_other_fields_than(self, other: Self) -> bool {
-        let are_known = self.has(LAYOUT_2 | BODY_KNOWN) && other.has(LAYOUT_2 | BODY_KNOWN);
+        let are_known = self.has(BODY_KNOWN) && other.has(BODY_KNOWN);
         are_known && (self.get(ID_FIELDS) != other.get(ID_FIELDS) || self.get(FIELDS) != other.get(FIELDS))
     }
 
@@ -232,11 +236,11 @@ impl Fingerprint {
     }
 
     pub(crate) fn has_counters(self) -> bool {
-        self.has(LAYOUT_2 | COUNTERS) && self.get(ID_FIELDS) > 0
+        self.has(COUNTERS) && self.get(ID_FIELDS) > 0
     }
 
     pub(crate) fn is_strict(self) -> bool {
-        self.has(LAYOUT_2 | STRICT)
+        self.has(STRICT)
     }
 
     fn has(self, flags: u64) -> bool {
@@ -369,10 +373,10 @@ mod tests {
     }
 
     #[test]
-    fn a_fingerprint_of_the_first_layout_keeps_its_flags_and_contradicts_no_newer_one() {
-        let (old, other) = (Fingerprint(0x1234_5678_9abc_df17), Fingerprint(0x2234_5678_9abc_df17));
-        assert!(old.is_idempotent() && !old.is_endless() && !old.is_strict());
-        assert!(old.contradicts(other) && !old.contradicts(old) && !old.contradicts(of("/a/7", "")));
+    fn a_fingerprint_of_the_first_layout_keeps_its_flags_and_contradicts_none() {
+        let [old, other] = [0x1234_5678_9abc_df17, 0x2234_5678_9abc_df17].map(Fingerprint::from_bits);
+        assert!(old.is_idempotent() && !old.is_endless() && !old.is_strict() && !old.has_counters());
+        assert!(!old.contradicts(other) && !old.contradicts(of("/a/7", "")));
     }
 
     #[test]

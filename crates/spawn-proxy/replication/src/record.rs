@@ -25,9 +25,8 @@ pub struct Record {
     pub(crate) back_from: Option<u64>,
     /// An operator has accepted what it has made of the earlier writes, so they are no longer judged.
     pub(crate) since: u64,
-    /// When it may have become a copy of some node, in milliseconds since the Unix epoch. That is all that release 0.5.0
-    /// knows of the lineage, so it is still written for the sake of a rollback.
-    pub(crate) joined_ms: u64,
+    /// Release 0.5.0 has stored that it may be a copy of some node, and its lineage does not say so yet.
+    pub(crate) lacks_lineage: bool,
     /// It gets writes first.
     pub(crate) primary: bool,
     /// The last write that it had when it ceased to be in sync by an absence. Later ones prove nothing, since an empty
@@ -86,6 +85,7 @@ struct StoredRecord {
     #[serde(skip_serializing_if = "Option::is_none")]
     back_from: Option<u64>,
     since: u64,
+    /// Without a lineage, any other number than 0 says that the node may be a copy.
     #[serde(skip_serializing_if = "is_zero")]
     joined_ms: u64,
     primary: bool,
@@ -127,7 +127,7 @@ impl From<StoredRecord> for Record {
             standing,
             back_from,
             since,
-            joined_ms,
+            lacks_lineage: joined_ms > 0 && lineage.is_empty(),
             primary,
             left_at,
             excused,
@@ -151,7 +151,7 @@ impl From<Record> for StoredRecord {
             unchecked,
             back_from: record.back_from,
             since: record.since,
-            joined_ms: record.joined_ms,
+            joined_ms: record.lacks_lineage.into(),
             primary: record.primary,
             left_at: record.left_at,
             is_suspect: false,
@@ -182,7 +182,7 @@ mod tests {
 
         assert_eq!(record.out_of_sync().unwrap().sole_write, Some(9));
         assert!(record.holdings.may_have_sole_writes());
-        assert_eq!((record.since, record.joined_ms, record.left_at), (3, 50, Some(2)));
+        assert_eq!((record.since, record.lacks_lineage, record.left_at), (3, true, Some(2)));
         assert_eq!(Record::from_json(&serde_json::to_vec(&record).unwrap()), record);
     }
 

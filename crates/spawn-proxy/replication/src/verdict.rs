@@ -40,7 +40,7 @@ impl Response {
     }
 
     pub(crate) fn fingerprint(&self) -> Fingerprint {
-        Fingerprint(self.evidence.fingerprint)
+        Fingerprint::from_bits(self.evidence.fingerprint)
     }
 
     fn class(&self) -> Class {
@@ -164,7 +164,7 @@ mod tests {
     fn response(method: &str, status: u16, body: &str) -> Response {
         let fingerprint = Fingerprint::of(None, Some(body.as_bytes()), &ComparedFields::default())
             .of_write(method != "POST", method == "DELETE");
-        let evidence = Evidence { fingerprint: fingerprint.0, ..Evidence::default() };
+        let evidence = Evidence { fingerprint: fingerprint.bits(), ..Evidence::default() };
         Response { status: Some(status).filter(|status| *status != DEAD_LETTER), evidence }
     }
 

@@ -145,7 +145,7 @@ impl Step<'_> {
 /// The outcome as the log will have it.
 fn delivered(mut outcome: Outcome, answer: &Answer<'_>) -> Outcome {
     let Evidence { in_doubt, resent, .. } = outcome.evidence();
-    let fingerprint = answer.fingerprint.0;
+    let fingerprint = answer.fingerprint.bits();
 
     outcome.progress.evidence =
         Evidence { fingerprint, in_doubt, resent, late: answer.is_late(), ..Evidence::default() };

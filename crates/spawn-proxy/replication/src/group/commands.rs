@@ -27,7 +27,6 @@ impl Step<'_> {
 
         // If the log says that it lacks data, the operator has probably copied that from another node.
         if has_differed || !record.holdings.is_everything() {
-            record.joined_ms = self.now.as_millis() as u64;
             self.note_unknown_copy(node);
         }
         if is_in_question {

@@ -26,16 +26,15 @@ impl Step<'_> {
         }
     }
 
-    /// Release 0.5.0 stored only that a node may be a copy.
+    /// Release 0.5.0 stored only that a node may be a copy. A node that is alone in the list waits for another.
     pub(super) fn adopt_copies_without_lineage(&mut self) {
-        let lacks_lineage = |node: &usize| {
-            let record = &self.group.replicas[*node].record;
-            record.joined_ms > 0 && record.lineage.is_empty()
-        };
-
+        let lacks_lineage = |node: &usize| self.group.replicas[*node].record.lacks_lineage;
         let copies: Vec<usize> = self.group.nodes().filter(lacks_lineage).collect();
+
         for node in copies {
             self.note_unknown_copy(node);
+            let record = &mut self.group.replicas[node].record;
+            record.lacks_lineage = record.lineage.is_empty();
         }
     }
 

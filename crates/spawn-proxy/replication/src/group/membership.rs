@@ -170,13 +170,9 @@ impl Step<'_> {
 
     /// The node has come into the list, or has been cloned to.
     fn join(&mut self, node: usize, arrival: Option<Arrival>) {
-        let Replica { id, record, .. } = &mut self.group.replicas[node];
+        let id = &self.group.replicas[node].id;
         self.effects.push(Effect::AddNodeToFloor { node: id.clone(), sequence: self.group.floor });
         self.group.sample.inherit_delays(id, |_| true);
-
-        if arrival != Some(Arrival::Resumed) && !record.lineage.is_empty() {
-            record.joined_ms = self.now.as_millis() as u64;
-        }
 
         if arrival == Some(Arrival::New) {
             // It is out of sync, or else the owner's word lets it serve unless an audit finds otherwise.

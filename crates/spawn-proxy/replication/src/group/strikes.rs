@@ -28,7 +28,7 @@ impl Step<'_> {
         // A late response has other times in it, which masking may miss.
         heard.retain(|outcome| outcome.is_accepted() && outcome.evidence().votes && !outcome.evidence().late);
         let bodies: SmallVec<Fingerprint, 4> =
-            heard.iter().map(|outcome| Fingerprint(outcome.evidence().fingerprint)).collect();
+            heard.iter().map(|outcome| Fingerprint::from_bits(outcome.evidence().fingerprint)).collect();
 
         if bodies.windows(2).any(|pair| pair[0].has_other_fields_than(pair[1])) {
             self.advise(
