@@ -27,7 +27,7 @@ struct AbsentNodeView {
 }
 
 pub(super) async fn list(nodes: &Nodes) -> Reply {
-    let log = nodes.shared.log.clone();
+    let log = nodes.sequencer.log.clone();
     let views = threads::blocking(move || {
         let view = |node: &NodeId| AbsentNodeView {
             node: node.to_string(),

@@ -15,42 +15,39 @@ use update_log::{LogUsage, NodeQueue};
 
 use super::nodes_json::oldest_seconds;
 use super::timestamps::unix_ms;
-use crate::state::Shared;
+use crate::frontend::Frontend;
 use crate::upstream::state::RequestCounts;
 use crate::upstream::table::NodeEntry;
 
 /// The collector for nodes, queues, the log and the body buffer.
-pub fn collector<L: Send + Sync + 'static>(shared: Arc<Shared<L>>) -> impl Collector {
-    Observer(shared)
+pub fn collector(frontend: Arc<Frontend>) -> impl Collector {
+    Observer(frontend)
 }
 
-struct Observer<L>(Arc<Shared<L>>);
+struct Observer(Arc<Frontend>);
 
-impl<L> fmt::Debug for Observer<L> {
+impl fmt::Debug for Observer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Observer").finish_non_exhaustive()
     }
 }
 
-impl<L: Send + Sync + 'static> Collector for Observer<L> {
+impl Collector for Observer {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let shared = &self.0;
+        let Frontend { shared, sequencer, .. } = &*self.0;
         let table = shared.table.load();
-        let row = |entry: &NodeEntry| NodeRow { entry: entry.clone(), queue: shared.queue(&entry.node.id) };
+        let row =
+            |entry: &NodeEntry| NodeRow { entry: entry.clone(), queue: sequencer.queue(&entry.node.id) };
         let rows: Vec<NodeRow> = table.entries().iter().map(row).collect();
         let now_ms = unix_ms(SystemTime::now());
         nodes(&mut encoder, &rows)?;
         queues(&mut encoder, &rows, now_ms)?;
-        if let Some(peers) = &shared.peers {
+        if let Some(peers) = self.0.leader() {
             let held =
                 |row: &NodeRow| row.queue.as_ref().map(|_| f64::from(u8::from(peers.leads.load(Relaxed))));
             per_node(&mut encoder, ("queue_held", "Whether this proxy delivers to the node"), &rows, held)?;
         }
-        log(
-            &mut encoder,
-            &shared.usage(),
-            shared.peers.as_ref().map_or(0, |peers| peers.lost.load(Relaxed)),
-        )?;
+        log(&mut encoder, &sequencer.usage(), self.0.leader().map_or(0, |peers| peers.lost.load(Relaxed)))?;
         let max_ids = shared.config.load().translate.limits.ids as u64;
         single(
             &mut encoder,

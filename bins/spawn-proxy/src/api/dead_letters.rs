@@ -15,15 +15,15 @@ use super::envelope::{Content, Reply, dropped, listed};
 use super::fault::Fault;
 use super::writes_json::DeadLetterView;
 use crate::nodes::Nodes;
-use crate::state::Shared;
+use crate::sequencer::Sequencer;
 
 /// Lists all dead letters, or those of one node.
-pub(super) async fn list(shared: &Shared, node: Option<&NodeId>) -> Result<Reply, Fault> {
-    Ok(Reply::list(find_dead_letters(shared, node).await?.into_iter().map(DeadLetterView::from).collect()))
+pub(super) async fn list(sequencer: &Sequencer, node: Option<&NodeId>) -> Result<Reply, Fault> {
+    Ok(Reply::list(find_dead_letters(sequencer, node).await?.into_iter().map(DeadLetterView::from).collect()))
 }
 
-async fn find_dead_letters(shared: &Shared, node: Option<&NodeId>) -> Result<Vec<DeadLetter>, Fault> {
-    shared.log.dead_letters(node).await.map_err(|error| Fault::log(&error))
+async fn find_dead_letters(sequencer: &Sequencer, node: Option<&NodeId>) -> Result<Vec<DeadLetter>, Fault> {
+    sequencer.log.dead_letters(node).await.map_err(|error| Fault::log(&error))
 }
 
 /// Result of a request to retry dead letters.
@@ -35,16 +35,16 @@ struct RetrySummary {
 /// Puts dead letters of a node back into its queue. Must run while no delivery to the node is in flight,
 /// because such a write could overtake them.
 async fn requeue(
-    shared: Arc<Shared>,
+    sequencer: Arc<Sequencer>,
     node: NodeId,
     only: Option<Sequence>,
     reorder: bool,
 ) -> Result<RetrySummary, Fault> {
-    let log = &shared.log;
+    let log = &sequencer.log;
     let mut done = RetrySummary { back: Vec::new(), refused: Vec::new() };
     let found = log.dead_letters(Some(&node)).await.map_err(|error| Fault::log(&error))?;
     for letter in found.into_iter().filter(|letter| only.is_none_or(|only| letter.sequence == only)) {
-        if may_be_doubled_by_retry(&shared, &letter) {
+        if may_be_doubled_by_retry(&sequencer, &letter) {
             let fault = Fault::may_be_applied(letter.sequence);
             done.refused.push((letter, fault));
             continue;
@@ -64,23 +64,27 @@ async fn requeue(
         }
     }
     if !done.back.is_empty() {
-        shared.driver().send(Event::Operator(&node, Command::Resend(None)));
+        sequencer.driver.send(Event::Operator(&node, Command::Resend(None)));
     }
     Ok(done)
 }
 
 /// Whether the node may have this write already, and would serve with a second copy. A node that is out of sync for its
 /// server errors is compared again first.
-fn may_be_doubled_by_retry(shared: &Shared, letter: &DeadLetter) -> bool {
-    let is_out_of_sync =
-        shared.table.load().get(&letter.node).is_some_and(|entry| entry.node_state.role.is_out_of_sync());
+fn may_be_doubled_by_retry(sequencer: &Sequencer, letter: &DeadLetter) -> bool {
+    let is_out_of_sync = sequencer
+        .shared
+        .table
+        .load()
+        .get(&letter.node)
+        .is_some_and(|entry| entry.node_state.role.is_out_of_sync());
     let may_be_applied = match letter.status {
         0 => true,
         503 => false,
         status => status >= 500 && !is_out_of_sync,
     };
 
-    may_be_applied && !shared.config.load().is_repeatable(&letter.method, &letter.target)
+    may_be_applied && !sequencer.shared.config.load().is_repeatable(&letter.method, &letter.target)
 }
 
 async fn retry_on(
@@ -89,7 +93,7 @@ async fn retry_on(
     only: Option<Sequence>,
     reorder: bool,
 ) -> Result<RetrySummary, Fault> {
-    let work = requeue(nodes.shared.clone(), node.clone(), only, reorder);
+    let work = requeue(nodes.sequencer.clone(), node.clone(), only, reorder);
     let (nodes, id) = (nodes.clone(), node.clone());
     let done = finish_detached(async move { nodes.run_while_idle(&id, work).await }).await?;
     done.map_err(|error| Fault::not_idle(error, node))?
@@ -105,8 +109,10 @@ pub(super) async fn retry(
     sequence: Sequence,
     reorder: bool,
 ) -> Result<Reply, Fault> {
-    let known =
-        find_dead_letters(&nodes.shared, Some(&node)).await?.iter().any(|letter| letter.sequence == sequence);
+    let known = find_dead_letters(&nodes.sequencer, Some(&node))
+        .await?
+        .iter()
+        .any(|letter| letter.sequence == sequence);
     let missing = || Fault::no_such(format!("Write {sequence} is not a dead letter of {node}"));
     if !known {
         return Err(missing());
@@ -133,7 +139,7 @@ pub(super) async fn retry_all(
 }
 
 async fn retry_each(nodes: &Arc<Nodes>, node: Option<NodeId>, reorder: bool) -> Result<Reply, Fault> {
-    let found = find_dead_letters(&nodes.shared, node.as_ref()).await?;
+    let found = find_dead_letters(&nodes.sequencer, node.as_ref()).await?;
     let ids: BTreeSet<NodeId> = found.iter().map(|letter| letter.node.clone()).collect();
     let (mut back, mut refused) = (Vec::new(), Vec::new());
     for node in ids {
@@ -171,31 +177,35 @@ fn refusal(letter: &DeadLetter, fault: &Fault) -> Value {
 ///
 /// # Errors
 /// 404 if there is no such dead letter.
-pub(super) async fn remove(shared: &Arc<Shared>, node: NodeId, sequence: Sequence) -> Result<Reply, Fault> {
-    let gone = drop_one(shared, &node, sequence).await?;
+pub(super) async fn remove(
+    sequencer: &Arc<Sequencer>,
+    node: NodeId,
+    sequence: Sequence,
+) -> Result<Reply, Fault> {
+    let gone = drop_one(sequencer, &node, sequence).await?;
     if !gone {
         return Err(Fault::no_such(format!("Write {sequence} is not a dead letter of {node}")));
     }
     Ok(Reply::new(StatusCode::OK, Content::Wrapped(dropped(1))))
 }
 
-async fn drop_one(shared: &Arc<Shared>, node: &NodeId, sequence: Sequence) -> Result<bool, Fault> {
-    let (own, id) = (shared.clone(), node.clone());
+async fn drop_one(sequencer: &Arc<Sequencer>, node: &NodeId, sequence: Sequence) -> Result<bool, Fault> {
+    let (own, id) = (sequencer.clone(), node.clone());
     let work = async move { own.log.drop_dead_letter(&id, sequence).await };
     let gone = finish_detached(work).await?.map_err(|error| Fault::log(&error))?;
-    if let Some(entry) = shared.table.load().get(node) {
+    if let Some(entry) = sequencer.shared.table.load().get(node) {
         entry.node_state.remove_missing(sequence.0);
     }
     Ok(gone)
 }
 
 /// Drops all dead letters, or those of one node.
-pub(super) async fn remove_all(shared: &Arc<Shared>, node: Option<NodeId>) -> Result<Reply, Fault> {
-    let shared = shared.clone();
+pub(super) async fn remove_all(sequencer: &Arc<Sequencer>, node: Option<NodeId>) -> Result<Reply, Fault> {
+    let sequencer = sequencer.clone();
     let work = async move {
         let mut count = 0;
-        for letter in find_dead_letters(&shared, node.as_ref()).await? {
-            count += u64::from(drop_one(&shared, &letter.node, letter.sequence).await?);
+        for letter in find_dead_letters(&sequencer, node.as_ref()).await? {
+            count += u64::from(drop_one(&sequencer, &letter.node, letter.sequence).await?);
         }
         Ok::<_, Fault>(count)
     };

@@ -29,12 +29,13 @@ use super::secrets::{Viewer, mask_record};
 use super::timestamps::{time, unix_ms};
 use super::verify::ReadDivergenceView;
 use super::writes_json::{DeadLetterView, DivergenceView, WriteView};
-use super::{Api, Backend, RequestContext};
+use super::{Api, RequestContext};
 use crate::auth::Auth;
+use crate::frontend::SequencerLink;
 use crate::leader_client::LeaderClient;
 use crate::leader_client::message::{Call, Message};
 use crate::nodes::Nodes;
-use crate::state::Shared;
+use crate::sequencer::Sequencer;
 use crate::state::comparisons::ReadDivergence;
 use crate::upstream::state::{NodeState, RequestCounts};
 use crate::upstream::table::{NodeEntry, NodeTable};
@@ -59,12 +60,12 @@ pub(super) fn begin(api: &Api, context: &RequestContext<'_>) -> Result<Reply, Fa
     let permit = permit.map_err(|_| Fault::too_many_streams(MAX_STREAMS))?;
     let (sender, events) = mpsc::channel(WAITING);
     let masked = !context.viewer.sees_secrets(&api.auth, context.guard);
-    let backend = api.backend.clone();
+    let sequencer = api.frontend.sequencer.clone();
     let stream = async move {
         let _permit = permit;
-        match backend {
-            Backend::Own(executor) => follow(executor.nodes, masked, sender).await,
-            Backend::Leader(_, peers) => relay(&peers, masked, sender).await,
+        match sequencer {
+            SequencerLink::Local(nodes) => follow(nodes, masked, sender).await,
+            SequencerLink::Remote(peers) => relay(&peers, masked, sender).await,
         }
     };
     let caller = context.caller.clone();
@@ -152,11 +153,11 @@ struct StreamState {
 impl StreamState {
     /// The events since the last poll. The first poll reports all nodes, with their health and queues.
     async fn collect_changes(&mut self, nodes: &Nodes) -> String {
-        let (shared, mut text) = (&nodes.shared, String::new());
+        let (sequencer, mut text) = (&nodes.sequencer, String::new());
         self.poll_nodes(nodes, &mut text);
-        self.poll_log(shared, &mut text).await;
-        self.poll_reads(shared, &mut text);
-        self.rates(shared, &mut text);
+        self.poll_log(sequencer, &mut text).await;
+        self.poll_reads(sequencer, &mut text);
+        self.rates(sequencer, &mut text);
         if !self.begun {
             event(&mut text, "begin", &json!({ "at": time(unix_ms(SystemTime::now())) }));
         }
@@ -192,7 +193,7 @@ impl StreamState {
         self.nodes = nodes_now;
         self.poll_health(&table, text);
         let mut queues_now = HashMap::new();
-        for queue in queues(&nodes.shared) {
+        for queue in queues(&nodes.sequencer) {
             let (node, value) = (queue.node().to_owned(), value(&queue));
             if self.queues.get(&node) != Some(&value) {
                 event(text, "queue", &value);
@@ -220,9 +221,9 @@ impl StreamState {
     }
 
     /// If reading the log fails now, the next poll tries again.
-    async fn poll_log(&mut self, shared: &Shared, text: &mut String) {
+    async fn poll_log(&mut self, sequencer: &Sequencer, text: &mut String) {
         let filter = WriteFilter { limit: LISTED_UPDATES, ..WriteFilter::default() };
-        if let Ok(found) = shared.log.list(filter).await {
+        if let Ok(found) = sequencer.log.list(filter).await {
             let found: BTreeMap<u64, WriteStatus> =
                 found.into_iter().map(|one| (one.sequence.0, one)).collect();
             for (sequence, status) in &found {
@@ -232,7 +233,7 @@ impl StreamState {
             }
             self.writes = found;
         }
-        if let Ok(found) = shared.log.dead_letters(None).await {
+        if let Ok(found) = sequencer.log.dead_letters(None).await {
             let keyed = |letter: DeadLetter| ((letter.node.to_string(), letter.sequence.0), letter);
             let found: HashMap<(String, u64), DeadLetter> = found.into_iter().map(keyed).collect();
             for (key, letter) in &found {
@@ -246,7 +247,7 @@ impl StreamState {
             }
             self.letters = found;
         }
-        if let Ok(found) = shared.log.divergences().await {
+        if let Ok(found) = sequencer.log.divergences().await {
             let found: HashMap<u64, Divergence> =
                 found.into_iter().map(|one| (one.sequence.0, one)).collect();
             for (sequence, divergence) in &found {
@@ -258,8 +259,8 @@ impl StreamState {
         }
     }
 
-    fn poll_reads(&mut self, shared: &Shared, text: &mut String) {
-        let found = shared.comparisons.found();
+    fn poll_reads(&mut self, sequencer: &Sequencer, text: &mut String) {
+        let found = sequencer.shared.comparisons.found();
         let same = |a: &ReadDivergence, b: &ReadDivergence| a.method == b.method && a.path == b.path;
         for one in found.iter().filter(|one| self.begun && !self.read_divergences.contains(one)) {
             event(text, "read-divergence", &self.shown(&ReadDivergenceView::from(&**one)));
@@ -272,9 +273,9 @@ impl StreamState {
     }
 
     /// Requests per second since the last poll.
-    fn rates(&mut self, shared: &Shared, text: &mut String) {
+    fn rates(&mut self, sequencer: &Sequencer, text: &mut String) {
         let since = self.counted.replace(Instant::now()).map(|before| before.elapsed());
-        let table = shared.table.load();
+        let table = sequencer.shared.table.load();
         let mut counts = HashMap::new();
         for entry in table.entries() {
             let id = &entry.node.id;
@@ -283,7 +284,7 @@ impl StreamState {
             counts.insert(id.clone(), now);
             let (Some(before), Some(since)) = (before, since) else { continue };
             let per_second = |place: usize| per_second(now[place].saturating_sub(before[place]), since);
-            let pending = shared.log.queue(id).map_or(0, |queue| queue.pending);
+            let pending = sequencer.log.queue(id).map_or(0, |queue| queue.pending);
             let rates = json!({
                 "node": id.as_str(),
                 "gets": per_second(0),

@@ -9,7 +9,7 @@ use super::call::Call;
 use super::envelope::{Content, Reply};
 use super::fault::Fault;
 use super::nodes_json::NodeView;
-use super::queues::{in_order, queues};
+use super::queues::{in_order, last_known_queues};
 use super::status;
 use crate::leader_client::message::{self, Message};
 use crate::leader_client::pipes::Pipe;
@@ -23,7 +23,7 @@ use crate::upstream::headers::SPAWN_STALE;
 /// # Errors
 /// 503 if no leader answers.
 pub(super) async fn ask_leader(
-    shared: &Shared<()>,
+    shared: &Shared,
     peers: &LeaderClient,
     call: &Call,
     head: &request::Parts,
@@ -58,12 +58,12 @@ pub(super) async fn ask_leader(
     }
 }
 
-async fn last_known(shared: &Shared<()>, peers: &LeaderClient, call: &Call) -> Option<Reply> {
+async fn last_known(shared: &Shared, peers: &LeaderClient, call: &Call) -> Option<Reply> {
     let table = shared.table.load_full();
     match call {
-        Call::Status => Some(status::of(shared, None, Some(peers)).await),
+        Call::Status => Some(status::without_leader(shared, peers).await),
         _ if table.entries().is_empty() => None,
-        Call::Queues => Some(Reply::list(queues(shared))),
+        Call::Queues => Some(Reply::list(last_known_queues(shared, &peers.view.load()))),
         Call::Nodes(selector) => {
             let chosen = in_order(shared, &table).into_iter().filter(|entry| selector.takes(&entry.node.id));
             Some(Reply::list(chosen.map(NodeView::of_entry).collect()))

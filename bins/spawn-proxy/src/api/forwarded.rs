@@ -46,6 +46,6 @@ pub async fn serve(
         }
         Content::Empty | Content::Events(_) => ("text", String::new()),
     };
-    executor.nodes.shared.commit().await;
+    executor.nodes.sequencer.commit().await;
     pipe.answer(status.as_u16(), Some(kind.to_owned()), data.into()).await
 }

@@ -22,12 +22,13 @@ use super::query::Query;
 use super::queues::{in_order, queues};
 use super::writes_json::{DivergenceView, WriteView};
 use super::{
-    Api, Backend, RequestContext, absent_nodes, clones, dead_letters, events, forward, help, info, logins,
-    patch, resend, roles, status, translations, verify,
+    Api, RequestContext, absent_nodes, clones, dead_letters, events, forward, help, info, logins, patch,
+    resend, roles, status, translations, verify,
 };
+use crate::frontend::{Frontend, SequencerLink};
 use crate::leader_client::LeaderClient;
 use crate::nodes::Nodes;
-use crate::state::Shared;
+use crate::sequencer::Sequencer;
 use crate::state::worker::Spawner;
 use crate::upstream::table::NodeEntry;
 
@@ -44,6 +45,7 @@ pub(super) async fn handle(
     body: &[u8],
     context: &RequestContext<'_>,
 ) -> Result<Reply, Fault> {
+    let frontend = &api.frontend;
     let ok = |content| Reply::new(StatusCode::OK, content);
     Ok(match call {
         Call::Options(route) => {
@@ -58,31 +60,22 @@ pub(super) async fn handle(
         Call::Session(session_ref) => logins::session(api, &session_ref, context.caller)?,
         Call::LogOut(session_ref) => logins::log_out(api, &session_ref, context.caller, context.peer)?,
         Call::Events => events::begin(api, context)?,
-        call => match &api.backend {
-            Backend::Own(executor) => match own_list(&executor.nodes.shared, &call) {
-                Some(reply) => reply,
-                None => execute(executor, call, &context.head.uri, body).await?,
-            },
-            Backend::Leader(shared, peers) => match own_list(shared, &call) {
-                Some(reply) => reply,
-                None => forward::ask_leader(shared, peers, &call, context.head, body).await?,
-            },
+
+        // Each proxy keeps these for itself.
+        Call::MetricsTable => ok(Content::Text(counters::table(&counted(frontend)))),
+        Call::MetricsJson => ok(Content::Bare(counters::json(&counted(frontend)))),
+        Call::ReadDivergences => verify::found(&frontend.shared),
+
+        call => match &frontend.sequencer {
+            SequencerLink::Local(nodes) => {
+                let executor = Executor { nodes: nodes.clone(), spawner: api.spawner.clone(), peers: None };
+                execute(&executor, call, &context.head.uri, body).await?
+            }
+            SequencerLink::Remote(peers) => {
+                forward::ask_leader(&frontend.shared, peers, &call, context.head, body).await?
+            }
         },
     })
-}
-
-/// The lists that each proxy keeps for itself.
-fn own_list<L>(shared: &Shared<L>, call: &Call) -> Option<Reply> {
-    match call {
-        Call::MetricsTable => {
-            Some(Reply::new(StatusCode::OK, Content::Text(counters::table(&counted(shared)))))
-        }
-        Call::MetricsJson => {
-            Some(Reply::new(StatusCode::OK, Content::Bare(counters::json(&counted(shared)))))
-        }
-        Call::ReadDivergences => Some(verify::found(shared)),
-        _ => None,
-    }
 }
 
 /// Has the log and the nodes.
@@ -101,7 +94,7 @@ pub struct Executor {
 /// # Errors
 /// As [`handle`].
 pub(super) async fn execute(executor: &Executor, call: Call, uri: &Uri, body: &[u8]) -> Result<Reply, Fault> {
-    let (nodes, shared) = (&executor.nodes, &executor.nodes.shared);
+    let (nodes, sequencer) = (&executor.nodes, &executor.nodes.sequencer);
     let discard = Query::of(uri).on("discard");
     Ok(match call {
         Call::Options(_)
@@ -128,25 +121,25 @@ pub(super) async fn execute(executor: &Executor, call: Call, uri: &Uri, body: &[
         }
         Call::AbsentNodes => absent_nodes::list(nodes).await,
         Call::ForgetNode(node) => absent_nodes::forget(nodes, node).await?,
-        Call::Status => status::of(shared, Some(nodes), executor.peers.as_deref()).await,
-        Call::Queues => Reply::list(queues(shared)),
+        Call::Status => status::of_sequencer(nodes, executor.peers.as_deref()).await,
+        Call::Queues => Reply::list(queues(sequencer)),
         Call::DiscardQueue(id) => discard_queue(nodes, id).await?,
-        Call::Writes(filter) => writes(shared, filter).await?,
-        Call::Write(sequence) => write(shared, sequence).await?,
-        Call::DeadLetters(node) => dead_letters::list(shared, node.as_ref()).await?,
+        Call::Writes(filter) => writes(sequencer, filter).await?,
+        Call::Write(sequence) => write(sequencer, sequence).await?,
+        Call::DeadLetters(node) => dead_letters::list(sequencer, node.as_ref()).await?,
         Call::RetryDeadLetter { node, sequence, reorder } => {
             dead_letters::retry(nodes, node, sequence, reorder).await?
         }
         Call::RetryDeadLetters { node, reorder } => dead_letters::retry_all(nodes, node, reorder).await?,
-        Call::DropDeadLetter(node, sequence) => dead_letters::remove(shared, node, sequence).await?,
+        Call::DropDeadLetter(node, sequence) => dead_letters::remove(sequencer, node, sequence).await?,
         Call::Divergences => {
-            let found = shared.log.divergences().await.map_err(|error| Fault::log(&error))?;
+            let found = sequencer.log.divergences().await.map_err(|error| Fault::log(&error))?;
             Reply::list(found.into_iter().map(DivergenceView::from).collect())
         }
-        Call::Verify => verify::ask_all(shared, &executor.spawner, body).await?,
+        Call::Verify => verify::ask_all(sequencer, &executor.spawner, body).await?,
         Call::Sync(node, from, repeats) => {
             resend::sync(nodes, &node, from, repeats).await?;
-            queue_of(shared, &node)
+            queue_of(sequencer, &node)
         }
         Call::Drain(node) => drain(nodes, node).await?,
         Call::Vouch(node) => roles::assign(nodes, &node, Command::DeclareInSync).await?,
@@ -155,7 +148,7 @@ pub(super) async fn execute(executor: &Executor, call: Call, uri: &Uri, body: &[
         Call::BeginClone { from, to } => clones::begin(nodes, from, to).await?,
         Call::FinishClone(node) => clones::finish(nodes, node).await?,
         Call::GiveUpClone(node) => clones::give_up(nodes, node).await?,
-        Call::DropDeadLetters(node) => dead_letters::remove_all(shared, node).await?,
+        Call::DropDeadLetters(node) => dead_letters::remove_all(sequencer, node).await?,
     })
 }
 
@@ -226,13 +219,13 @@ fn changed(plan: &Plan, discarded: u64, busy: Vec<String>) -> Reply {
     Reply::new(plan.status, Content::Wrapped(data))
 }
 
-fn counted<L>(shared: &Shared<L>) -> Vec<(NodeId, Counters)> {
-    let table = shared.table.load();
+fn counted(frontend: &Frontend) -> Vec<(NodeId, Counters)> {
+    let table = frontend.shared.table.load();
     let count = |entry: &NodeEntry| {
-        let queue = shared.queue(&entry.node.id);
+        let queue = frontend.sequencer.queue(&entry.node.id);
         (entry.node.id.clone(), Counters::new(&entry.node_state, queue.as_ref()))
     };
-    in_order(shared, &table).into_iter().map(count).collect()
+    in_order(&frontend.shared, &table).into_iter().map(count).collect()
 }
 
 async fn discard_queue(nodes: &Arc<Nodes>, id: NodeId) -> Result<Reply, Fault> {
@@ -243,27 +236,27 @@ async fn discard_queue(nodes: &Arc<Nodes>, id: NodeId) -> Result<Reply, Fault> {
 }
 
 /// 202 with the queue of one node.
-fn queue_of(shared: &Shared, id: &NodeId) -> Reply {
-    let own = queues(shared).into_iter().filter(|queue| queue.node() == id.as_str()).collect::<Vec<_>>();
+fn queue_of(sequencer: &Sequencer, id: &NodeId) -> Reply {
+    let own = queues(sequencer).into_iter().filter(|queue| queue.node() == id.as_str()).collect::<Vec<_>>();
     Reply::new(StatusCode::ACCEPTED, Content::Wrapped(listed(&own)))
 }
 
 async fn drain(nodes: &Arc<Nodes>, id: NodeId) -> Result<Reply, Fault> {
     let (own, node) = (nodes.clone(), id.clone());
     match finish_detached(async move { own.drain(&node).await }).await?.map_err(Fault::from)? {
-        Some(true) => Ok(queue_of(&nodes.shared, &id)),
+        Some(true) => Ok(queue_of(&nodes.sequencer, &id)),
         Some(false) => Err(Fault::inactive(&id)),
         None => Err(Fault::no_record()),
     }
 }
 
-async fn writes(shared: &Shared, filter: WriteFilter) -> Result<Reply, Fault> {
-    let found = shared.log.list(filter).await.map_err(|error| Fault::log(&error))?;
+async fn writes(sequencer: &Sequencer, filter: WriteFilter) -> Result<Reply, Fault> {
+    let found = sequencer.log.list(filter).await.map_err(|error| Fault::log(&error))?;
     Ok(Reply::list(found.into_iter().map(WriteView::from).collect()))
 }
 
-async fn write(shared: &Shared, sequence: Sequence) -> Result<Reply, Fault> {
-    let found = shared.log.status(sequence).await.map_err(|error| Fault::log(&error))?;
+async fn write(sequencer: &Sequencer, sequence: Sequence) -> Result<Reply, Fault> {
+    let found = sequencer.log.status(sequence).await.map_err(|error| Fault::log(&error))?;
     let status = found
         .ok_or_else(|| Fault::no_such(format!("Write {sequence} is not in the log; it may have expired")))?;
     Ok(Reply::list(vec![WriteView::from(status)]))

@@ -50,8 +50,8 @@ use hyper::body::Incoming;
 use tokio::sync::Semaphore;
 
 use crate::auth::Auth;
-use crate::leader_client::LeaderClient;
-use crate::state::Shared;
+use crate::frontend::Frontend;
+use crate::state::worker::Spawner;
 
 use access::Caller;
 use call::Call;
@@ -73,18 +73,10 @@ const LOGIN: BodyLimits = BodyLimits { max_bytes: 16 * 1024, ..BODY };
 /// Total memory for request bodies, in bytes.
 const MAX_BUFFER: u64 = 64 * 1024 * 1024;
 
-/// What executes the calls about nodes and the log.
-#[derive(Clone)]
-pub enum Backend {
-    /// This proxy, which has the log to itself.
-    Own(Executor),
-    /// The leader of the proxies that share the log.
-    Leader(Arc<Shared<()>>, Arc<LeaderClient>),
-}
-
 /// State shared by the API handlers.
 pub struct Api {
-    backend: Backend,
+    frontend: Arc<Frontend>,
+    spawner: Spawner,
     /// Who may change nodes; a reload replaces these rules.
     guard: Arc<ArcSwap<Guard>>,
     auth: Arc<Auth>,
@@ -95,9 +87,14 @@ pub struct Api {
 
 impl Api {
     /// The API of this proxy.
-    pub fn new(backend: Backend, guard: Arc<ArcSwap<Guard>>, auth: Arc<Auth>) -> Self {
+    pub fn new(
+        frontend: Arc<Frontend>,
+        spawner: Spawner,
+        guard: Arc<ArcSwap<Guard>>,
+        auth: Arc<Auth>,
+    ) -> Self {
         let streams = Arc::new(Semaphore::new(events::MAX_STREAMS));
-        Self { backend, guard, auth, buffer: Buffer::default(), streams }
+        Self { frontend, spawner, guard, auth, buffer: Buffer::default(), streams }
     }
 }
 

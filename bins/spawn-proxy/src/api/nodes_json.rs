@@ -9,8 +9,8 @@ use serde::Serialize;
 use update_log::NodeQueue;
 
 use super::timestamps::time;
+use crate::driver::Driver;
 use crate::nodes::Nodes;
-use crate::state::Shared;
 use crate::upstream::state::NodeState;
 use crate::upstream::table::NodeEntry;
 
@@ -62,9 +62,8 @@ struct FindingView {
 
 impl SyncView {
     /// `None` for a node that is in sync, or of which its queue says all that is known.
-    pub(super) fn of<L>(shared: &Shared<L>, entry: &NodeEntry) -> Option<Self> {
+    pub(super) fn of(driver: &Driver, entry: &NodeEntry) -> Option<Self> {
         let id = &entry.node.id;
-        let driver = shared.local_driver()?;
         let NodeReport { status: state, out_of_sync, may_have_lost_data, is_unvouched, doubt } =
             driver.inspect(|group| group.report(id))?;
         if let Some(OutOfSync { finding, found_ms, .. }) = out_of_sync {
@@ -129,7 +128,7 @@ impl NodeView {
     /// The configuration and the current state.
     pub(super) fn new(nodes: &Nodes, entry: &NodeEntry) -> Self {
         let role = &entry.node_state.role;
-        let sync = role.is_out_of_sync().then(|| SyncView::of(&nodes.shared, entry)).flatten();
+        let sync = role.is_out_of_sync().then(|| SyncView::of(&nodes.sequencer.driver, entry)).flatten();
         Self { clone: CloneView::of(nodes, entry), sync, ..Self::of_entry(entry) }
     }
 

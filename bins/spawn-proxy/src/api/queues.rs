@@ -6,12 +6,14 @@ use common::queue::QueueState;
 
 use super::nodes_json::{QueueView, SyncView};
 use super::timestamps::unix_ms;
+use crate::leader_client::view::View;
+use crate::sequencer::Sequencer;
 use crate::state::Shared;
 use crate::upstream::table::{NodeEntry, NodeTable};
 
 /// The nodes in the order in which they are listed: as configured, or by priority if reads are routed by
 /// priority.
-pub(super) fn in_order<'a, L>(shared: &Shared<L>, table: &'a NodeTable) -> Vec<&'a NodeEntry> {
+pub(super) fn in_order<'a>(shared: &Shared, table: &'a NodeTable) -> Vec<&'a NodeEntry> {
     if shared.config.load().query_mode.by_priority {
         table.by_priority().iter().map(|&place| &table.entries()[place]).collect()
     } else {
@@ -20,27 +22,34 @@ pub(super) fn in_order<'a, L>(shared: &Shared<L>, table: &'a NodeTable) -> Vec<&
 }
 
 /// The queue of each active node.
-pub(super) fn queues<L>(shared: &Shared<L>) -> Vec<QueueView> {
-    let (table, now_ms) = (shared.table.load(), unix_ms(SystemTime::now()));
-    let log = shared.local_driver().map(|driver| &driver.log);
-    let clones = log.map(|log| log.clones()).unwrap_or_default();
+pub(super) fn queues(sequencer: &Sequencer) -> Vec<QueueView> {
+    let Sequencer { shared, log, driver, .. } = sequencer;
+    let now_ms = unix_ms(SystemTime::now());
+    let clones = log.clones();
+
     let view = |entry: &NodeEntry| {
-        let queue = shared.queue(&entry.node.id)?;
-        let cloned =
-            clones.iter().any(|one| one.to == entry.node.id || one.from.as_ref() == Some(&entry.node.id));
-        let state = match cloned {
-            true => QueueState::Cloning,
-            false => state(
-                entry,
-                queue.pending,
-                log.map_or(entry.node_state.is_parked(), |log| log.is_parked(&entry.node.id)),
-            ),
-        };
-        let mut view = QueueView::new(&entry.node.id, &queue, state, &entry.node_state, now_ms);
-        view.sync = SyncView::of(shared, entry);
+        let id = &entry.node.id;
+        let queue = log.queue(id)?;
+        let is_cloned = clones.iter().any(|one| one.to == *id || one.from.as_ref() == Some(id));
+        let state =
+            if is_cloned { QueueState::Cloning } else { state(entry, queue.pending, log.is_parked(id)) };
+
+        let mut view = QueueView::new(id, &queue, state, &entry.node_state, now_ms);
+        view.sync = SyncView::of(driver, entry);
         Some(view)
     };
-    in_order(shared, &table).into_iter().filter_map(view).collect()
+    in_order(shared, &shared.table.load()).into_iter().filter_map(view).collect()
+}
+
+/// The queues as the last view of a leader had them. It knows neither clones nor findings.
+pub(super) fn last_known_queues(shared: &Shared, last_view: &View) -> Vec<QueueView> {
+    let now_ms = unix_ms(SystemTime::now());
+    let view = |entry: &NodeEntry| {
+        let queue = last_view.node(&entry.node.id)?.queue()?;
+        let state = state(entry, queue.pending, entry.node_state.is_parked());
+        Some(QueueView::new(&entry.node.id, &queue, state, &entry.node_state, now_ms))
+    };
+    in_order(shared, &shared.table.load()).into_iter().filter_map(view).collect()
 }
 
 fn state(entry: &NodeEntry, pending: u64, parked: bool) -> QueueState {

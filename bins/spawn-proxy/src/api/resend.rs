@@ -12,7 +12,7 @@ use super::complete::finish_detached;
 use super::fault::Fault;
 use super::query::Query;
 use crate::nodes::Nodes;
-use crate::state::Shared;
+use crate::sequencer::Sequencer;
 
 /// Whether a node may be sent writes that it has already.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,17 +43,17 @@ pub(super) async fn sync(
     from: Option<Sequence>,
     repeats: Repeats,
 ) -> Result<(), Fault> {
-    let shared = &nodes.shared;
-    if shared.table.load().get(id).is_none() {
+    let sequencer = &nodes.sequencer;
+    if sequencer.shared.table.load().get(id).is_none() {
         return Err(Fault::no_record());
     }
-    let next = *shared.log.tail().borrow();
+    let next = *sequencer.log.tail().borrow();
     if from.is_some_and(|from| from > next) {
         let info = format!("The next write is {next}: a sync cannot start after that");
         return Err(Fault::unrecognized("from", info));
     }
 
-    let job = rewind(shared.clone(), id.clone(), from, repeats);
+    let job = rewind(sequencer.clone(), id.clone(), from, repeats);
     let (nodes, node) = (nodes.clone(), id.clone());
     let ran = finish_detached(async move { nodes.run_while_idle(&node, job).await }).await?;
     let pending = ran.map_err(|error| Fault::not_idle(error, id))??;
@@ -64,31 +64,31 @@ pub(super) async fn sync(
 
 /// Returns the number of pending writes.
 async fn rewind(
-    shared: Arc<Shared>,
+    sequencer: Arc<Sequencer>,
     id: NodeId,
     from: Option<Sequence>,
     repeats: Repeats,
 ) -> Result<u64, Fault> {
-    let first = from.unwrap_or_else(|| shared.log.oldest_stored());
-    if let Some(danger) = danger_of_repeat(&shared, &id, first, repeats) {
+    let first = from.unwrap_or_else(|| sequencer.log.oldest_stored());
+    if let Some(danger) = danger_of_repeat(&sequencer, &id, first, repeats) {
         let info =
             format!("{danger}. Clone another node to it instead, or add repeat=true if repeats do no harm");
         return Err(Fault::new(StatusCode::CONFLICT, "The node could apply a write twice", info));
     }
 
-    let pending = shared.log.rewind(&id, from).await.map_err(|error| match error {
+    let pending = sequencer.log.rewind(&id, from).await.map_err(|error| match error {
         RewindError::Gone(first) => Fault::Trimmed(first),
         RewindError::Log(error) => Fault::log(&error),
     })?;
 
-    let resent_from = from.or_else(|| shared.log.queue(&id).map(|queue| queue.cursor.low()));
-    shared.driver().send(Event::Operator(&id, Command::Resend(resent_from.map(|from| from.0))));
+    let resent_from = from.or_else(|| sequencer.log.queue(&id).map(|queue| queue.cursor.low()));
+    sequencer.driver.send(Event::Operator(&id, Command::Resend(resent_from.map(|from| from.0))));
     Ok(pending)
 }
 
 /// Why the node could get a write again, against the caller's wish.
-fn danger_of_repeat(shared: &Shared, id: &NodeId, from: Sequence, repeats: Repeats) -> Option<String> {
-    let out_of_sync = shared.driver().inspect(|group| group.report(id)?.out_of_sync);
+fn danger_of_repeat(sequencer: &Sequencer, id: &NodeId, from: Sequence, repeats: Repeats) -> Option<String> {
+    let out_of_sync = sequencer.driver.inspect(|group| group.report(id)?.out_of_sync);
     let finding = out_of_sync.map(|out_of_sync| out_of_sync.finding);
     let first_missed =
         finding.filter(|found| found.reason == Reason::Missed).and_then(|found| found.sequence);
@@ -98,9 +98,9 @@ fn danger_of_repeat(shared: &Shared, id: &NodeId, from: Sequence, repeats: Repea
         Repeats::Refused if first_missed == Some(Sequence::FIRST.0) => {
             return Some(format!("It is not known which writes {id} has"));
         }
-        Repeats::Refused => shared.log.newest_sent(id, from, &|_| true),
+        Repeats::Refused => sequencer.log.newest_sent(id, from, &|_| true),
         Repeats::UnlessUnexpected if first_missed.is_some() => {
-            shared.log.newest_sent(id, from, &does_harm_twice)
+            sequencer.log.newest_sent(id, from, &does_harm_twice)
         }
         Repeats::UnlessUnexpected | Repeats::Allowed => None,
     };

@@ -11,10 +11,10 @@ use crate::nodes::Nodes;
 
 /// Gives a node a role, and answers once that is durable.
 pub(super) async fn assign(nodes: &Nodes, id: &NodeId, command: Command) -> Result<Reply, Fault> {
-    let (shared, conflict) =
-        (&nodes.shared, |message, info: &str| Fault::new(StatusCode::CONFLICT, message, info));
-    let entry = shared.table.load().get(id).cloned().ok_or_else(Fault::no_record)?;
-    if let Some(Decision::Deny(error)) = shared.driver().send(Event::Operator(id, command)) {
+    let (sequencer, conflict) =
+        (&nodes.sequencer, |message, info: &str| Fault::new(StatusCode::CONFLICT, message, info));
+    let entry = sequencer.shared.table.load().get(id).cloned().ok_or_else(Fault::no_record)?;
+    if let Some(Decision::Deny(error)) = sequencer.driver.send(Event::Operator(id, command)) {
         return Err(match error {
             CommandError::Inactive => Fault::inactive(id),
             CommandError::NotServing => conflict(
@@ -24,6 +24,6 @@ pub(super) async fn assign(nodes: &Nodes, id: &NodeId, command: Command) -> Resu
         });
     }
     // The log reports a disk that fails.
-    let _ = shared.log.sync_records().await;
+    let _ = sequencer.log.sync_records().await;
     Ok(Reply::list(vec![NodeView::new(nodes, &entry)]))
 }

@@ -9,24 +9,39 @@ use common::node::NodeId;
 use http::StatusCode;
 use replication::{Advice, Repair};
 use serde_json::json;
+use update_log::FileLog;
 
 use self::checks::Facts;
 use super::envelope::{Content, Reply};
+use super::nodes_json::QueueView;
+use super::queues::{last_known_queues, queues};
 use crate::leader_client::LeaderClient;
 use crate::nodes::Nodes;
 use crate::state::Shared;
 use crate::status_report::{Part, Report};
 use crate::upstream::dictionary;
 
-/// Only the leader has `managed`, and so only it knows of clones.
-pub(super) async fn of<L>(
-    shared: &Shared<L>,
+/// `peers` is set if the log is in Redis. The leader then answers for all proxies.
+pub(super) async fn of_sequencer(nodes: &Nodes, peers: Option<&LeaderClient>) -> Reply {
+    report(&nodes.shared, &queues(&nodes.sequencer), Some(nodes), peers).await
+}
+
+/// For a proxy that knows of no leader.
+pub(super) async fn without_leader(shared: &Shared, peers: &LeaderClient) -> Reply {
+    let queues = last_known_queues(shared, &peers.view.load());
+    report(shared, &queues, None, Some(peers)).await
+}
+
+/// Only a sequencer has `managed`, and so only it knows of clones and findings.
+async fn report(
+    shared: &Shared,
+    queues: &[QueueView],
     managed: Option<&Nodes>,
     peers: Option<&LeaderClient>,
 ) -> Reply {
-    let node_rows = nodes::rows(shared, managed).await;
-    let counts = nodes::count(shared, &node_rows);
-    let missing_leader = peers.and_then(|peers| proxies::why_no_leader(shared, peers));
+    let node_rows = nodes::rows(shared, queues, managed).await;
+    let counts = nodes::count(shared, managed, &node_rows);
+    let missing_leader = peers.filter(|_| managed.is_none()).map(proxies::why_no_leader);
     let proxy_rows = proxies::rows(shared, peers, missing_leader.as_deref());
     let redis = proxies::redis(peers).await;
 
@@ -41,19 +56,19 @@ pub(super) async fn of<L>(
         redis_obstacle: redis.obstacle,
     });
 
-    let parts = [node_rows, proxy_rows, redis.rows, kept_tables(shared)].concat();
+    let tables = managed.map(|nodes| kept_tables(&nodes.sequencer.log)).unwrap_or_default();
+    let parts = [node_rows, proxy_rows, redis.rows, tables].concat();
     Reply::new(StatusCode::OK, Content::Wrapped(json!(Report::new(parts, checks))))
 }
 
 /// The tables of absent nodes. They are no obstacle, but stay until an operator removes them.
-fn kept_tables<L>(shared: &Shared<L>) -> Vec<Part> {
-    let Some(driver) = shared.local_driver() else { return Vec::new() };
+fn kept_tables(log: &FileLog) -> Vec<Part> {
     let row = |node: &NodeId| {
         let forget = Advice::choice("If it will not return", Repair::Forget(node.clone()));
         Part::new("table", node, true, "kept", "The translations of an absent node".to_owned())
             .advising(vec![forget])
     };
 
-    let absent = driver.log.absent_nodes();
-    absent.iter().filter(|node| dictionary::has_table(&driver.log, node)).map(row).collect()
+    let absent = log.absent_nodes();
+    absent.iter().filter(|node| dictionary::has_table(log, node)).map(row).collect()
 }

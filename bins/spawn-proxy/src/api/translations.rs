@@ -32,7 +32,7 @@ pub(super) async fn export(nodes: &Nodes, id: NodeId) -> Result<Reply, Fault> {
     let entry = nodes.shared.table.load().get(&id).cloned();
     let node_state = match entry {
         Some(entry) if entry.node.active => entry.node_state,
-        None if !nodes.shared.log.knows(&id) => return Err(Fault::no_record()),
+        None if !nodes.sequencer.log.knows(&id) => return Err(Fault::no_record()),
         _ => load_absent(nodes, id).await,
     };
 
@@ -42,7 +42,7 @@ pub(super) async fn export(nodes: &Nodes, id: NodeId) -> Result<Reply, Fault> {
 
 /// Only the log has the table of an absent node.
 async fn load_absent(nodes: &Nodes, id: NodeId) -> Arc<NodeState> {
-    let log = nodes.shared.log.clone();
+    let log = nodes.sequencer.log.clone();
     threads::blocking(move || {
         let node_state = NodeState::new(id, Instant::now());
         node_state.dictionary.load(&log.notes(&node_state.id));

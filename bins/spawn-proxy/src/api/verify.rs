@@ -11,6 +11,7 @@ use super::envelope::{Content, Reply, listed};
 use super::fault::Fault;
 use super::patch::{json, kind};
 use super::timestamps::{time, unix_ms};
+use crate::sequencer::Sequencer;
 use crate::state::Shared;
 use crate::state::comparisons::{ReadDivergence, Summary};
 use crate::state::worker::Spawner;
@@ -27,7 +28,7 @@ const NOT_SENT: [HeaderName; 6] = [
 ];
 
 /// Lists the reads that nodes answered differently.
-pub(super) fn found<L>(shared: &Shared<L>) -> Reply {
+pub(super) fn found(shared: &Shared) -> Reply {
     Reply::list(shared.comparisons.found().iter().map(|one| ReadDivergenceView::from(&**one)).collect())
 }
 
@@ -35,9 +36,13 @@ pub(super) fn found<L>(shared: &Shared<L>) -> Reply {
 ///
 /// # Errors
 /// 400 if the body does not name a path; 503 if too many comparisons are running.
-pub(super) async fn ask_all(shared: &Arc<Shared>, spawner: &Spawner, body: &[u8]) -> Result<Reply, Fault> {
+pub(super) async fn ask_all(
+    sequencer: &Arc<Sequencer>,
+    spawner: &Spawner,
+    body: &[u8],
+) -> Result<Reply, Fault> {
     let (target, headers) = question(body)?;
-    let table = on_demand::ask_all(shared, spawner, target, headers).await.ok_or_else(|| {
+    let table = on_demand::ask_all(sequencer.clone(), spawner, target, headers).await.ok_or_else(|| {
         let info = "Try again in a moment";
         Fault::new(StatusCode::SERVICE_UNAVAILABLE, "Too many reads are being compared", info)
     })?;

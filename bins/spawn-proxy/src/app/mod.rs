@@ -22,16 +22,18 @@ use hyper::service::service_fn;
 use tokio::runtime::Handle;
 use update_log::{FileLog, RedisOptions};
 
-use crate::api::{self, Api, Backend, Executor, panel};
+use crate::api::{self, Api, panel};
 use crate::auth::{Auth, passwd};
 use crate::backup;
 use crate::commands::{node, status};
 use crate::config::tls::ActiveTls;
 use crate::config::{Config, LogLocation, ReloadableConfig};
+use crate::frontend::{Frontend, SequencerLink};
 use crate::leader_client::LeaderClient;
 use crate::nodes::store::ListStore;
 use crate::nodes::{ChangeError, LoadError, Nodes, storage, watchers};
 use crate::proxy::service::Service;
+use crate::sequencer::Sequencer;
 use crate::settings::profiles;
 use crate::shared_log::SharedLog;
 use crate::state::Shared;
@@ -99,12 +101,11 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
 /// Runs a proxy that has its log to itself.
 async fn run_alone(listeners: Listeners, state: Arc<StateDir>, log: Arc<FileLog>) -> anyhow::Result<()> {
     let config = listeners.config.clone();
-    let shared = Arc::new(
-        Shared::new(&config, listeners.api_url(), listeners.read_budget(), None).with_log(log, None),
-    );
+    let shared = Arc::new(Shared::new(&config, listeners.api_url()));
+    let sequencer = Arc::new(Sequencer::new(shared.clone(), log, None));
     let ((spawner, jobs), stored) = (Workers::prepare(config.workers), storage::stored_nodes(&state)?);
     let nodes =
-        Nodes::new(shared.clone(), ListStore::Dir(state), stored, spawner.clone(), config.upstream_tls);
+        Nodes::new(sequencer.clone(), ListStore::Dir(state), stored, spawner.clone(), config.upstream_tls);
     let nodes = Arc::new(nodes);
     let workers = Workers::start(&spawner, jobs, &shared)?;
     match nodes.load(&config.nodes, &config.moved_nodes).await {
@@ -114,15 +115,15 @@ async fn run_alone(listeners: Listeners, state: Arc<StateDir>, log: Arc<FileLog>
     nodes.placed().await;
     nodes.checked().await;
     watchers::start(&nodes, &spawner, config.log.max_pending_bytes);
-    tokio::spawn(watchers::keep_ready(shared.clone(), listeners.lifecycle.readiness.clone()));
+    tokio::spawn(watchers::keep_ready(sequencer, listeners.lifecycle.readiness.clone()));
     let own = nodes.clone();
     let reload = async move |config: &Config| {
         own.load(&config.nodes, &config.moved_nodes).await?;
         own.set_upstream_tls(config.upstream_tls.clone()).await;
         Ok(())
     };
-    let backend = Backend::Own(Executor { nodes: nodes.clone(), spawner: spawner.clone(), peers: None });
-    let (began, operators) = listeners.serve(&shared, &spawner, backend, reload).await;
+    let frontend = Frontend::new(shared, SequencerLink::Local(nodes.clone()), listeners.read_budget());
+    let (began, operators) = listeners.serve(&Arc::new(frontend), &spawner, reload).await;
     if nodes.stop_within(nodes.time_to_stop(began)).await {
         nodes.close_log().await;
     }
@@ -139,8 +140,12 @@ async fn run_on_shared_log(
     earlier_logs: &[PathBuf],
 ) -> anyhow::Result<()> {
     let (config, peers) = (&listeners.config, Arc::new(LeaderClient::new(options.takeover)));
-    let shared =
-        Arc::new(Shared::new(config, listeners.api_url(), listeners.read_budget(), Some(peers.clone())));
+    let shared = Arc::new(Shared::new(config, listeners.api_url()));
+    let frontend = Arc::new(Frontend::new(
+        shared.clone(),
+        SequencerLink::Remote(peers.clone()),
+        listeners.read_budget(),
+    ));
     let (spawner, jobs) = Workers::prepare(config.workers);
     let workers = Workers::start(&spawner, jobs, &shared)?;
     let shared_log = SharedLog::start(
@@ -148,15 +153,14 @@ async fn run_on_shared_log(
         options.clone(),
         earlier_logs,
         state,
-        (shared.clone(), peers.clone()),
+        (frontend.clone(), peers),
         spawner.clone(),
     );
     let shared_log = Arc::new(shared_log.await?);
     shared_log.keep_ready(&listeners.lifecycle.readiness);
     let own = shared_log.clone();
     let reload = async move |config: &Config| own.reload(config).await;
-    let (began, operators) =
-        listeners.serve(&shared, &spawner, Backend::Leader(shared.clone(), peers), reload).await;
+    let (began, operators) = listeners.serve(&frontend, &spawner, reload).await;
     shared_log.stop(began).await;
     stop_api(&operators).await;
     workers.join();
@@ -195,14 +199,14 @@ impl Listeners {
     }
 
     /// Serves until the clients are drained. Returns when the shutdown began, and the drain of the API, which goes on.
-    async fn serve<L: Send + Sync + 'static>(
+    async fn serve(
         self,
-        shared: &Arc<Shared<L>>,
-        spawner: &Spawner<L>,
-        backend: Backend,
+        frontend: &Arc<Frontend>,
+        spawner: &Spawner,
         reload_nodes: impl AsyncFn(&Config) -> Result<(), LoadError> + Send + Sync + 'static,
     ) -> (Instant, Drain) {
         let Self { config, clients, shares, api, lifecycle } = self;
+        let shared = &frontend.shared;
         let (tls, auth) = (ActiveTls::new(&config.tls), Arc::new(Auth::new(config.auth.clone())));
         let (guard, operators, api_addr) =
             (Arc::new(ArcSwap::from_pointee(config.api_guard())), Drain::new(), api.addr());
@@ -210,13 +214,12 @@ impl Listeners {
             let registry = registry.sub_registry_with_prefix("spawn_proxy");
             shared.metrics.register(registry);
             auth.register(registry);
-            registry.register_collector(Box::new(api::collector(shared.clone())));
+            registry.register_collector(Box::new(api::collector(frontend.clone())));
         });
-        let nodes = if let Backend::Own(executor) = &backend { Some(&executor.nodes) } else { None };
         let client_limits = config.limits.clone().at_most(shares.clients);
-        listen_for_clients(nodes, spawner, clients, client_limits, &tls, &lifecycle);
+        listen_for_clients(frontend, spawner, clients, client_limits, &tls, &lifecycle);
         listen_for_operators(
-            Api::new(backend, guard.clone(), auth.clone()),
+            Api::new(frontend.clone(), spawner.clone(), guard.clone(), auth.clone()),
             api,
             Limits::new(shares.api),
             &tls,
@@ -234,7 +237,7 @@ impl Listeners {
                 "the Location of a 202 may be unreachable for clients: set updates.status-url to the API's public URL"
             );
         }
-        let (current, drain) = (shared.clone(), lifecycle.drain.clone());
+        let (frontend, drain) = (frontend.clone(), lifecycle.drain.clone());
         // The nodes go first, because the log or the disk may refuse them, in which case nothing changes.
         let reload = move |config: Config, _: &_| {
             tls.can_switch_to(&config.tls).map_err(ReloadError::Rejected)?;
@@ -245,10 +248,9 @@ impl Listeners {
             }
             guard.store(Arc::new(config.api_guard()));
             tls.switch_to(config.tls);
-            current
-                .config
-                .store(Arc::new(ReloadableConfig { mode: current.config.load().mode, ..config.reloadable }));
-            current.nodes_changed();
+            let current = &frontend.shared.config;
+            current.store(Arc::new(ReloadableConfig { mode: current.load().mode, ..config.reloadable }));
+            frontend.nodes_changed();
             auth.reload(config.auth);
             Ok(())
         };
@@ -268,9 +270,9 @@ fn reload_error(error: &LoadError, config: Config) -> ReloadError<Config> {
     }
 }
 
-fn listen_for_clients<L: 'static>(
-    nodes: Option<&Arc<Nodes>>,
-    spawner: &Spawner<L>,
+fn listen_for_clients(
+    frontend: &Arc<Frontend>,
+    spawner: &Spawner,
     listeners: Vec<Listener>,
     limits: Limits,
     tls: &ActiveTls,
@@ -281,9 +283,9 @@ fn listen_for_clients<L: 'static>(
     }
     for (number, listener) in listeners.into_iter().enumerate() {
         let (limits, tls, drain) = (limits.clone(), tls.proxy.clone(), lifecycle.drain.clone());
-        let nodes = nodes.cloned();
+        let frontend = frontend.clone();
         spawner.run_on(number, move |worker| {
-            let make = move |peer: &daemon::http::Peer| Service::new(worker.clone(), nodes.clone(), peer);
+            let make = move |peer: &daemon::http::Peer| Service::new(worker.clone(), frontend.clone(), peer);
             tokio::task::spawn_local(async move {
                 let server = Server::new(listener, limits, drain).with_tls(tls);
                 if let Err(error) = server.serve_local(make).await {

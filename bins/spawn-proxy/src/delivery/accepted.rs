@@ -23,9 +23,9 @@ impl Attempt {
         receiver: &mut Receiver,
         streamed: Option<WriteResponse>,
     ) -> AttemptResult {
-        let shared = self.shared().clone();
+        let sequencer = self.sequencer.clone();
         for (write, dead) in &self.refused {
-            shared.driver().give_up(&self.node_state, write, dead.clone());
+            sequencer.driver.give_up(&self.node_state, write, dead.clone());
         }
         self.overtake().await;
         self.report(receiver, streamed).await;
@@ -38,7 +38,7 @@ impl Attempt {
     /// Records which dead letters this write overtakes. That must be durable before the log records that the
     /// node accepted the write: otherwise a retry could send an older write after it.
     async fn overtake(&self) {
-        let log = &self.shared().log;
+        let log = &self.sequencer.log;
         while !self.overtakes.is_empty() {
             let Err(error) =
                 log.overtake_dead_letters(&self.node_state.id, &self.overtakes, self.write.sequence).await
@@ -68,12 +68,12 @@ impl Attempt {
             (self.write.method == Method::POST).then(|| Probe::made_by(self.write.sequence.0, exchange));
 
         if let Some(made) = made.flatten() {
-            self.shared().driver().send_from(&self.node_state, Event::Made(self.delivery(), &made), drop);
+            self.sequencer.driver.send_from(&self.node_state, Event::Made(self.delivery(), &made), drop);
         }
     }
 
     async fn report(&self, receiver: &mut Receiver, streamed: Option<WriteResponse>) {
-        let driver = self.shared().driver();
+        let driver = &self.sequencer.driver;
         let status = receiver.status.as_u16();
         let leads = self.leads_in_the_end().await;
 
@@ -175,7 +175,7 @@ impl Attempt {
     /// answer of its successor, unless the client already has the beginning of its own.
     async fn leads_in_the_end(&self) -> bool {
         loop {
-            let mut resumed = self.shared().driver().resumed.subscribe();
+            let mut resumed = self.sequencer.driver.resumed.subscribe();
             match self.turn() {
                 Turn::Waits if self.is_streamed() != Some(true) => {
                     self.pass_baton();
@@ -200,6 +200,6 @@ impl Attempt {
 
         let finished =
             DeliveryOutcome::Delivered { attempt: self.number, answer: Arc::new(answer), digest, caught_up };
-        self.shared().log.record_outcome(&self.node_state.id, &self.write, finished);
+        self.sequencer.log.record_outcome(&self.node_state.id, &self.write, finished);
     }
 }

@@ -19,6 +19,7 @@ use super::retry::{AttemptOutcome, is_final};
 use crate::config::ordering::Ordering;
 use crate::config::trace;
 use crate::config::{Mode, ReloadableConfig};
+use crate::sequencer::Sequencer;
 use crate::state::Shared;
 use crate::state::worker::Worker;
 use crate::upstream::pool::ExchangeError;
@@ -31,6 +32,8 @@ pub(super) const RECORD_RETRY_DELAY: Duration = Duration::from_secs(1);
 pub(super) struct Attempt {
     /// The worker thread that runs it.
     pub worker: Rc<Worker>,
+    /// The log that has the write.
+    pub sequencer: Arc<Sequencer>,
     /// The node.
     pub node_state: Arc<NodeState>,
     /// The write.
@@ -83,8 +86,8 @@ pub(super) async fn run(attempt: Attempt) -> AttemptResult {
 }
 
 impl Attempt {
-    pub(super) fn shared(&self) -> &Arc<Shared> {
-        &self.worker.shared
+    pub(super) fn shared(&self) -> &Shared {
+        &self.sequencer.shared
     }
 
     pub(super) fn result(self, outcome: AttemptOutcome, status: u16, error: String) -> AttemptResult {
@@ -101,7 +104,7 @@ impl Attempt {
 
     async fn make(self) -> AttemptResult {
         let sequence = self.write.sequence;
-        let log = &self.worker.shared.log;
+        let log = &self.sequencer.log;
         if !log.begin_attempt(&self.node_state.id, sequence).await {
             return self.result(AttemptOutcome::Finished, 0, String::new());
         }
@@ -129,14 +132,14 @@ impl Attempt {
             }
         };
 
-        let shared = self.shared().clone();
+        let sequencer = self.sequencer.clone();
         let node_state = self.node_state.clone();
         let result = if self.is_refusal(receiver.status, leads) {
             self.end_with_refusal(&mut receiver, large_refusal, leads, sent_before).await
         } else {
             self.end_with_response(&mut receiver, leads, sent_before).await
         };
-        receiver.release(&shared, &node_state);
+        receiver.release(&sequencer, &node_state);
         result
     }
 
@@ -210,11 +213,11 @@ impl Attempt {
 
     /// What becomes of the node's response.
     pub(super) fn turn(&self) -> Turn {
-        self.shared().driver().turn(self.delivery())
+        self.sequencer.driver.turn(self.delivery())
     }
 
     pub(super) fn is_in_doubt(&self) -> bool {
-        self.shared().driver().inspect(|group| group.is_in_doubt(self.delivery()))
+        self.sequencer.driver.inspect(|group| group.is_in_doubt(self.delivery()))
     }
 
     pub(super) fn is_idempotent(&self) -> bool {
@@ -228,17 +231,17 @@ impl Attempt {
     /// Puts on record that the write goes out, and with it the results of earlier ones. Returns the newest write
     /// that the node may have applied before; as an error, if the write must not be sent.
     async fn announce(&self) -> Result<u64, u64> {
-        let log = &self.shared().log;
+        let log = &self.sequencer.log;
         log.announce_attempt(&self.node_state.id, self.write.sequence);
 
         // Before the record is written, so that other proxies learn of it with the same commit.
         let is_one_order = self.config.writes.ordering_rules.is_one_order();
         let newest_sent = if is_one_order { self.write.sequence.0 } else { 0 };
         let sent_before = self.node_state.role.sent.fetch_max(newest_sent, SeqCst);
-        let written = if self.shared().syncs_attempts() { log.sync_records() } else { log.write_records() };
+        let written = if self.sequencer.syncs_attempts() { log.sync_records() } else { log.write_records() };
 
         // A node that waits for its turn would let the commit that it has reserved wait in vain.
-        let term = self.shared().term.as_deref().filter(|_| is_one_order && !self.takes_turns());
+        let term = self.sequencer.term.as_deref().filter(|_| is_one_order && !self.takes_turns());
         self.lockstep.announced(term);
 
         // Where repeats do no harm, a full disk need not stop the deliveries, which are what lets the log free space.
@@ -265,7 +268,7 @@ impl Attempt {
 
         let is_abandoned = |has_reader| self.is_abandoned(has_reader);
         let holds_answer = self.config.mode == Mode::Primary || is_refusal;
-        receiver.read(self.shared(), self.config.writes.timeout, holds_answer, offer, is_abandoned).await;
+        receiver.read(&self.sequencer, self.config.writes.timeout, holds_answer, offer, is_abandoned).await;
         Ok((receiver, large_refusal))
     }
 
@@ -293,7 +296,7 @@ impl Attempt {
     /// Whether it is no use to wait for the end of a stream: its client has left, and it has not ended on any node.
     fn is_abandoned(&self, has_reader: bool) -> bool {
         let mut was_endless = None;
-        self.shared().log.outcomes(self.write.sequence, &mut |own| {
+        self.sequencer.log.outcomes(self.write.sequence, &mut |own| {
             if own.progress.state == DeliveryState::Delivered {
                 let is_endless = Fingerprint::from_bits(own.progress.evidence.fingerprint).is_endless();
                 was_endless = was_endless.max(Some(is_endless));

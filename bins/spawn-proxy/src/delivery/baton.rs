@@ -26,12 +26,12 @@ impl Attempt {
     /// Waits for the node's turn, if it has to take one.
     pub(super) async fn take_baton(&self) {
         if self.takes_turns() {
-            self.baton.set(Some(self.shared().baton.clone().lock_owned().await));
+            self.baton.set(Some(self.sequencer.baton.clone().lock_owned().await));
         }
     }
 
     pub(super) fn takes_turns(&self) -> bool {
-        let may_be_doubled = self.shared().term.is_some()
+        let may_be_doubled = self.sequencer.term.is_some()
             && self.config.writes.ordering_rules.is_one_order()
             && !self.is_repeatable();
         may_be_doubled && self.is_among_best_nodes()

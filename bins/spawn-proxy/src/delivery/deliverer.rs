@@ -23,6 +23,7 @@ use super::lockstep::Lockstep;
 use super::schedule::Schedule;
 use super::window::{Window, WindowEntry};
 use crate::config::ordering::OrderingRules;
+use crate::sequencer::Sequencer;
 use crate::state::worker::Worker;
 use crate::upstream::state::{CheckResult, NodeState};
 
@@ -75,6 +76,7 @@ impl State {
 /// Delivers to one node until it is stopped.
 pub struct Deliverer {
     worker: Rc<Worker>,
+    sequencer: Arc<Sequencer>,
     node_state: Arc<NodeState>,
     mode: watch::Receiver<DeliveryMode>,
     jobs: mpsc::Receiver<IdleJob>,
@@ -107,6 +109,7 @@ impl Deliverer {
     /// A deliverer for a node that has a queue in the log.
     pub fn new(
         worker: Rc<Worker>,
+        sequencer: Arc<Sequencer>,
         node_state: Arc<NodeState>,
         mode: watch::Receiver<DeliveryMode>,
         jobs: mpsc::Receiver<IdleJob>,
@@ -119,9 +122,9 @@ impl Deliverer {
             job: None,
             dead_letters: DeadLetterIndex::default(),
             retried: BTreeSet::new(),
-            tail: worker.shared.log.tail(),
+            tail: sequencer.log.tail(),
             checks: node_state.checks(),
-            resumed: worker.shared.driver().resumed.subscribe(),
+            resumed: sequencer.driver.resumed.subscribe(),
             is_held: false,
             has_records: false,
             lockstep: Rc::default(),
@@ -136,6 +139,7 @@ impl Deliverer {
             ordering_rules: config.writes.ordering_rules.clone(),
             generation: node_state.generation(),
             worker,
+            sequencer,
             node_state,
         }
     }
@@ -233,7 +237,7 @@ impl Deliverer {
     /// A node in maintenance stays behind until its maintenance ends.
     fn notice_rewind(&mut self, mode: DeliveryMode) {
         let tail = *self.tail.borrow();
-        let queue = self.worker.shared.log.queue(&self.node_state.id);
+        let queue = self.sequencer.log.queue(&self.node_state.id);
         let first_pending = queue.map_or(tail, |queue| queue.cursor.low());
         if first_pending >= tail {
             return;
@@ -293,7 +297,7 @@ impl Deliverer {
         while !self.has_enough() && self.has_capacity() && self.end() > self.read_from {
             let end = self.end();
             let capacity = WINDOW - self.schedule.len();
-            let log = &self.worker.shared.log;
+            let log = &self.sequencer.log;
             let mut pending = match log.read(&self.node_state.id, self.read_from, capacity).await {
                 Ok(pending) => pending,
                 Err(error) => {
@@ -333,7 +337,7 @@ impl Deliverer {
 
     /// The first write that the node must not get yet, because it is the source of a clone.
     fn held_from(&self) -> Option<Sequence> {
-        self.worker.shared.log.held_from(&self.node_state.id)
+        self.sequencer.log.held_from(&self.node_state.id)
     }
 
     /// The end of the range to deliver. Writes from here on are not in the log yet, or are not for this node
@@ -345,7 +349,7 @@ impl Deliverer {
     /// Reads and publishes the dead letters of the node. Returns those that were published before and that the log no
     /// longer lists, or `None` if it could not be read.
     async fn load_dead_letters(&mut self) -> Option<BTreeSet<Sequence>> {
-        let letters = match self.worker.shared.log.dead_letters(Some(&self.node_state.id)).await {
+        let letters = match self.sequencer.log.dead_letters(Some(&self.node_state.id)).await {
             Ok(letters) => letters,
             Err(error) => {
                 tracing::error!(node = %self.node_state.id, %error, "cannot read the dead letters, retrying");
@@ -449,16 +453,16 @@ impl Deliverer {
 
     /// Tells reads, the state machine and the API how far the node has come.
     fn publish(&self, mode: DeliveryMode) {
-        let shared = &self.worker.shared;
+        let sequencer = &self.sequencer;
         let oldest = self.oldest_waiting(mode);
         let applied_before = self.first().unwrap_or(self.read_from);
         self.node_state.set_position(oldest, applied_before.0);
 
         let is_finished =
             |sequence| sequence < self.read_from.0 && self.schedule.key(Sequence(sequence)).is_none();
-        shared.floor.advance(&self.node_state.role, is_finished);
-        shared.signals.progressed();
-        shared.driver().refresh();
+        sequencer.shared.floor.advance(&self.node_state.role, is_finished);
+        sequencer.shared.signals.progressed();
+        sequencer.driver.refresh();
 
         let has_pending = !self.schedule.is_empty();
         self.node_state.set_limited_by_order(self.schedule.is_limited_by_order());
@@ -471,7 +475,7 @@ impl Deliverer {
         let Some(since) = self.state.waiting_since() else { return self.oldest() };
 
         // A node that is being removed does not count as behind; one that another proxy takes over may be behind.
-        let may_be_behind = mode != DeliveryMode::Stop || self.worker.shared.term.is_some();
+        let may_be_behind = mode != DeliveryMode::Stop || self.sequencer.term.is_some();
         (may_be_behind && *self.tail.borrow() > self.read_from).then_some(since)
     }
 }

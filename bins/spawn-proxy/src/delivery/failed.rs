@@ -22,7 +22,7 @@ impl Attempt {
             self.node_state.check(self.config.health.timeout * 2).await;
         }
 
-        let driver = self.shared().driver();
+        let driver = &self.sequencer.driver;
         let mut resumed = driver.resumed.subscribe();
         loop {
             let client_waits = self.client_still_waits();
@@ -50,7 +50,7 @@ impl Attempt {
         let decision = self.record_failure(status.as_u16(), error.clone(), Some(answer.clone())).await;
 
         let is_rejected = decision == Some(Decision::Reject)
-            && self.shared().driver().reject(self.write.sequence, answer).await;
+            && self.sequencer.driver.reject(self.write.sequence, answer).await;
 
         let outcome = if is_rejected {
             AttemptOutcome::Finished
@@ -74,7 +74,7 @@ impl Attempt {
             self.node_state.role.went_away();
         }
 
-        self.shared().driver().send_from(&self.node_state, Event::Unanswered(self.delivery()), drop);
+        self.sequencer.driver.send_from(&self.node_state, Event::Unanswered(self.delivery()), drop);
         let decision = self.record_failure(0, error.to_string(), None).await;
 
         // A forwarded port drops every connection while its service is down, which must not count against the write.
@@ -85,12 +85,12 @@ impl Attempt {
     }
 
     async fn unsent(self, error: &ExchangeError, sent_before: u64) -> AttemptResult {
-        let shared = self.shared();
+        let sequencer = &self.sequencer;
         let node_state = &self.node_state;
 
         self.take_back(sent_before);
         node_state.set_queue_error(Some(error.to_string()));
-        shared.log.end_attempt(&node_state.id, self.write.sequence);
+        sequencer.log.end_attempt(&node_state.id, self.write.sequence);
 
         if matches!(error, ExchangeError::Body(_)) {
             // That does not count as a failure of the node.
@@ -101,7 +101,7 @@ impl Attempt {
         } else {
             tracing::debug!(%error, "not sent");
             node_state.unreachable();
-            shared.nodes_changed();
+            sequencer.nodes_changed();
         }
         self.result(AttemptOutcome::Unsent, 0, String::new())
     }
@@ -110,7 +110,7 @@ impl Attempt {
     pub(super) async fn unrecorded(self, sent_before: u64) -> AttemptResult {
         self.pass_baton();
         self.take_back(sent_before);
-        self.shared().log.end_attempt(&self.node_state.id, self.write.sequence);
+        self.sequencer.log.end_attempt(&self.node_state.id, self.write.sequence);
         self.node_state
             .set_queue_error(Some("the update log cannot be written, so deliveries wait".to_owned()));
 
@@ -134,7 +134,7 @@ impl Attempt {
         self.node_state.set_queue_error(Some(error.clone()));
         let failure = FailedAttempt { attempt: self.number, failures: self.failures, status, error, answer };
         while let Err(error) =
-            self.shared().log.failed(&self.node_state.id, self.write.sequence, failure.clone()).await
+            self.sequencer.log.failed(&self.node_state.id, self.write.sequence, failure.clone()).await
         {
             tracing::error!(node = %self.node_state.id, %error, "cannot record a failed delivery, retrying");
             if is_lasting(&error) {
@@ -145,7 +145,7 @@ impl Attempt {
 
         let event =
             Event::Failed { delivery: self.delivery(), client_waits: self.client_wants_refusal(status) };
-        self.shared().driver().send_from(&self.node_state, event, identity)
+        self.sequencer.driver.send_from(&self.node_state, event, identity)
     }
 
     /// Whether the write may be rejected for the sake of its client. In broadcast mode it rather waits for a node

@@ -56,7 +56,7 @@ impl Attempt {
         self.renew_cookies();
         let values = Values::of(&self.readable(headers, body), &self.config.translate.selection);
         if !values.is_empty() {
-            self.shared().log.set_reference(self.write.sequence, values.encode());
+            self.sequencer.log.set_reference(self.write.sequence, values.encode());
         }
     }
 
@@ -76,7 +76,7 @@ impl Attempt {
     pub(super) fn learn(&self, answer: &Receiver) -> bool {
         self.renew_cookies();
 
-        let Some(reference) = self.shared().log.reference(self.write.sequence) else { return true };
+        let Some(reference) = self.sequencer.log.reference(self.write.sequence) else { return true };
 
         let public = Values::decode(&reference);
         let own = self.readable(&answer.headers, answer.own_body());
@@ -141,19 +141,19 @@ impl Attempt {
     }
 
     fn add_pair(&self, pair: &Pair) {
-        let shared = self.shared();
+        let sequencer = &self.sequencer;
         let node = &self.node_state.id;
-        let store = |key, value| shared.log.set_note(node, key, value);
+        let store = |key, value| sequencer.log.set_note(node, key, value);
 
         match self.node_state.dictionary.add(pair, self.config.translate.limits, store) {
             Ok(0) => {}
             Ok(forgotten) => {
-                shared.metrics.forgotten.inc_by(forgotten as u64);
-                shared.hints.once("forgotten pairs", || {
+                sequencer.shared.metrics.forgotten.inc_by(forgotten as u64);
+                sequencer.shared.hints.once("forgotten pairs", || {
                     tracing::warn!(%node, "old cookies or validators are no longer translated: see translate.max-cookies and translate.cookie-age");
                 });
             }
-            Err(_) => shared.driver().send_from(&self.node_state, Event::TableFull(self.delivery()), drop),
+            Err(_) => sequencer.driver.send_from(&self.node_state, Event::TableFull(self.delivery()), drop),
         }
     }
 

@@ -18,7 +18,7 @@ use translate::Direction;
 use update_log::{ResponseBody, WriteResponse};
 
 use super::relay::{Part, Relay};
-use crate::state::Shared;
+use crate::sequencer::Sequencer;
 use crate::upstream::headers::{self, SPAWN_NODE, SPAWN_REASON, SPAWN_TRAILER};
 use crate::upstream::pool::{NodeAnswer, NodeBody, is_malformed};
 use crate::upstream::state::NodeState;
@@ -146,7 +146,7 @@ impl Receiver {
     /// `is_abandoned` is told whether a client reads that stream.
     pub(super) async fn read(
         &mut self,
-        shared: &Shared,
+        sequencer: &Sequencer,
         longest: Duration,
         held: bool,
         offer: impl FnOnce(WriteResponse) -> bool,
@@ -166,7 +166,7 @@ impl Receiver {
             let mut next = self.next().now_or_never();
             if next.is_none() {
                 if let Some(offer) = offer.take_if(|_| !held || is_events) {
-                    self.begin_stream(offer, shared).await;
+                    self.begin_stream(offer, sequencer).await;
                 }
                 next = timeout_at(deadline, self.next()).await.ok();
             }
@@ -177,10 +177,10 @@ impl Receiver {
                 if let Some(held) = &mut self.held {
                     held.extend_from_slice(&data);
                 }
-                self.pass_on(data, shared).await;
+                self.pass_on(data, sequencer).await;
 
                 if let Some(offer) = offer.take_if(|_| self.kept().is_none()) {
-                    self.begin_stream(offer, shared).await;
+                    self.begin_stream(offer, sequencer).await;
                 }
                 self.held.take_if(|held| held.len() > max_held);
             }
@@ -188,18 +188,18 @@ impl Receiver {
             if self.body.is_some() && Instant::now() >= deadline {
                 let has_reader = self.client.as_ref().is_some_and(|client| client.relay.has_reader());
                 if clock.is_endless() || is_stream && is_abandoned(has_reader) {
-                    return warn_of_endless_answer(shared);
+                    return warn_of_endless_answer(sequencer);
                 }
                 if clock.is_overdue() {
-                    self.cut_off(shared);
+                    self.cut_off(sequencer);
                 }
                 deadline += clock.interval();
             }
         }
     }
 
-    fn cut_off(&mut self, shared: &Shared) {
-        shared.metrics.answers_cut.inc();
+    fn cut_off(&mut self, sequencer: &Sequencer) {
+        sequencer.shared.metrics.answers_cut.inc();
         tracing::warn!(
             node = %self.node,
             "the response to a write does not end, and is cut off: if the node was still working, raise \
@@ -233,7 +233,7 @@ impl Receiver {
         self.held.as_ref().filter(|held| held.len() <= MAX_KEPT)
     }
 
-    async fn begin_stream(&mut self, offer: impl FnOnce(WriteResponse) -> bool, shared: &Shared) {
+    async fn begin_stream(&mut self, offer: impl FnOnce(WriteResponse) -> bool, sequencer: &Sequencer) {
         let translator =
             self.translation.as_ref().and_then(|own| own.translator(Direction::ToClient, &self.headers));
         let mut headers = self.public_headers();
@@ -246,11 +246,11 @@ impl Receiver {
         let is_wanted = offer(WriteResponse { status: self.status, headers, body });
         if is_wanted {
             self.client = Some(Stream { relay, translator, last: Bytes::new() });
-            self.pass_on(self.held.clone().unwrap_or_default().freeze(), shared).await;
+            self.pass_on(self.held.clone().unwrap_or_default().freeze(), sequencer).await;
         }
     }
 
-    async fn pass_on(&mut self, data: Bytes, shared: &Shared) {
+    async fn pass_on(&mut self, data: Bytes, sequencer: &Sequencer) {
         let Some(Stream { relay, mut translator, last }) = self.client.take() else { return };
         let data = translator.as_mut().map_or(data.clone(), |translator| translator.next(Some(&data)));
 
@@ -259,7 +259,7 @@ impl Receiver {
         } else if data.is_empty() {
             Some(Stream { relay, translator, last })
         } else {
-            relay.send(data, shared).await.map(|relay| Stream { relay, translator, last })
+            relay.send(data, sequencer).await.map(|relay| Stream { relay, translator, last })
         };
     }
 
@@ -300,14 +300,14 @@ impl Receiver {
     }
 
     /// Called once the attempt is on record: lets the client have the end, and reads on if there is more.
-    pub(super) fn release(self, shared: &Arc<Shared>, node_state: &Arc<NodeState>) {
+    pub(super) fn release(self, sequencer: &Arc<Sequencer>, node_state: &Arc<NodeState>) {
         if self.body.is_some() || self.client.is_some() {
-            tokio::task::spawn_local(self.read_rest(shared.clone(), node_state.clone()));
+            tokio::task::spawn_local(self.read_rest(sequencer.clone(), node_state.clone()));
         }
     }
 
-    async fn read_rest(mut self, shared: Arc<Shared>, node_state: Arc<NodeState>) {
-        let timeout = shared.config.load().writes.timeout;
+    async fn read_rest(mut self, sequencer: Arc<Sequencer>, node_state: Arc<NodeState>) {
+        let timeout = sequencer.shared.config.load().writes.timeout;
         let cut_at = Instant::now() + timeout * (TIMEOUTS_UNTIL_CUT - 1);
 
         // While this reference lives, the node counts as working on a write.
@@ -315,36 +315,36 @@ impl Receiver {
         while self.body.is_some() {
             let deadline = if self.client.is_some() { Instant::now() + timeout } else { cut_at };
             match timeout_at(deadline, self.next()).await.ok().filter(|_| Instant::now() < deadline) {
-                Some(Some(data)) => self.pass_on(data, &shared).await,
+                Some(Some(data)) => self.pass_on(data, &sequencer).await,
                 Some(None) => {}
-                None => self.cut_off(&shared),
+                None => self.cut_off(&sequencer),
             }
         }
         drop(overdue);
 
         if let Some(client) = self.client {
             let end = self.error.map_or(Ok(Piece::Trailers(self.trailers.unwrap_or_default())), Err);
-            client.finish(end, &shared).await;
+            client.finish(end, &sequencer).await;
         }
     }
 }
 
 impl Stream {
     /// Sends what has been held back, and then the trailers or an error.
-    async fn finish(self, end: Part, shared: &Shared) {
+    async fn finish(self, end: Part, sequencer: &Sequencer) {
         let Self { mut relay, translator, last } = self;
         let rest_of_translation = translator.map(|mut translator| translator.next(None)).unwrap_or_default();
 
         for data in [last, rest_of_translation].into_iter().filter(|data| !data.is_empty()) {
-            let Some(open) = relay.send(data, shared).await else { return };
+            let Some(open) = relay.send(data, sequencer).await else { return };
             relay = open;
         }
         relay.end(end).await;
     }
 }
 
-fn warn_of_endless_answer(shared: &Shared) {
-    shared.hints.once("endless answer", || {
+fn warn_of_endless_answer(sequencer: &Sequencer) {
+    sequencer.shared.hints.once("endless answer", || {
         tracing::warn!(
             "the response to a write did not end, and later writes had to wait for it: if the request only \
              subscribes to something, add it to reads.match"

@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::state::Shared;
+use crate::sequencer::Sequencer;
 use crate::upstream::scratch;
 
 /// Parts that wait in memory.
@@ -42,13 +42,13 @@ struct Spool {
 
 impl Spool {
     /// An empty file, and the task that sends it to the client.
-    async fn new(client: mpsc::Sender<Part>, shared: &Shared) -> io::Result<Self> {
-        let dir = shared.data_dir.clone();
+    async fn new(client: mpsc::Sender<Part>, sequencer: &Sequencer) -> io::Result<Self> {
+        let dir = sequencer.shared.data_dir.clone();
         let file = Arc::new(threads::blocking(move || scratch::file(&dir)).await?);
 
         let (written, grown) = watch::channel(0);
         let reader = tokio::task::spawn_local(read_back(file.clone(), grown, client));
-        Ok(Self { file, written, reader, reserved: shared.answer_spool.reserve() })
+        Ok(Self { file, written, reader, reserved: sequencer.answer_spool.reserve() })
     }
 }
 
@@ -63,7 +63,7 @@ impl Relay {
     }
 
     /// Passes data on. Returns `None` if the client has gone, or has been cut off.
-    pub(super) async fn send(mut self, data: Bytes, shared: &Shared) -> Option<Self> {
+    pub(super) async fn send(mut self, data: Bytes, sequencer: &Sequencer) -> Option<Self> {
         if self.spool.is_none() {
             let began = Instant::now();
             match self.client.send_timeout(Ok(Piece::Data(data.clone())), self.stall_left).await {
@@ -81,7 +81,7 @@ impl Relay {
         let sent = if self.client.is_closed() {
             Err(io::ErrorKind::BrokenPipe.into())
         } else {
-            self.append(data, shared).await
+            self.append(data, sequencer).await
         };
         let Err(error) = sent else { return Some(self) };
 
@@ -95,15 +95,15 @@ impl Relay {
         None
     }
 
-    async fn append(&mut self, data: Bytes, shared: &Shared) -> io::Result<()> {
+    async fn append(&mut self, data: Bytes, sequencer: &Sequencer) -> io::Result<()> {
         let spool = match &mut self.spool {
             Some(spool) => spool,
-            empty => empty.insert(Spool::new(self.client.clone(), shared).await?),
+            empty => empty.insert(Spool::new(self.client.clone(), sequencer).await?),
         };
 
         let offset = *spool.written.borrow();
         let length = data.len() as u64;
-        let grown = spool.reserved.grow(length, shared.config.load().max_answer_spool);
+        let grown = spool.reserved.grow(length, sequencer.shared.config.load().max_answer_spool);
         grown.map_err(|_| io::Error::other("max-answer-spool is used up"))?;
 
         let file = spool.file.clone();

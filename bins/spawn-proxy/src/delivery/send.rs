@@ -68,7 +68,7 @@ impl Attempt {
         tracker.sent(&self.node_state.reads);
 
         // A leader does not see the reads that may show the write.
-        if self.node_state.is_watched() || self.shared().term.is_some() {
+        if self.node_state.is_watched() || self.sequencer.term.is_some() {
             tracker.mark_answered();
         }
     }
@@ -134,7 +134,7 @@ impl Attempt {
         fields.push(IDEMPOTENCY_KEY, &*self.write.id);
         fields.push(SPAWN_SEQUENCE, self.write.sequence.0.to_string());
         fields.push(SPAWN_ATTEMPT, self.number.to_string());
-        if let Some(term) = &self.shared().term {
+        if let Some(term) = &self.sequencer.term {
             fields.push(SPAWN_TERM, term.number().to_string());
         }
 
@@ -186,7 +186,7 @@ impl Attempt {
 
     /// Resolves when this proxy may no longer be the leader, and never if it has its log to itself.
     async fn lease_lapses(&self) {
-        let Some(term) = &self.shared().term else { return std::future::pending().await };
+        let Some(term) = &self.sequencer.term else { return std::future::pending().await };
         term.until_lapsed(true).await;
     }
 }

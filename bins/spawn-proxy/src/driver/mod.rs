@@ -2,7 +2,6 @@
 
 mod ledger;
 pub mod probes;
-pub mod signals;
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,10 +20,10 @@ use update_log::{DeliveryOutcome, FileLog, Write, WriteResponse};
 
 use crate::config::{Mode, ReloadableConfig};
 use crate::metrics::Metrics;
+use crate::state::signals::Signals;
 use crate::upstream::state::NodeState;
 use crate::upstream::table::{NodeEntry, NodeTable};
 use ledger::LogLedger;
-use signals::Signals;
 
 /// Enough that concurrent writes seldom wait for each other.
 const WRITE_LOCKS: usize = 64;

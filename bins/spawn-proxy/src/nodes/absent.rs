@@ -26,8 +26,8 @@ impl Nodes {
     /// [`LogError::Node`] if the node is not absent, or the log refuses.
     pub async fn forget(&self, id: &NodeId) -> Result<usize, LogError> {
         let _editor = self.editor.lock().await;
-        let pairs = dictionary::count_pairs(&self.shared.log, id);
-        self.shared.log.forget(id).await?;
+        let pairs = dictionary::count_pairs(&self.sequencer.log, id);
+        self.sequencer.log.forget(id).await?;
 
         tracing::warn!(node = %id, pairs, "an operator removed what was kept of the absent node, including its translation table");
         Ok(pairs)
@@ -35,7 +35,7 @@ impl Nodes {
 
     /// Forgets the longest absent nodes beyond the limits. Service discovery may bring new addresses forever.
     pub(super) async fn forget_oldest(&self, editor: &Editor) {
-        let log = &self.shared.log;
+        let log = &self.sequencer.log;
         let mut unlisted = log.absent_nodes();
         unlisted.retain(|id| !editor.stored.nodes.iter().any(|node| node.id == *id));
 
@@ -56,13 +56,13 @@ impl Nodes {
 
     /// Whether the log has had neither a node nor a write. Only the nodes that it gets now count as having all data.
     pub(super) fn is_log_unused(&self) -> bool {
-        let log = &self.shared.log;
+        let log = &self.sequencer.log;
         self.last() == 0 && log.nodes().is_empty() && log.absent_nodes().is_empty()
     }
 
     /// A node that is listed as inactive is in an operator's hands, and may get its data in another way.
     pub(super) async fn stop_awaiting_inactive(&self, change: &NodeChange) -> Result<(), LogError> {
-        let log = &self.shared.log;
+        let log = &self.sequencer.log;
         for node in change.nodes.iter().filter(|node| !node.active) {
             let renamed = change.renamed.iter().find(|(_, new)| *new == node.id);
             let known_as = renamed.map_or(&node.id, |(old, _)| old);
@@ -75,7 +75,7 @@ impl Nodes {
 
     /// Ends a queue that nothing has been delivered from. A node that was awaited still is.
     pub(super) async fn undo_subscription(&self, id: &NodeId) -> Result<u64, UnsubscribeError> {
-        let log = &self.shared.log;
+        let log = &self.sequencer.log;
         if log.arrival(id) == Some(Arrival::Resumed) {
             log.suspend(id, true).await
         } else {
@@ -86,7 +86,7 @@ impl Nodes {
     /// Creates the queue of a node that is not among the log's first. Where ids are translated, an unknown node counts
     /// as having missed every write: whatever data it has, the proxy does not know its ids.
     pub(super) async fn subscribe_late(&self, id: &NodeId) -> Result<(), LogError> {
-        let log = &self.shared.log;
+        let log = &self.sequencer.log;
         let lacks_table = !log.knows(id) && !dictionary::nodes_with_tables(log).is_empty();
         let catches_up = log.would_catch_up(id);
         log.subscribe_late(id).await?;
@@ -103,7 +103,7 @@ impl Nodes {
 
     /// Says that the table of a node is kept, since it takes memory.
     pub(super) fn log_kept_table(&self, id: &NodeId) {
-        if dictionary::has_table(&self.shared.log, id) {
+        if dictionary::has_table(&self.sequencer.log, id) {
             tracing::info!(node = %id, "the node's translation table is kept until the node returns: see GET /absent-nodes");
         }
     }

@@ -8,7 +8,6 @@ use super::identity::{self, KnownNode};
 use super::store::StoredNodes;
 use super::{Editor, Nodes};
 use crate::config::Move;
-use crate::state::Shared;
 use crate::upstream::dictionary;
 
 /// Why nodes are not accepted at these addresses. Nothing was changed.
@@ -82,13 +81,6 @@ pub fn outdated(stored: &StoredNodes, configured: &[Node], moves: &[Move]) -> Ve
     stored.nodes.iter().filter(|node| leaves_by_name(node) || leaves_by_setting(node)).cloned().collect()
 }
 
-/// Sends nothing to these nodes from now on, and lets those that were outdated before serve again.
-pub fn set_outdated<L>(shared: &Shared<L>, nodes: Vec<Node>) {
-    shared.outdated.replace(nodes);
-    shared.outdated.mark(&shared.table.load());
-    shared.nodes_changed();
-}
-
 /// Whether the configuration has the new address of a move instead of the old one.
 fn is_made((old, new): &Move, configured: &[Node]) -> bool {
     is_listed(configured, new) && !is_listed(configured, old)
@@ -98,7 +90,7 @@ impl Nodes {
     /// The moves that are due: the configuration has the new address instead of the old one, which the log still knows.
     /// So the setting does no harm before the list changes, nor afterwards.
     pub(super) fn due_moves(&self, configured: &[Node], moves: &[Move]) -> Result<Vec<Move>, AddressError> {
-        let log = &self.shared.log;
+        let log = &self.sequencer.log;
         let is_due = |one: &&Move| is_made(one, configured) && log.knows(&one.0);
         let due: Vec<Move> = moves.iter().filter(is_due).cloned().collect();
 
@@ -116,7 +108,7 @@ impl Nodes {
         nodes: &[Node],
         moves: &[Move],
     ) -> Result<(), AddressError> {
-        let log = &self.shared.log;
+        let log = &self.sequencer.log;
         let active: Vec<NodeId> =
             nodes.iter().filter(|node| node.active).map(|node| node.id.clone()).collect();
         let is_known = |id: &NodeId| log.knows(id) || moves.iter().any(|(_, new)| new == id);
@@ -141,7 +133,7 @@ impl Nodes {
 
     /// Refuses a rename onto the address of a node that has a table, because a rename replaces that node.
     pub(super) fn check_no_table_is_replaced(&self, renamed: &[Move]) -> Result<(), AddressError> {
-        match renamed.iter().find(|(_, new)| dictionary::has_table(&self.shared.log, new)) {
+        match renamed.iter().find(|(_, new)| dictionary::has_table(&self.sequencer.log, new)) {
             Some((_, new)) => Err(AddressError::HasTable(new.clone())),
             None => Ok(()),
         }

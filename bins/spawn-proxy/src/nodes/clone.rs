@@ -63,7 +63,7 @@ impl CloneNotes {
 impl Nodes {
     /// The clone to a node, if one is running.
     pub fn clone_to(&self, to: &NodeId) -> Option<OngoingClone> {
-        self.shared.log.clones().into_iter().find(|clone| clone.to == *to)
+        self.sequencer.log.clones().into_iter().find(|clone| clone.to == *to)
     }
 
     /// The last output of the command that copies data to a node, or why the last clone to it failed.
@@ -129,7 +129,7 @@ impl Nodes {
         let ended = self.editor.lock().await.tasks.ended(to);
         ended.await;
 
-        let (log, source, target) = (self.shared.log.clone(), from.clone(), to.clone());
+        let (log, source, target) = (self.sequencer.log.clone(), from.clone(), to.clone());
         let begun = self.run_while_idle(from, async move { log.begin_clone(&source, &target).await }).await;
         match begun.map_err(|error| CloneError::NotIdle(from.clone(), error))? {
             Err(LogError::Node(_)) => return Err(CloneError::Busy(from.clone(), to.clone()).into()),
@@ -145,7 +145,7 @@ impl Nodes {
         if !from.active {
             return Err(CloneError::NotIdle(from.id.clone(), IdleError::Inactive));
         }
-        let log = &self.shared.log;
+        let log = &self.sequencer.log;
         let is_copied = log.clones().iter().any(|clone| clone.from.as_ref() == Some(&from.id));
         if is_copied || log.is_parked(&from.id) {
             return Err(CloneError::Busy(from.id.clone(), to.clone()));
@@ -201,7 +201,7 @@ impl Nodes {
 
     /// Cancels the clones from and to nodes that are about to lose their addresses, which the copy goes by.
     pub(super) async fn cancel_clones_of(&self, editor: &Editor, ids: &[NodeId]) -> Result<(), LogError> {
-        for clone in self.shared.log.clones() {
+        for clone in self.sequencer.log.clones() {
             if clone.from.iter().chain([&clone.to]).any(|id| ids.contains(id)) {
                 self.cancel_clone(editor, &clone, "its source or its target has moved").await?;
             }
@@ -210,7 +210,7 @@ impl Nodes {
     }
 
     async fn cancel_clone(&self, editor: &Editor, clone: &OngoingClone, why: &str) -> Result<u64, LogError> {
-        let discarded = match self.shared.log.unsubscribe(&clone.to, true).await {
+        let discarded = match self.sequencer.log.unsubscribe(&clone.to, true).await {
             Ok(discarded) => discarded,
             Err(update_log::UnsubscribeError::Log(error)) => return Err(error),
             Err(update_log::UnsubscribeError::Pending(_)) => 0,
@@ -233,7 +233,7 @@ impl Nodes {
     /// Keeps the targets of running clones inactive, except for those that are stored as active because their
     /// clone was being finished.
     pub(super) fn keep_clones_inactive(&self, editor: &Editor, nodes: &mut [Node]) {
-        for clone in self.shared.log.clones() {
+        for clone in self.sequencer.log.clones() {
             let filled = |node: &Node| node.id == clone.to && node.active;
             if !editor.stored.nodes.iter().any(filled) {
                 nodes.iter_mut().filter(|node| node.id == clone.to).for_each(|node| node.active = false);
@@ -252,6 +252,6 @@ impl Nodes {
 
     /// Finishes a clone in the log.
     pub(super) async fn finish_copy(&self, to: &NodeId) -> Result<(), CloneError> {
-        if self.shared.log.finish_clone(to).await? { Ok(()) } else { Err(CloneError::Changed(to.clone())) }
+        if self.sequencer.log.finish_clone(to).await? { Ok(()) } else { Err(CloneError::Changed(to.clone())) }
     }
 }

@@ -25,11 +25,11 @@ type Command = JoinSet<Result<(), String>>;
 
 /// Runs the commands of all clones in the log, and cancels clones that cannot succeed. Never returns.
 pub async fn run_clones(nodes: Arc<Nodes>) {
-    let shared = &nodes.shared;
+    let sequencer = &nodes.sequencer;
     let mut commands: HashMap<NodeId, Command> = HashMap::new();
     loop {
         nodes.forget_notes();
-        let clones = shared.log.clones();
+        let clones = sequencer.log.clones();
         commands.retain(|to, _| clones.iter().any(|clone| clone.to == *to));
         for clone in clones {
             if let Some(why) = advance(&nodes, &clone, &mut commands) {
@@ -61,11 +61,11 @@ fn advance(
     let Some(from) = &clone.from else {
         return Some(Err("the source node was removed or parked".to_owned()));
     };
-    let shared = &nodes.shared;
-    if shared.table.load().get(&clone.to).is_none() {
+    let sequencer = &nodes.sequencer;
+    if sequencer.shared.table.load().get(&clone.to).is_none() {
         return Some(Err("the node was removed".to_owned()));
     }
-    let config = shared.config.load();
+    let config = sequencer.shared.config.load();
     let Some(left) = config.clone.timeout.checked_sub(clone.elapsed) else {
         return Some(Err(format!("it took longer than clone-timeout, {:?}", config.clone.timeout)));
     };
@@ -74,7 +74,7 @@ fn advance(
         return Some(ended.unwrap_or_else(|error| Err(error.to_string())));
     }
     let line = config.clone.command.clone().filter(|_| clone.ready)?;
-    if !shared.driver().inspect(|group| group.may_copy(from, &clone.to))? {
+    if !sequencer.driver.inspect(|group| group.may_copy(from, &clone.to))? {
         return Some(Err(
             "nothing was copied, because the source may have lost data since it was checked".to_owned()
         ));

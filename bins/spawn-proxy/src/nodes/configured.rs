@@ -96,7 +96,8 @@ impl Nodes {
             Err(ChangeError::Address(_)) => outdated_before,
             Err(_) => outdated,
         };
-        addresses::set_outdated(&self.shared, still_outdated);
+        self.shared.set_outdated(still_outdated);
+        self.sequencer.nodes_changed();
         merged
     }
 
@@ -110,7 +111,7 @@ impl Nodes {
         let merged = addresses::after_moves(&editor.stored, &moves).merge(configured);
         // A crash may have left renames that are stored, and that the log has not made yet.
         let mut renamed = editor.stored.renamed.clone();
-        renamed.retain(|(old, _)| self.shared.log.knows(old));
+        renamed.retain(|(old, _)| self.sequencer.log.knows(old));
         renamed.retain(|stored| !moves.contains(stored));
         renamed.extend(moves.iter().cloned());
         // A new leader loads the stored list without a configuration, and must always be able to.

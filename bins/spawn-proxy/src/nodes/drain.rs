@@ -81,7 +81,7 @@ impl Nodes {
 
     /// The sequence of the newest write.
     pub(super) fn last(&self) -> u64 {
-        self.shared.log.tail().borrow().0.saturating_sub(1)
+        self.sequencer.log.tail().borrow().0.saturating_sub(1)
     }
 
     /// Begins the drain of a node that left the configuration while it has pending writes. One that is not in the stored
@@ -110,14 +110,14 @@ impl Nodes {
 
     /// Whether a node has the writes that its drain waits for.
     fn is_drained(&self, draining: &DrainingNode) -> bool {
-        let log = &self.shared.log;
+        let log = &self.sequencer.log;
         log.queue(&draining.id).is_none_or(|queue| queue.cursor.low().0 > draining.last)
             || log.is_parked(&draining.id)
     }
 
     /// The last write that a leaving node must get, if that is later than planned.
     fn later_end(&self, draining: &DrainingNode, keepers: &[NodeId]) -> Option<u64> {
-        let log = &self.shared.log;
+        let log = &self.sequencer.log;
         if self.is_drained(draining) && log.first_sole_write(&draining.id, keepers).is_some() {
             return Some(self.last());
         }
@@ -190,7 +190,7 @@ impl Nodes {
             return Ok(());
         }
 
-        if let Some(sole_write) = self.shared.log.first_sole_write(id, &self.keepers(editor)) {
+        if let Some(sole_write) = self.sequencer.log.first_sole_write(id, &self.keepers(editor)) {
             if !takes_writes && editor.kept_for_writes.insert(id.clone()) {
                 log_kept(id, sole_write);
             }

@@ -54,16 +54,21 @@ impl CheckFailure {
     }
 }
 
-/// Checks a node until it is stopped.
-pub async fn watch<L>(worker: Rc<Worker<L>>, node_state: Arc<NodeState>, mut stop: watch::Receiver<bool>) {
+/// Checks a node until it is stopped. `announce` is called when its health has changed.
+pub async fn watch(
+    worker: Rc<Worker>,
+    node_state: Arc<NodeState>,
+    mut stop: watch::Receiver<bool>,
+    announce: impl Fn(),
+) {
     tokio::select! {
-        () = keep_checking(&worker.shared, &node_state) => {}
+        () = keep_checking(&worker.shared, &node_state, announce) => {}
         () = resolve(&node_state) => {}
         _ = stop.wait_for(|stop| *stop) => {}
     }
 }
 
-async fn keep_checking<L>(shared: &Shared<L>, node_state: &NodeState) {
+async fn keep_checking(shared: &Shared, node_state: &NodeState, announce: impl Fn()) {
     let mut rechecks = RECHECKS;
     let mut failures: u32 = 0;
     loop {
@@ -71,7 +76,7 @@ async fn keep_checking<L>(shared: &Shared<L>, node_state: &NodeState) {
         let config = shared.config.load().health.clone();
         let (health, error) = assess(shared, node_state, &config, failures).await;
         failures = if error.is_some() { failures.saturating_add(1) } else { 0 };
-        publish(shared, node_state, health, error);
+        publish(shared, node_state, health, error, &announce);
 
         let pause = match health {
             Health::Healthy => {
@@ -93,8 +98,8 @@ async fn keep_checking<L>(shared: &Shared<L>, node_state: &NodeState) {
 }
 
 /// Checks the node, which has failed its last `earlier_failures` checks. Returns its health, and why the check failed.
-async fn assess<L>(
-    shared: &Shared<L>,
+async fn assess(
+    shared: &Shared,
     node_state: &NodeState,
     config: &HealthConfig,
     earlier_failures: u32,
@@ -121,7 +126,13 @@ fn may_fail_again(node_state: &NodeState, config: &HealthConfig, earlier_failure
 }
 
 /// Stores the result of a check, and announces a change of health.
-fn publish<L>(shared: &Shared<L>, node_state: &NodeState, health: Health, error: Option<String>) {
+fn publish(
+    shared: &Shared,
+    node_state: &NodeState,
+    health: Health,
+    error: Option<String>,
+    announce: impl Fn(),
+) {
     let before = node_state.checked(health, error.clone());
     if before == health && !before.is_absence(health) {
         return;
@@ -139,7 +150,7 @@ fn publish<L>(shared: &Shared<L>, node_state: &NodeState, health: Health, error:
             tracing::warn!(%node, %error, "node failed its health check, and is used anyway because no other node passes");
         }
     }
-    shared.nodes_changed();
+    announce();
 
     // The others have the same fault, or the same repair, or are no longer needed.
     if before == Health::LastResort || health == Health::LastResort {
@@ -150,8 +161,8 @@ fn publish<L>(shared: &Shared<L>, node_state: &NodeState, health: Health, error:
 }
 
 /// Runs one check as soon as the proxy has a descriptor and a port for it. Until then, the last result stands.
-async fn check_when_possible<L>(
-    shared: &Shared<L>,
+async fn check_when_possible(
+    shared: &Shared,
     node_state: &NodeState,
     config: &HealthConfig,
 ) -> Result<(), CheckFailure> {

@@ -16,7 +16,7 @@ use crate::upstream::state::NodeState;
 
 /// Runs as long as its worker.
 pub async fn run(worker: Rc<Worker>, nodes: Arc<Nodes>) {
-    let (driver, mut wake_at) = (worker.shared.driver(), None);
+    let (driver, mut wake_at) = (&nodes.sequencer.driver, None);
     let Some(mut jobs) = driver.take_jobs() else { return };
     // One sync does for all jobs that were queued when it began, so a slow disk cannot let the queue grow.
     let mut synced_jobs: usize = 0;
@@ -32,7 +32,7 @@ pub async fn run(worker: Rc<Worker>, nodes: Arc<Nodes>) {
 
                 match job {
                     Some(Job::WakeAt(time)) => wake_at = time,
-                    Some(Job::Probe(node_state, round, probes)) => drop(spawn_local(probe(worker.clone(), node_state, round, probes))),
+                    Some(Job::Probe(node_state, round, probes)) => drop(spawn_local(probe(worker.clone(), nodes.clone(), node_state, round, probes))),
                     Some(Job::Heal(from, to)) => drop(spawn_local(heal(nodes.clone(), from, to))),
                     Some(Job::Sync) if is_synced => {}
                     Some(Job::Sync) => {
@@ -47,10 +47,16 @@ pub async fn run(worker: Rc<Worker>, nodes: Arc<Nodes>) {
     }
 }
 
-async fn probe(worker: Rc<Worker>, node_state: Arc<NodeState>, round: u64, probes: Vec<Probe>) {
+async fn probe(
+    worker: Rc<Worker>,
+    nodes: Arc<Nodes>,
+    node_state: Arc<NodeState>,
+    round: u64,
+    probes: Vec<Probe>,
+) {
     let config = worker.config();
     let responses = probes::ask_all(&worker.pool, &config, &node_state, &probes).await;
-    worker.shared.driver().send_from(
+    nodes.sequencer.driver.send_from(
         &node_state,
         Event::Probed { node: &node_state.id, round, responses },
         drop,
@@ -67,5 +73,5 @@ async fn heal(nodes: Arc<Nodes>, from: NodeId, to: NodeId) {
         tracing::error!(node = %to, %error, "healing cannot begin the clone");
     }
     while nodes.clone_to(&to).is_some() && changes.changed().await.is_ok() {}
-    nodes.shared.driver().send(Event::Healed { has_failed: is_active() == Some(false) });
+    nodes.sequencer.driver.send(Event::Healed { has_failed: is_active() == Some(false) });
 }

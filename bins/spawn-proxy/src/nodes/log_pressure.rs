@@ -9,7 +9,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Nodes;
 use crate::config::WhenFull;
-use crate::state::Shared;
+use crate::sequencer::Sequencer;
 use crate::upstream::table::NodeEntry;
 
 /// Interval for checking whether there is space again.
@@ -102,8 +102,8 @@ impl Nodes {
     /// back its writes. Waits for a node that is catching up. False if no node blocks the log, or space is
     /// not free in time.
     pub async fn free_log_space(&self, bytes: u64, limit: u64) -> bool {
-        let shared = &self.shared;
-        let config = shared.config.load_full();
+        let sequencer = &self.sequencer;
+        let config = sequencer.shared.config.load_full();
         let parks = config.writes.when_full == WhenFull::Park;
         // No node is to blame for a write that is larger than the log.
         if bytes > limit {
@@ -112,11 +112,11 @@ impl Nodes {
         // One request at a time: the next one may find space already.
         let deadline = Instant::now() + config.timeout;
         let Ok(mut behind) = timeout_at(deadline, self.pressure.behind.lock()).await else { return false };
-        let has_space = || shared.log.usage().pending_bytes.saturating_add(bytes) <= limit;
+        let has_space = || sequencer.log.usage().pending_bytes.saturating_add(bytes) <= limit;
         if has_space() {
             return true;
         }
-        let backlogs = backlogs(shared, config.max_lag);
+        let backlogs = backlogs(sequencer, config.max_lag);
         let Some(blocking) = find_blocking_node(&backlogs) else { return false };
         let observed = Behind { id: blocking.id.clone(), at: Instant::now(), lag: blocking.lag };
         let catches_up = if let Some(to) = &blocking.copied_to {
@@ -156,8 +156,8 @@ impl Nodes {
     }
 }
 
-fn backlogs(shared: &Shared, max_lag: Duration) -> Vec<NodeBacklog> {
-    let (table, clones) = (shared.table.load(), shared.log.clones());
+fn backlogs(sequencer: &Sequencer, max_lag: Duration) -> Vec<NodeBacklog> {
+    let (table, clones) = (sequencer.shared.table.load(), sequencer.log.clones());
     let active = table.entries().iter().filter(|entry| entry.node.active && !entry.node_state.is_parked());
     let backlog = |entry: &NodeEntry| {
         let node_state = &entry.node_state;
@@ -168,7 +168,7 @@ fn backlogs(shared: &Shared, max_lag: Duration) -> Vec<NodeBacklog> {
             !entry.node.maintenance && node_state.is_usable() && !node_state.is_waiting() && !is_out_of_sync;
         let lag = node_state.lag();
         let flows = served && copied_to.is_none() && lag <= max_lag;
-        let bytes = shared.log.queue(&entry.node.id)?.bytes;
+        let bytes = sequencer.log.queue(&entry.node.id)?.bytes;
         Some(NodeBacklog { id: entry.node.id.clone(), bytes, lag, served, flows, is_out_of_sync, copied_to })
     };
     active.filter_map(backlog).collect()

@@ -46,6 +46,7 @@ use task_set::TaskSet;
 
 use crate::config::Move;
 use crate::config::tls::upstream::UpstreamTls;
+use crate::sequencer::Sequencer;
 use crate::state::Shared;
 use crate::state::worker::Spawner;
 use crate::upstream::state::NodeState;
@@ -62,6 +63,8 @@ const FIRST_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct Nodes {
     /// The state that all threads share. Only this module changes the table of nodes.
     pub shared: Arc<Shared>,
+    /// The log.
+    pub sequencer: Arc<Sequencer>,
     /// How full the log is.
     pub pressure: LogPressure,
     editor: Mutex<Editor>,
@@ -172,17 +175,23 @@ pub struct ChangeSummary {
 impl Nodes {
     /// Starts without nodes: [`load`](Self::load) adds them.
     pub fn new(
-        shared: Arc<Shared>,
+        sequencer: Arc<Sequencer>,
         store: ListStore,
         stored: Option<StoredNodes>,
         spawner: Spawner,
         upstream_tls: Arc<UpstreamTls>,
     ) -> Self {
         let (has_list, stored) = (stored.is_some(), stored.unwrap_or_default());
-        let editor =
-            Editor { tasks: TaskSet::new(spawner), stored, has_list, store, kept_for_writes: HashSet::new() };
+        let editor = Editor {
+            tasks: TaskSet::new(sequencer.clone(), spawner),
+            stored,
+            has_list,
+            store,
+            kept_for_writes: HashSet::new(),
+        };
         Self {
-            shared,
+            shared: sequencer.shared.clone(),
+            sequencer,
             pressure: LogPressure::default(),
             editor: Mutex::new(editor),
             upstream_tls: ArcSwap::new(upstream_tls),
@@ -229,11 +238,11 @@ impl Nodes {
         change: NodeChange,
         configured: Vec<Node>,
     ) -> Result<ChangeSummary, ChangeError<E>> {
-        let steps = plan::steps(&self.shared.log.nodes(), &self.shared.log.absent_nodes(), &change);
+        let steps = plan::steps(&self.sequencer.log.nodes(), &self.sequencer.log.absent_nodes(), &change);
         let renamed = plan::renames(&steps);
         self.check_filled(&steps, &change)?;
         let waiting: Vec<(NodeId, u64)> = plan::leaving(&steps)
-            .filter_map(|id| Some((id.clone(), self.shared.log.queue(id)?.pending)))
+            .filter_map(|id| Some((id.clone(), self.sequencer.log.queue(id)?.pending)))
             .filter(|(_, pending)| *pending > 0)
             .collect();
         if !waiting.is_empty() && !change.discard {
@@ -280,7 +289,7 @@ impl Nodes {
     fn remove_replaced(&self, renamed: &[Move]) {
         let replaced: Vec<NodeId> = renamed.iter().map(|(_, new)| new.clone()).collect();
         if let Some(table) = self.shared.table.load().without(&replaced) {
-            self.shared.driver().set_nodes(&table);
+            self.sequencer.driver.set_nodes(&table);
             self.shared.table.store(Arc::new(table));
         }
     }
@@ -305,12 +314,12 @@ impl Nodes {
         let (entries, changed): (Vec<NodeEntry>, Vec<bool>) = nodes.into_iter().map(entry).unzip();
         let upstream_tls = self.upstream_tls.load();
         for entry in &entries {
-            entry.node_state.set_parked(self.shared.log.is_parked(&entry.node.id));
+            entry.node_state.set_parked(self.sequencer.log.is_parked(&entry.node.id));
             entry.node_state.set_tls(upstream_tls.of(&entry.node));
         }
         let table = Arc::new(NodeTable::new(entries));
         self.shared.outdated.mark(&table);
-        self.shared.driver().set_nodes(&table);
+        self.sequencer.driver.set_nodes(&table);
         self.shared.table.store(table.clone());
         self.publish_queues();
         editor.tasks.update(&table, renamed);
@@ -326,7 +335,7 @@ impl Nodes {
     pub async fn park(&self, id: &NodeId) -> Result<u64, LogError> {
         let editor = self.editor.lock().await;
         self.note_skipped_writes(id, true);
-        let discarded = self.shared.log.park(id).await?;
+        let discarded = self.sequencer.log.park(id).await?;
         self.publish_queues();
         editor.tasks.refresh(id);
         Ok(discarded)
@@ -335,19 +344,21 @@ impl Nodes {
     /// Call before a queue is emptied, so that a crash cannot hide the gap. `skips_later` says that new writes are
     /// dropped too.
     fn note_skipped_writes(&self, id: &NodeId, skips_later: bool) {
-        if let Some(queue) = self.shared.log.queue(id).filter(|queue| skips_later || queue.pending > 0) {
-            self.shared.driver().send(Event::Skipping(Delivery { node: id, sequence: queue.cursor.low().0 }));
+        if let Some(queue) = self.sequencer.log.queue(id).filter(|queue| skips_later || queue.pending > 0) {
+            self.sequencer
+                .driver
+                .send(Event::Skipping(Delivery { node: id, sequence: queue.cursor.low().0 }));
         }
     }
 
     /// Publishes which nodes are parked or being copied.
     pub fn publish_queues(&self) {
         for entry in self.shared.table.load().entries() {
-            entry.node_state.set_parked(self.shared.log.is_parked(&entry.node.id));
-            let held_from = self.shared.log.held_from(&entry.node.id);
+            entry.node_state.set_parked(self.sequencer.log.is_parked(&entry.node.id));
+            let held_from = self.sequencer.log.held_from(&entry.node.id);
             entry.node_state.copied_at.store(held_from.map_or(u64::MAX, |first| first.0 - 1), SeqCst);
         }
-        self.shared.nodes_changed();
+        self.sequencer.nodes_changed();
     }
 
     /// Drops the pending writes of a node, which still gets new ones. Returns the number of dropped writes.
@@ -357,7 +368,7 @@ impl Nodes {
     pub async fn discard(&self, id: &NodeId) -> Result<u64, LogError> {
         let editor = self.editor.lock().await;
         self.note_skipped_writes(id, false);
-        let discarded = self.shared.log.discard(id).await?;
+        let discarded = self.sequencer.log.discard(id).await?;
         self.publish_queues();
         editor.tasks.refresh(id);
         Ok(discarded)
@@ -398,7 +409,7 @@ impl Nodes {
     pub async fn stop_within(&self, limit: Duration) -> bool {
         let stop = async { self.editor.lock().await.tasks.stop().await };
         let is_in_time = tokio::time::timeout(limit, stop).await.is_ok();
-        self.shared.driver().send(Event::Paused(true));
+        self.sequencer.driver.send(Event::Paused(true));
         if !is_in_time {
             tracing::warn!(
                 "deliveries were still in flight, so their nodes will be in doubt at the next start: a longer --drain-timeout avoids that"
@@ -409,7 +420,7 @@ impl Nodes {
 
     /// Closes the log, once the deliveries have stopped.
     pub async fn close_log(&self) {
-        if let Err(error) = self.shared.log.close().await {
+        if let Err(error) = self.sequencer.log.close().await {
             tracing::error!(%error, "the update log was not closed cleanly; nothing is lost");
         }
     }

@@ -31,7 +31,7 @@ impl Nodes {
             return Ok(Vec::new());
         }
 
-        let log = &self.shared.log;
+        let log = &self.sequencer.log;
         let known = log.known_nodes().into_iter().map(|id| KnownNode { name: log.name(&id), id }).collect();
         let relocations = identity::relocations(known, &named);
         self.relocate(editor, &relocations).await?;
@@ -48,7 +48,7 @@ impl Nodes {
 
     /// Whether the log knows a node by this one's name, at any address.
     pub(super) fn is_known_by_name(&self, node: &Node) -> bool {
-        let log = &self.shared.log;
+        let log = &self.sequencer.log;
         node.name.is_some() && log.known_nodes().iter().any(|id| log.name(id) == node.name)
     }
 
@@ -62,7 +62,7 @@ impl Nodes {
         editor.tasks.stop_or_abandon(&old_addresses, RESPONSE_TIMEOUT).await;
         let unaffected = self.shared.table.load().without(&old_addresses);
         if let Some(table) = &unaffected {
-            self.shared.driver().set_nodes(table);
+            self.sequencer.driver.set_nodes(table);
         }
 
         let renamed = self.rename_each(editor, relocations).await;
@@ -79,7 +79,7 @@ impl Nodes {
     async fn rename_each(&self, editor: &mut Editor, relocations: &[Relocation]) -> Result<(), LogError> {
         for relocation in relocations {
             let Relocation { name, from, to } = relocation;
-            self.shared.log.rename(from, to).await?;
+            self.sequencer.log.rename(from, to).await?;
             editor.stored.relocate(relocation);
 
             let name = name.as_ref().map(NodeName::as_str);
@@ -90,7 +90,7 @@ impl Nodes {
 
     /// Gives the log the names of the listed nodes.
     pub(super) async fn record_names(&self, listed: &[Node]) {
-        let log = &self.shared.log;
+        let log = &self.sequencer.log;
         let mut has_changed = false;
         for node in listed.iter().filter(|node| log.knows(&node.id) && log.name(&node.id) != node.name) {
             log.set_name(&node.id, node.name.as_ref());

@@ -37,7 +37,7 @@ impl Nodes {
         change: &NodeChange,
         context: &StepContext,
     ) -> Result<u64, ChangeError<E>> {
-        let log = &self.shared.log;
+        let log = &self.sequencer.log;
         match step {
             Step::Subscribe(id) if self.clone_to(id).is_some() => self.finish_copy(id).await?,
             Step::Subscribe(id) if context.is_first_list => log.subscribe(id).await?,
@@ -54,7 +54,7 @@ impl Nodes {
         change: &NodeChange,
         context: &StepContext,
     ) -> Result<u64, ChangeError<E>> {
-        let log = &self.shared.log;
+        let log = &self.sequencer.log;
         let is_awaited = plan::is_awaited(id, &context.before, change);
         let ended = if change.ends_drain {
             log.release(id, context.keepers.clone(), is_awaited).await
@@ -82,7 +82,7 @@ impl Nodes {
         for step in done.iter().rev() {
             let undone = match step {
                 Step::Unsubscribe(_) => Ok(()),
-                Step::Rename(old, new) => self.shared.log.rename(new, old).await,
+                Step::Rename(old, new) => self.sequencer.log.rename(new, old).await,
                 // No node has used this queue yet, so its writes can be dropped.
                 Step::Subscribe(id) => match self.undo_subscription(id).await {
                     Err(UnsubscribeError::Log(error)) => Err(error),

@@ -10,6 +10,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::health_check;
 use crate::delivery::deliverer::{Deliverer, DeliveryMode, IdleJob};
+use crate::sequencer::Sequencer;
 
 use crate::state::worker::Spawner;
 use crate::upstream::state::NodeState;
@@ -17,6 +18,7 @@ use crate::upstream::table::{NodeEntry, NodeTable};
 
 /// The running tasks of all nodes.
 pub(super) struct TaskSet {
+    sequencer: Arc<Sequencer>,
     spawner: Spawner,
     tasks: HashMap<NodeId, NodeTasks>,
     /// Deliverers that are stopping, with attempts that may still be in flight.
@@ -35,8 +37,8 @@ struct NodeTasks {
 }
 
 impl TaskSet {
-    pub(super) fn new(spawner: Spawner) -> Self {
-        Self { spawner, tasks: HashMap::new(), ending: HashMap::new(), next_thread: 0 }
+    pub(super) fn new(sequencer: Arc<Sequencer>, spawner: Spawner) -> Self {
+        Self { sequencer, spawner, tasks: HashMap::new(), ending: HashMap::new(), next_thread: 0 }
     }
 
     /// Starts and stops tasks so that each active node has its own, and sets their modes. Deliveries to a
@@ -70,18 +72,21 @@ impl TaskSet {
         self.next_thread += 1;
         let (stop_checks, stopped) = watch::channel(false);
         let node_state = entry.node_state.clone();
+        let sequencer = self.sequencer.clone();
         self.spawner.run_on(thread, move |worker| {
-            drop(tokio::task::spawn_local(health_check::watch(worker, node_state, stopped)))
+            let announce = move || sequencer.nodes_changed();
+            tokio::task::spawn_local(health_check::watch(worker, node_state, stopped, announce));
         });
         let (mode, modes) = watch::channel(mode_for(entry));
         let (jobs, jobs_in) = mpsc::channel(MAX_QUEUED_JOBS);
         let node_state = entry.node_state.clone();
+        let sequencer = self.sequencer.clone();
         self.spawner.run_on(thread, move |worker| {
             tokio::task::spawn_local(async move {
                 if let Some(predecessor) = predecessor {
                     predecessor.closed().await;
                 }
-                Deliverer::new(worker, node_state, modes, jobs_in).run().await;
+                Deliverer::new(worker, sequencer, node_state, modes, jobs_in).run().await;
             });
         });
         let node_state = entry.node_state.clone();

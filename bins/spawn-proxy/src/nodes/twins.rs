@@ -32,7 +32,7 @@ impl Nodes {
             if !editor.stored.nodes.iter().any(|node| node.id == *id && node.active) {
                 self.refuse_active_twin(id, editor, change).await?;
             }
-            if self.shared.log.absent_nodes().contains(id) {
+            if self.sequencer.log.absent_nodes().contains(id) {
                 self.distrust_position_after_twin(id).await?;
             }
         }
@@ -72,7 +72,7 @@ impl Nodes {
 
     /// A node that was listed under another address meanwhile has got the writes that it seems to have missed.
     async fn distrust_position_after_twin(&self, id: &NodeId) -> Result<(), update_log::LogError> {
-        let log = &self.shared.log;
+        let log = &self.sequencer.log;
         let first_missed = log.first_missed(id);
         let has_got_writes = |other: &NodeId| {
             first_missed.is_some_and(|first| log.newest_sent(other, first, &|_| true).is_some())
@@ -90,7 +90,7 @@ impl Nodes {
 }
 
 /// Whether a server can tell by which name it is called, so that two names may be two virtual hosts.
-pub(crate) fn is_sent_its_name<L>(shared: &Shared<L>, node: &Node) -> bool {
+pub(crate) fn is_sent_its_name(shared: &Shared, node: &Node) -> bool {
     node.tls || shared.config.load().host_of_node
 }
 
@@ -121,7 +121,7 @@ async fn resolve(id: NodeId) -> (NodeId, HashSet<IpAddr>) {
 }
 
 /// The active nodes that have the server of an earlier one, each with that one, as their names were last resolved.
-pub(crate) fn listed<L>(shared: &Shared<L>) -> Vec<(NodeId, NodeId)> {
+pub(crate) fn listed(shared: &Shared) -> Vec<(NodeId, NodeId)> {
     let table = shared.table.load();
     let mut servers: HashMap<(IpAddr, u16), &NodeId> = HashMap::new();
     let mut twins = Vec::new();

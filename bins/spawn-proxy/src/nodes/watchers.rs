@@ -9,6 +9,7 @@ use update_log::AppendError;
 use crate::nodes::Nodes;
 use crate::nodes::clone_command::run_clones;
 use crate::nodes::{jobs, twins};
+use crate::sequencer::Sequencer;
 use crate::state::Shared;
 use crate::state::worker::Spawner;
 use crate::upstream::table::NodeEntry;
@@ -34,12 +35,12 @@ pub fn start(nodes: &Arc<Nodes>, spawner: &Spawner, max_pending_bytes: u64) {
 /// Keeps the conditions of `/readyz` current. Without a writable log the proxy is not ready, because another
 /// instance may serve clients better. Without a usable node it stays ready, because another instance has the
 /// same nodes.
-pub async fn keep_ready(shared: Arc<Shared>, readiness: Readiness) {
+pub async fn keep_ready(sequencer: Arc<Sequencer>, readiness: Readiness) {
     let log = readiness.condition("update-log", true);
     let nodes = readiness.condition("nodes", false);
     loop {
-        watch_log(&shared, &log).await;
-        watch_nodes(&shared, &nodes);
+        watch_log(&sequencer, &log).await;
+        watch_nodes(&sequencer.shared, &nodes);
         tokio::time::sleep(READINESS_INTERVAL).await;
     }
 }
@@ -81,7 +82,7 @@ async fn watch_twins(shared: Arc<Shared>) {
 /// Measures how full the log is.
 async fn watch_pressure(nodes: Arc<Nodes>, limit: u64) {
     loop {
-        nodes.pressure.note(nodes.shared.log.usage().pending_bytes, limit);
+        nodes.pressure.note(nodes.sequencer.log.usage().pending_bytes, limit);
         tokio::time::sleep(LOG_USAGE_INTERVAL).await;
     }
 }
@@ -96,22 +97,22 @@ async fn finish_drains(nodes: Arc<Nodes>) {
 
 /// Watches whether the log can be written. After a failure it probes the disk itself: a proxy that is not
 /// ready gets no writes, so nothing else would show that the disk works again.
-async fn watch_log(shared: &Shared, condition: &ConditionHandle) {
-    if shared.log_health.is_good() {
+async fn watch_log(sequencer: &Sequencer, condition: &ConditionHandle) {
+    if sequencer.log_health.is_good() {
         condition.set(true, "the last write was stored");
         return;
     }
-    match shared.log.spool().await.map(drop) {
+    match sequencer.log.spool().await.map(drop) {
         Err(AppendError::Log(error)) => condition.set(false, format!("writes cannot be stored: {error}")),
         Ok(()) | Err(_) => {
-            shared.log_health.note(true);
+            sequencer.log_health.note(true);
             condition.set(true, "the disk accepts writes again");
         }
     }
 }
 
 /// Says how many nodes are usable.
-pub fn watch_nodes<L>(shared: &Shared<L>, condition: &ConditionHandle) {
+pub fn watch_nodes(shared: &Shared, condition: &ConditionHandle) {
     let table = shared.table.load();
     let unusable: Vec<&str> = table
         .entries()

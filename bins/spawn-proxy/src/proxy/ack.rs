@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use update_log::{Report, Tracker};
 
 use crate::config::{Ack, ReloadableConfig};
-use crate::state::Shared;
+use crate::sequencer::Sequencer;
 use crate::upstream::table::NodeTable;
 
 /// Whose answers the client of one write waits for.
@@ -24,14 +24,14 @@ pub(super) struct RequiredAcks {
 
 impl RequiredAcks {
     /// For a write that is stored now.
-    pub(super) fn new(shared: &Shared, config: &ReloadableConfig) -> Self {
-        let table = shared.table.load_full();
+    pub(super) fn new(sequencer: &Sequencer, config: &ReloadableConfig) -> Self {
+        let table = sequencer.shared.table.load_full();
         let excluded = matches!(config.writes.ack, Ack::Quorum | Ack::All).then(|| {
             let resting = table
                 .entries()
                 .iter()
                 .filter(|entry| entry.node.maintenance || entry.node_state.last() != u64::MAX);
-            let copied = shared.log.clones().into_iter().filter_map(|clone| clone.from);
+            let copied = sequencer.log.clones().into_iter().filter_map(|clone| clone.from);
             resting.map(|entry| entry.node.id.clone()).chain(copied).collect()
         });
         Self { table, excluded, needs_all: config.writes.ack == Ack::All }
@@ -44,12 +44,12 @@ impl RequiredAcks {
     /// Calls `decide` with the reports so far and the nodes as they are now.
     pub(super) fn weigh<T>(
         &self,
-        shared: &Shared,
+        sequencer: &Sequencer,
         tracker: &Tracker,
         reports: &[Report],
         decide: impl FnOnce(Acks<'_>) -> T,
     ) -> T {
-        let table = shared.table.load();
+        let table = sequencer.shared.table.load();
         let recipient = |node| {
             let replaced = self.table.get(node).filter(|entry| entry.node_state.role.is_out_of_sync());
             let state = replaced
@@ -81,8 +81,12 @@ fn reply(report: &Report) -> Reply<'_> {
 }
 
 /// Waits for a decision of the tracker, and has it made again whenever the nodes change.
-pub(super) async fn decided<T>(shared: &Shared, tracker: &Tracker, decision: impl Future<Output = T>) -> T {
-    let (mut changes, mut decision) = (shared.signals.watch_nodes(), std::pin::pin!(decision));
+pub(super) async fn decided<T>(
+    sequencer: &Sequencer,
+    tracker: &Tracker,
+    decision: impl Future<Output = T>,
+) -> T {
+    let (mut changes, mut decision) = (sequencer.shared.signals.watch_nodes(), std::pin::pin!(decision));
     loop {
         tokio::select! {
             biased;

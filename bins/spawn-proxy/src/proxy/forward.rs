@@ -16,10 +16,10 @@ use super::body::ClientBody;
 use super::reply::Answer;
 use super::writes;
 use crate::config::ReloadableConfig;
-use crate::leader_client::RETRY_DELAY;
 use crate::leader_client::message::{Call, Extent, Message, Part, WriteCall};
 use crate::leader_client::pipe_body::{PIECE, PipeBody};
 use crate::leader_client::pipes::Pipe;
+use crate::leader_client::{LeaderClient, RETRY_DELAY};
 use crate::refusal::Refusal;
 use crate::state::Shared;
 use crate::upstream::scratch;
@@ -32,13 +32,12 @@ const NOT_TAKEN: &str = "The write was not stored, and no node got it";
 ///
 /// # Errors
 /// If no leader stored it, or if that is not known.
-pub(super) async fn write<L>(
-    shared: &Shared<L>,
+pub(super) async fn write(
+    shared: &Shared,
+    peers: &LeaderClient,
     request: Request,
     certificate: &[u8],
 ) -> Result<Answer, Refusal> {
-    let peers =
-        shared.peers.as_ref().ok_or_else(|| Refusal::unavailable(NOT_TAKEN, "There is no update log"))?;
     let (config, Request { head, body, early }) = (shared.config.load_full(), request);
     let (id, own_key) = writes::identify(&head.fields)?;
     let mut reserved = shared.buffer.reserve();
@@ -122,8 +121,8 @@ struct KeptBody {
 }
 
 impl KeptBody {
-    async fn receive<L>(
-        shared: &Shared<L>,
+    async fn receive(
+        shared: &Shared,
         config: &ReloadableConfig,
         body: Incoming,
         reserved: &mut Reserved,

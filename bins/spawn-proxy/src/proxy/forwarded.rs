@@ -19,7 +19,7 @@ use crate::leader_client::message::{Extent, Message, Part, WriteCall};
 use crate::leader_client::pipe_body::{PIECE, PipeBody};
 use crate::leader_client::pipes::Pipe;
 use crate::nodes::Nodes;
-use crate::state::Shared;
+use crate::sequencer::Sequencer;
 
 /// Maximum number of repeated calls that are remembered.
 const MAX_REMEMBERED: usize = 64 * 1024;
@@ -69,7 +69,7 @@ pub async fn serve(
     fields: Fields,
     data: Bytes,
 ) -> Option<()> {
-    let (pipe, shared) = (Arc::new(pipe), &nodes.shared);
+    let (pipe, sequencer) = (Arc::new(pipe), &nodes.sequencer);
     // The log itself recognizes a client's key.
     let (id, has_key, is_repeat) =
         (write.id, fields.has(crate::upstream::headers::IDEMPOTENCY_KEY), write.since.is_some());
@@ -95,17 +95,17 @@ pub async fn serve(
         storing.end(&id, is_repeat);
     }
     let answer = match stored {
-        Ok(stored) => stored.answer(shared, &tracing::Span::none()).await,
+        Ok(stored) => stored.answer(sequencer, &tracing::Span::none()).await,
         Err(refusal) => {
-            shared.metrics.refused.inc();
+            sequencer.shared.metrics.refused.inc();
             reply::refused(&refusal)
         }
     };
-    send(shared, &pipe, answer).await
+    send(sequencer, &pipe, answer).await
 }
 
 /// Head and end each leave only when Redis has what they reveal.
-async fn send(shared: &Shared, pipe: &Pipe, Answer { head, mut body, .. }: Answer) -> Option<()> {
+async fn send(sequencer: &Sequencer, pipe: &Pipe, Answer { head, mut body, .. }: Answer) -> Option<()> {
     let length = body.size_hint().exact();
     let data = match &mut body {
         ClientBody::Whole(whole) => whole.take_if(|whole| whole.len() <= PIECE).unwrap_or_default(),
@@ -113,7 +113,7 @@ async fn send(shared: &Shared, pipe: &Pipe, Answer { head, mut body, .. }: Answe
     };
     let extent = Extent { length, has_more: !body.is_end_stream() };
     let what = Part::Head { status: head.status.as_u16(), note: head.reason.map(Into::into), body: extent };
-    shared.commit().await;
+    sequencer.commit().await;
     pipe.send(&Message { what, fields: head.fields, data }.encode()).await?;
     let (mut left, mut trailers) = (length, None);
     while let Some(frame) = body.frame().await {
@@ -122,7 +122,7 @@ async fn send(shared: &Shared, pipe: &Pipe, Answer { head, mut body, .. }: Answe
                 // With a declared length, the client takes the last byte for the end.
                 left = left.map(|left| left.saturating_sub(data.len() as u64));
                 if left == Some(0) {
-                    shared.commit().await;
+                    sequencer.commit().await;
                 }
                 pipe.send_data(data).await?;
             }
@@ -130,7 +130,7 @@ async fn send(shared: &Shared, pipe: &Pipe, Answer { head, mut body, .. }: Answe
         }
     }
     if extent.has_more {
-        shared.commit().await;
+        sequencer.commit().await;
         pipe.send_end(trailers.as_ref()).await?;
     }
     Some(())

@@ -5,8 +5,8 @@ use common::queue::Sequence;
 use http::StatusCode;
 use http1::Fields;
 
+use crate::frontend::SequencerLink;
 use crate::refusal::Refusal;
-use crate::state::Shared;
 use crate::upstream::headers::SPAWN_MIN_SEQUENCE;
 use crate::upstream::table::NodeEntry;
 
@@ -31,13 +31,12 @@ pub(super) fn requested(fields: &Fields) -> Result<Option<Sequence>, Refusal> {
 }
 
 /// Whether a node has applied a write, according to its deliverer or to the log.
-pub(super) fn has_applied<L>(shared: &Shared<L>, entry: &NodeEntry, min_sequence: Sequence) -> bool {
+pub(super) fn has_applied(sequencer: &SequencerLink, entry: &NodeEntry, min_sequence: Sequence) -> bool {
     if entry.node_state.is_missing(min_sequence.0) {
         return false;
     }
     // The deliverer's position is newer than the log's, and the log knows of writes that are finished out of order.
-    entry.node_state.applied_before() > min_sequence.0
-        || shared.local_driver().is_some_and(|driver| driver.log.has_applied(&entry.node.id, min_sequence))
+    entry.node_state.applied_before() > min_sequence.0 || sequencer.has_applied(&entry.node.id, min_sequence)
 }
 
 #[cfg(test)]

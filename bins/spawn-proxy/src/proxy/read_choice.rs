@@ -11,9 +11,9 @@ use tokio::time::{Instant, timeout_at};
 
 use super::min_sequence;
 use crate::config::{Mode, ReloadableConfig};
+use crate::frontend::Frontend;
 use crate::leader_client::LeaderClient;
 use crate::refusal::Refusal;
-use crate::state::Shared;
 use crate::upstream::route::{self, Choices};
 use crate::upstream::state::NodeState;
 use crate::upstream::table::{NodeEntry, NodeTable};
@@ -22,8 +22,8 @@ use crate::upstream::table::{NodeEntry, NodeTable};
 const BRIEFLY: Duration = Duration::from_millis(20);
 
 /// The demands of one read.
-pub(super) struct ReadChoice<'a, L> {
-    shared: &'a Shared<L>,
+pub(super) struct ReadChoice<'a> {
+    frontend: &'a Frontend,
     config: &'a ReloadableConfig,
     /// `None` with eventual consistency.
     level: Option<Level>,
@@ -39,15 +39,15 @@ pub(super) struct ReadChoice<'a, L> {
     deadline: Option<Instant>,
 }
 
-impl<'a, L> ReadChoice<'a, L> {
+impl<'a> ReadChoice<'a> {
     pub(super) fn new(
-        shared: &'a Shared<L>,
+        frontend: &'a Frontend,
         config: &'a ReloadableConfig,
         min_sequence: Option<Sequence>,
     ) -> Self {
-        let level = config.strong_reads.then(|| shared.floor.level());
+        let level = config.strong_reads.then(|| frontend.shared.floor.level());
         Self {
-            shared,
+            frontend,
             config,
             level,
             term: 0,
@@ -66,7 +66,7 @@ impl<'a, L> ReadChoice<'a, L> {
     pub(super) async fn begin_with(&mut self, peers: &LeaderClient) -> Result<(), Refusal> {
         self.catch_up(peers, true).await?;
         self.term = peers.view.load().term;
-        self.level = self.level.map(|_| self.shared.floor.level());
+        self.level = self.level.map(|_| self.frontend.shared.floor.level());
         Ok(())
     }
 
@@ -101,16 +101,16 @@ impl<'a, L> ReadChoice<'a, L> {
     /// The nodes that may serve it now, best first. Each call that finds any turns the round robin.
     pub(super) fn nodes<'t>(&mut self, table: &'t NodeTable) -> Choices<'t> {
         if let Some(term) =
-            self.shared.peers.as_ref().map(|peers| peers.view.load().term).filter(|term| *term != self.term)
+            self.frontend.leader().map(|peers| peers.view.load().term).filter(|term| *term != self.term)
         {
-            (self.term, self.level) = (term, self.level.map(|_| self.shared.floor.level()));
+            (self.term, self.level) = (term, self.level.map(|_| self.frontend.shared.floor.level()));
         }
         let max_lag = if self.level.is_some() { Duration::MAX } else { self.config.max_lag };
-        route::candidates(table, self.config.query_mode, &self.shared.ring, max_lag, self.fits(table))
+        route::candidates(table, self.config.query_mode, &self.frontend.ring, max_lag, self.fits(table))
     }
 
     fn fits(&self, table: &NodeTable) -> impl Fn(&NodeEntry) -> bool {
-        let (floor, mut level) = (&self.shared.floor, self.level);
+        let (floor, mut level) = (&self.frontend.shared.floor, self.level);
         let showing = level.as_mut().and_then(|level| {
             // A later write that the node is showing is no reason to fail with that node.
             let showing = floor.showing();
@@ -135,7 +135,9 @@ impl<'a, L> ReadChoice<'a, L> {
                     None => !entry.node_state.role.is_unchecked() || !self.prefers_checked(table),
                 }
                 && level.is_none_or(|level| level.is_reached_by(&entry.node_state.role))
-                && self.min_sequence.is_none_or(|least| min_sequence::has_applied(self.shared, entry, least))
+                && self
+                    .min_sequence
+                    .is_none_or(|least| min_sequence::has_applied(&self.frontend.sequencer, entry, least))
         }
     }
 
@@ -168,8 +170,8 @@ impl<'a, L> ReadChoice<'a, L> {
 
     /// Waits until `is_over`, or the deadline.
     async fn wait_until(&self, deadline: Instant, is_over: impl Fn() -> bool) {
-        self.shared.peers.iter().for_each(|peers| peers.want_look());
-        self.shared.signals.wait(deadline, is_over).await;
+        self.frontend.leader().into_iter().for_each(LeaderClient::want_look);
+        self.frontend.shared.signals.wait(deadline, is_over).await;
     }
 
     fn deadline(&mut self) -> Instant {
@@ -183,7 +185,7 @@ impl<'a, L> ReadChoice<'a, L> {
     pub(super) async fn wait(&mut self, last: &mut Option<Refusal>) -> Result<(), Refusal> {
         let deadline = self.deadline();
         let any = |test: &dyn Fn(&NodeTable, &NodeEntry) -> bool| {
-            let table = self.shared.table.load();
+            let table = self.frontend.shared.table.load();
             table.entries().iter().any(|entry| entry.serves_reads() && test(&table, entry))
         };
         let is_ready = || any(&|table, entry| self.fits(table)(entry));
@@ -203,7 +205,9 @@ impl<'a, L> ReadChoice<'a, L> {
         if has_hope() && Instant::now() < deadline {
             return Ok(());
         }
-        if Instant::now() < deadline && self.shared.table.load_full().has_node_returned(&self.failed).await {
+        if Instant::now() < deadline
+            && self.frontend.shared.table.load_full().has_node_returned(&self.failed).await
+        {
             return Ok(());
         }
         Err(last.take().unwrap_or_else(|| self.unavailable(has_hope())))
@@ -228,9 +232,9 @@ impl<'a, L> ReadChoice<'a, L> {
 
     /// Whether the client may get at once what this node has just answered.
     pub(super) fn may_show(&self, node_state: &Arc<NodeState>) -> bool {
-        let floor = &self.shared.floor;
+        let floor = &self.frontend.shared.floor;
         let may_show = || {
-            if self.shared.peers.is_some() {
+            if self.frontend.leader().is_some() {
                 floor.is_let_show(&node_state.role)
             } else {
                 floor.may_show(&node_state.role)
@@ -251,7 +255,8 @@ impl<'a, L> ReadChoice<'a, L> {
         let (deadline, sent) = (self.deadline(), node_state.role.sent.load(SeqCst));
         let until = if can_repeat { deadline.min(Instant::now() + BRIEFLY) } else { deadline };
         let is_free = || {
-            node_state.role.is_trusted() && self.shared.floor.sequence() >= sent || self.may_show(node_state)
+            node_state.role.is_trusted() && self.frontend.shared.floor.sequence() >= sent
+                || self.may_show(node_state)
         };
         self.wait_until(until, is_free).await;
         match is_free() {

@@ -1,6 +1,7 @@
 //! Serves reads from one node, and fails over to another if it cannot be reached.
 
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -24,6 +25,7 @@ use crate::config::ReloadableConfig;
 use crate::config::rules::path;
 use crate::delivery::retry::is_final;
 use crate::driver::probes;
+use crate::frontend::Frontend;
 use crate::refusal::Refusal;
 use crate::state::Shared;
 use crate::state::worker::Worker;
@@ -46,8 +48,9 @@ const REPLAYABLE: u64 = 64 * 1024;
 ///
 /// # Errors
 /// If no node answered; the status says why.
-pub(super) async fn serve<L: 'static>(
-    worker: &Rc<Worker<L>>,
+pub(super) async fn serve(
+    worker: &Rc<Worker>,
+    frontend: &Arc<Frontend>,
     client: &Client,
     request: Request,
     upgrade: Option<String>,
@@ -71,8 +74,8 @@ pub(super) async fn serve<L: 'static>(
     let is_plain = upgrade.is_none() && !logs_in && outgoing.can_go_again();
     let mut compared =
         is_plain && Sample::is_due(&config.verify, &outgoing.request.method, path(&outgoing.request.target));
-    let (mut choice, mut last) = (ReadChoice::new(&worker.shared, &config, min_sequence), None);
-    if let Some(peers) = &worker.shared.peers {
+    let (mut choice, mut last) = (ReadChoice::new(frontend, &config, min_sequence), None);
+    if let Some(peers) = frontend.leader() {
         Box::pin(choice.begin_with(peers)).await?;
     }
     let mut attempt = 0u32;
@@ -85,7 +88,7 @@ pub(super) async fn serve<L: 'static>(
         };
         let request_to = |second: &NodeState| outgoing.request_to(second, config.host_of_node);
         let sample = std::mem::take(&mut compared)
-            .then(|| Sample::begin(worker, &config, &table, node_state, request_to))
+            .then(|| Sample::begin(worker, frontend, &config, &table, node_state, request_to))
             .flatten();
         attempt += 1;
         span.record("node", node_state.id.as_str());
@@ -103,7 +106,7 @@ pub(super) async fn serve<L: 'static>(
             request
         });
         let request = changed.as_deref_mut().unwrap_or(&mut outgoing.request);
-        let budget = &worker.shared.read_budget;
+        let budget = &frontend.read_budget;
         let answer = match &outgoing.relay {
             None => pool.read(node_state, request, config.timeout, budget).await,
             Some(relay) => {
@@ -114,7 +117,7 @@ pub(super) async fn serve<L: 'static>(
             Ok(answer) => answer,
             Err(error) => {
                 let (refusal, another) = classify_failure(node_state, error, &outgoing);
-                worker.shared.nodes_changed();
+                frontend.nodes_changed();
                 if !another {
                     return Err(refusal);
                 }
@@ -129,10 +132,12 @@ pub(super) async fn serve<L: 'static>(
             node_state.failed(RequestKind::Get)
         }
         let is_plain_get = is_plain && outgoing.request.method == Method::GET;
-        if may_show_loss(answer.head.status.as_u16()) && worker.shared.is_probed(&outgoing.request.target) {
-            worker.shared.offer_probe(Probe::new(ProbeKind::Missing, &outgoing.request.target, 0));
+        if may_show_loss(answer.head.status.as_u16())
+            && frontend.sequencer.is_probed(&outgoing.request.target)
+        {
+            frontend.offer_probe(Probe::new(ProbeKind::Missing, &outgoing.request.target, 0));
         }
-        if let Some(peers) = &worker.shared.peers {
+        if let Some(peers) = frontend.leader() {
             Box::pin(choice.end_with(peers)).await?;
         }
         if !choice.may_show(node_state) && !Box::pin(choice.hold(node_state, outgoing.can_go_again())).await?
@@ -144,7 +149,7 @@ pub(super) async fn serve<L: 'static>(
             Err(answer) => answer,
         };
         if !config.safe_reads.is_empty() && is_plain_get && head.status.is_success() {
-            outgoing.offer_as_probe(worker, &config, node_state);
+            outgoing.offer_as_probe(worker, frontend, &config, node_state);
         }
         let (is_open, body) = (body.size_hint().upper().is_none(), body.read_by_client(node_state));
         let mut body = match (translation, sample.filter(|sample| sample.includes(&node_state.id, &head))) {
@@ -263,10 +268,10 @@ impl OutgoingRead {
     }
 
     /// Receives a small body completely, or the beginning of one to stream. Returns the memory that this takes.
-    async fn take_body<L>(
+    async fn take_body(
         &mut self,
         body: Incoming,
-        shared: &Shared<L>,
+        shared: &Shared,
         config: &ReloadableConfig,
     ) -> Result<Reserved, Refusal> {
         let mut intake = Intake::new(body, config.body_limits())?;
@@ -301,11 +306,17 @@ impl OutgoingRead {
         NodeRequest { method, target, fields, body, again: *again, early }
     }
 
-    fn offer_as_probe<L>(&self, worker: &Worker<L>, config: &ReloadableConfig, node_state: &NodeState) {
+    fn offer_as_probe(
+        &self,
+        worker: &Worker,
+        frontend: &Frontend,
+        config: &ReloadableConfig,
+        node_state: &NodeState,
+    ) {
         let NodeRequest { target, fields, .. } = &self.request;
         if worker.may_sample_read() && probes::is_allowed(config, ProbeKind::Read, target) {
             let probe = Probe::new(ProbeKind::Read, target, node_state.applied_before().saturating_sub(1));
-            worker.shared.offer_probe(probes::with_fields(probe, fields));
+            frontend.offer_probe(probes::with_fields(probe, fields));
         }
     }
 

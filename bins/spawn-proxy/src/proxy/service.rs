@@ -24,44 +24,43 @@ use super::write_answer::StoredWrite;
 use super::{forward, min_sequence, reads, writes};
 use crate::config::rules::Class;
 use crate::config::trace;
-use crate::nodes::Nodes;
+use crate::frontend::{Frontend, SequencerLink};
 use crate::refusal::Refusal;
-use crate::state::Shared;
+use crate::sequencer::Sequencer;
 use crate::state::worker::Worker;
 use crate::upstream::headers;
 
 /// Serves one client.
-pub struct Service<L> {
-    worker: Rc<Worker<L>>,
-    /// `None` if the log is with a leader.
-    nodes: Option<Arc<Nodes>>,
+pub struct Service {
+    worker: Rc<Worker>,
+    frontend: Arc<Frontend>,
     client: Rc<Client>,
 }
 
-impl<L> Service<L> {
+impl Service {
     /// The service for a client connection.
-    pub fn new(worker: Rc<Worker<L>>, nodes: Option<Arc<Nodes>>, peer: &Peer) -> Self {
-        Self { worker, nodes, client: Rc::new(Client::new(peer)) }
+    pub fn new(worker: Rc<Worker>, frontend: Arc<Frontend>, peer: &Peer) -> Self {
+        Self { worker, frontend, client: Rc::new(Client::new(peer)) }
     }
 }
 
-impl<L: 'static> http1::Service for Service<L> {
+impl http1::Service for Service {
     type Body = ClientBody;
 
     /// A write is stored even if its client has disconnected.
     #[inline(always)] // So that the future is built in its place: it is too large to copy.
     fn answer(&self, request: Request) -> impl Future<Output = Answer> {
-        let Self { worker, nodes, client } = self;
-        let (work, span) = classify(worker, nodes.as_ref(), client, request);
+        let Self { worker, frontend, client } = self;
+        let (work, span) = classify(frontend, client, request);
         async move {
             // Pinned first, because `instrument` would copy the whole future.
             let answering = pin!(async {
                 let answered = match work {
-                    Work::Read(request, class) => read(worker, client, request, class, &span).await,
+                    Work::Read(request, class) => read(worker, frontend, client, request, class, &span).await,
                     Work::Write(taking) => match taking.await {
                         // Boxed, so that a read does not pay for its size.
-                        Ok(Taken::Stored(stored, nodes)) => {
-                            Ok(Box::pin(stored.answer(&nodes.shared, &span)).await)
+                        Ok(Taken::Stored(stored, sequencer)) => {
+                            Ok(Box::pin(stored.answer(&sequencer, &span)).await)
                         }
                         Ok(Taken::Answered(answer)) => Ok(*answer),
                         Err(refusal) => Err(refusal),
@@ -85,21 +84,19 @@ impl<L: 'static> http1::Service for Service<L> {
 }
 
 /// Checks a request, and decides what to do with it.
-fn classify<L: 'static>(
-    worker: &Worker<L>,
-    nodes: Option<&Arc<Nodes>>,
+fn classify(
+    frontend: &Arc<Frontend>,
     client: &Rc<Client>,
     mut request: Request,
-) -> (Work<impl Future<Output = Result<Taken, Refusal>> + use<L>>, Span) {
-    let config = worker.shared.config.load();
+) -> (Work<impl Future<Output = Result<Taken, Refusal>> + use<>>, Span) {
+    let config = frontend.shared.config.load();
     let head = &mut request.head;
     let class = normalize(head).map(|()| config.rules.classify(&head.method, &head.target));
     trace::normalize(&mut head.fields, config.traceparent, || rand::rng().random());
     let span = trace::request_span(head);
     let work = match class {
         Ok(Some(Class::Write)) => Work::Write(RunToCompletion::new(
-            take_write(worker.shared.clone(), nodes.cloned(), client.clone(), request)
-                .instrument(span.clone()),
+            take_write(frontend.clone(), client.clone(), request).instrument(span.clone()),
         )),
         Ok(class) => Work::Read(request, class),
         Err(refusal) => Work::Refuse(refusal),
@@ -114,7 +111,7 @@ enum Work<W> {
     Refuse(Refusal),
 }
 
-fn respond<L>(worker: &Worker<L>, answered: Result<Answer, Refusal>) -> Answer {
+fn respond(worker: &Worker, answered: Result<Answer, Refusal>) -> Answer {
     if let Ok(answer) = &answered {
         tracing::debug!(status = answer.head.status.as_u16(), "responded");
     }
@@ -132,31 +129,34 @@ fn respond<L>(worker: &Worker<L>, answered: Result<Answer, Refusal>) -> Answer {
 
 /// A write whose client may leave now.
 enum Taken {
-    Stored(StoredWrite, Arc<Nodes>),
+    Stored(StoredWrite, Arc<Sequencer>),
     /// By the leader.
     Answered(Box<Answer>),
 }
 
-async fn take_write<L>(
-    shared: Arc<Shared<L>>,
-    nodes: Option<Arc<Nodes>>,
+async fn take_write(
+    frontend: Arc<Frontend>,
     client: Rc<Client>,
     mut request: Request,
 ) -> Result<Taken, Refusal> {
     let version = request.head.version;
     headers::prepare_request(&mut request.head.fields, &client.origin, version);
-    match nodes {
-        Some(nodes) => {
-            Ok(Taken::Stored(writes::store(&nodes, request, &client.certificate, None).await?, nodes))
+    match &frontend.sequencer {
+        SequencerLink::Local(nodes) => {
+            let stored = writes::store(nodes, request, &client.certificate, None).await?;
+            Ok(Taken::Stored(stored, nodes.sequencer.clone()))
         }
-        None => Ok(Taken::Answered(Box::new(
-            Box::pin(forward::write(&shared, request, &client.certificate)).await?,
-        ))),
+        SequencerLink::Remote(leader) => {
+            let answer =
+                Box::pin(forward::write(&frontend.shared, leader, request, &client.certificate)).await?;
+            Ok(Taken::Answered(Box::new(answer)))
+        }
     }
 }
 
-async fn read<L: 'static>(
-    worker: &Rc<Worker<L>>,
+async fn read(
+    worker: &Rc<Worker>,
+    frontend: &Arc<Frontend>,
     client: &Client,
     mut request: Request,
     class: Option<Class>,
@@ -175,7 +175,7 @@ async fn read<L: 'static>(
     let min_sequence = min_sequence::requested(&head.fields)?;
     let upgrade = headers::requested_upgrade(&head.fields, head.version);
     headers::prepare_request(&mut head.fields, &client.origin, head.version);
-    reads::serve(worker, client, request, upgrade, min_sequence, span).await
+    reads::serve(worker, frontend, client, request, upgrade, min_sequence, span).await
 }
 
 /// Decrements `Max-Forwards` of OPTIONS and TRACE (RFC 9110, 7.6.2). At 0, the proxy answers itself.

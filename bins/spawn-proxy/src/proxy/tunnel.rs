@@ -22,10 +22,10 @@ pub fn name(fields: &mut Fields, protocols: &[u8]) {
 
 /// If the node has switched protocols, returns a callback that relays between the two connections until one
 /// of them is closed, or the node goes out of sync.
-pub fn join<L>(
+pub fn join(
     answer: NodeAnswer,
     node_state: &NodeState,
-    shared: &Shared<L>,
+    shared: &Shared,
 ) -> Result<(http1::AnswerHead, Upgrade), NodeAnswer> {
     if answer.head.status != StatusCode::SWITCHING_PROTOCOLS {
         return Err(answer);

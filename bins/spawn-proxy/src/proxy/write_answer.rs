@@ -20,7 +20,7 @@ use super::body::ClientBody;
 use super::reply::{self, Answer, json_answer};
 use crate::config::{Ack, ReloadableConfig};
 use crate::refusal::Refusal;
-use crate::state::Shared;
+use crate::sequencer::Sequencer;
 use crate::upstream::headers::{SPAWN_NODE, SPAWN_REASON, SPAWN_SEQUENCE};
 use crate::upstream::trailers::{self, WithTrailers};
 
@@ -54,13 +54,13 @@ pub struct StoredWrite {
 
 impl StoredWrite {
     /// Answers the client.
-    pub async fn answer(self, shared: &Arc<Shared>, span: &tracing::Span) -> Answer {
+    pub async fn answer(self, sequencer: &Arc<Sequencer>, span: &tracing::Span) -> Answer {
         span.record("sequence", self.sequence.0);
         let mut given = match (&self.answer, &self.tracker) {
-            (None, Some(AwaitedTracker(tracker))) => self.await_nodes(shared, tracker).await,
+            (None, Some(AwaitedTracker(tracker))) => self.await_nodes(sequencer, tracker).await,
             // There is none if the leader that had it is gone, or if it was too large to keep.
             (answer, _) => {
-                answer.as_deref().and_then(to_client).unwrap_or_else(|| self.without_answer(shared, &[]))
+                answer.as_deref().and_then(to_client).unwrap_or_else(|| self.without_answer(sequencer, &[]))
             }
         };
         given.head.fields.set(SPAWN_SEQUENCE, self.sequence.0.to_string());
@@ -75,54 +75,55 @@ impl StoredWrite {
         given
     }
 
-    async fn await_nodes(&self, shared: &Arc<Shared>, tracker: &Arc<Tracker>) -> Answer {
-        let (config, metrics) = (&self.config, &shared.metrics);
+    async fn await_nodes(&self, sequencer: &Arc<Sequencer>, tracker: &Arc<Tracker>) -> Answer {
+        let (config, metrics) = (&self.config, &sequencer.shared.metrics);
         if config.writes.ack == Ack::Queued {
             // The client does not wait for a node.
-            return self.accepted(shared, &tracker.wait_for(|reports| Some(reports.to_vec())).await);
+            return self.accepted(sequencer, &tracker.wait_for(|reports| Some(reports.to_vec())).await);
         }
-        let answer = match self.await_decision(shared, tracker).await {
+        let answer = match self.await_decision(sequencer, tracker).await {
             Ok(answer) => answer,
-            Err(reports) if is_given_up(&reports) => return self.outcome_unknown(shared),
-            Err(reports) => return self.without_answer(shared, &reports),
+            Err(reports) if is_given_up(&reports) => return self.outcome_unknown(sequencer),
+            Err(reports) => return self.without_answer(sequencer, &reports),
         };
 
         // If a crash lost this response, another node would respond again, with other ids than the client has. A
         // leader has committed it already.
-        if shared.term.is_none() && shared.log.sync_records().await.is_err() {
-            return self.outcome_unknown(shared);
+        if sequencer.term.is_none() && sequencer.log.sync_records().await.is_err() {
+            return self.outcome_unknown(sequencer);
         }
         metrics.answered.inc();
         match to_client(&answer) {
             Some(Answer { head, body: ClientBody::Relayed { chunks, length }, upgrade })
                 if self.required.are_several() =>
             {
-                let chunks = self.end_after_acks(shared, tracker, chunks, length, answer.status);
+                let chunks = self.end_after_acks(sequencer, tracker, chunks, length, answer.status);
                 Answer { head, body: ClientBody::Relayed { chunks, length }, upgrade }
             }
             Some(given) => given,
-            None => self.without_answer(shared, &tracker.reports()),
+            None => self.without_answer(sequencer, &tracker.reports()),
         }
     }
 
     /// The answer for the client, or else the reports so far.
     async fn await_decision(
         &self,
-        shared: &Shared,
+        sequencer: &Sequencer,
         tracker: &Tracker,
     ) -> Result<Arc<WriteResponse>, Vec<Report>> {
         let config = &self.config;
         let patience =
             if self.takes_202 { config.timeout.min(config.writes.timeout) } else { config.writes.timeout };
         let decide =
-            |reports: &[Report]| match self.required.weigh(shared, tracker, reports, |acks| acks.decide()) {
+            |reports: &[Report]| match self.required.weigh(sequencer, tracker, reports, |acks| acks.decide())
+            {
                 Decided::Answer(at) => Some(Ok(reports[at].answer.clone()?)),
                 Decided::Wait => None,
                 Decided::Impossible => Some(Err(reports.to_vec())),
             };
         // It lives to the end, because the tracker keeps answers only while a client waits.
         let mut decision = std::pin::pin!(tracker.wait_with_interim(|head| self.early.send(head), decide));
-        timeout(patience, decided(shared, tracker, &mut decision))
+        timeout(patience, decided(sequencer, tracker, &mut decision))
             .await
             .unwrap_or_else(|_| Err(tracker.reports()))
     }
@@ -130,14 +131,14 @@ impl StoredWrite {
     /// Passes a streamed answer on, but its end only when enough nodes have finished with the same class of status.
     fn end_after_acks(
         &self,
-        shared: &Arc<Shared>,
+        sequencer: &Arc<Sequencer>,
         tracker: &Arc<Tracker>,
         mut parts: Parts,
         length: Option<u64>,
         status: StatusCode,
     ) -> Parts {
         let (client, passed_on) = mpsc::channel(1);
-        let (shared, tracker, required) = (shared.clone(), tracker.clone(), self.required.clone());
+        let (sequencer, tracker, required) = (sequencer.clone(), tracker.clone(), self.required.clone());
         let longest = self.config.writes.timeout;
         tokio::task::spawn_local(async move {
             // With a declared length, the last part is the end.
@@ -153,10 +154,10 @@ impl StoredWrite {
                 }
             }
             let are_enough = |reports: &[Report]| {
-                required.weigh(&shared, &tracker, reports, |acks| acks.have_finished(status.as_u16()))
+                required.weigh(&sequencer, &tracker, reports, |acks| acks.have_finished(status.as_u16()))
             };
             let confirmed = tokio::select! {
-                confirmed = timeout(longest, decided(&shared, &tracker, tracker.wait_for(are_enough))) => confirmed,
+                confirmed = timeout(longest, decided(&sequencer, &tracker, tracker.wait_for(are_enough))) => confirmed,
                 () = client.closed() => return,
             };
             if confirmed != Ok(true) {
@@ -169,18 +170,18 @@ impl StoredWrite {
         passed_on
     }
 
-    fn location(&self, shared: &Shared) -> String {
+    fn location(&self, sequencer: &Sequencer) -> String {
         format!(
             "{}/updates/{}",
-            self.config.writes.status_url.as_ref().unwrap_or(&shared.api_url),
+            self.config.writes.status_url.as_ref().unwrap_or(&sequencer.shared.api_url),
             self.sequence
         )
     }
 
     /// 202: the write is stored, and `Location` reports its progress.
-    fn accepted(&self, shared: &Shared, reports: &[Report]) -> Answer {
-        shared.metrics.accepted.inc();
-        let location = self.location(shared);
+    fn accepted(&self, sequencer: &Sequencer, reports: &[Report]) -> Answer {
+        sequencer.shared.metrics.accepted.inc();
+        let location = self.location(sequencer);
         let answered: serde_json::Map<String, serde_json::Value> = reports
             .iter()
             .filter_map(|report| {
@@ -195,16 +196,16 @@ impl StoredWrite {
     }
 
     /// Clients take 202 for success, so only those get it that expect it.
-    fn without_answer(&self, shared: &Shared, reports: &[Report]) -> Answer {
-        if self.takes_202 { self.accepted(shared, reports) } else { self.outcome_unknown(shared) }
+    fn without_answer(&self, sequencer: &Sequencer, reports: &[Report]) -> Answer {
+        if self.takes_202 { self.accepted(sequencer, reports) } else { self.outcome_unknown(sequencer) }
     }
 
-    fn outcome_unknown(&self, shared: &Shared) -> Answer {
-        shared.metrics.refused.inc();
+    fn outcome_unknown(&self, sequencer: &Sequencer) -> Answer {
+        sequencer.shared.metrics.refused.inc();
         let message = "The write is stored, but its outcome is not known";
         let info = format!(
             "It may have been applied, or may yet be, so a retry could apply it twice: see {}",
-            self.location(shared)
+            self.location(sequencer)
         );
         reply::refused(&Refusal::new(StatusCode::GATEWAY_TIMEOUT, message, info))
     }

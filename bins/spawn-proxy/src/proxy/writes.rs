@@ -21,7 +21,7 @@ use super::write_answer::{AwaitedTracker, StoredWrite};
 use crate::config::{Ack, Mode, ReloadableConfig};
 use crate::nodes::Nodes;
 use crate::refusal::Refusal;
-use crate::state::Shared;
+use crate::sequencer::Sequencer;
 use crate::upstream::headers::{IDEMPOTENCY_KEY, prepare_trailers};
 use crate::upstream::table::NodeEntry;
 use crate::upstream::trailers;
@@ -50,8 +50,8 @@ pub async fn store(
     certificate: &[u8],
     forwarded: Option<Forwarded>,
 ) -> Result<StoredWrite, Refusal> {
-    let shared = &nodes.shared;
-    let config = shared.config.load_full();
+    let sequencer = &nodes.sequencer;
+    let config = sequencer.shared.config.load_full();
     let Request { head, body, early } = request;
     let (id, own_key) =
         forwarded.as_ref().map_or_else(|| identify(&head.fields), |own| Ok((own.id.clone(), false)))?;
@@ -60,7 +60,7 @@ pub async fn store(
         || head.fields.list("prefer").any(|preference| preference.eq_ignore_ascii_case("respond-async"));
     if let Some(since) = forwarded.and_then(|own| own.since)
         && let Some(Appended::Known { sequence, answer, tracker }) =
-            shared.log.find(&id, since).await.map_err(|error| {
+            sequencer.log.find(&id, since).await.map_err(|error| {
                 Refusal::new(
                     StatusCode::GATEWAY_TIMEOUT,
                     "It is not known whether the write was stored",
@@ -68,7 +68,7 @@ pub async fn store(
                 )
             })?
     {
-        let required = RequiredAcks::new(shared, &config);
+        let required = RequiredAcks::new(sequencer, &config);
         let tracker = tracker.map(AwaitedTracker);
         return Ok(StoredWrite {
             config,
@@ -82,9 +82,9 @@ pub async fn store(
         });
     }
     if !takes_202 {
-        await_serving_node(shared, &config).await?;
+        await_serving_node(sequencer, &config).await?;
     }
-    let mut reserved = shared.buffer.reserve();
+    let mut reserved = sequencer.shared.buffer.reserve();
     let received = receive(nodes, &config, body, own_key, &mut reserved).await?;
     let key = received.digest.map(|body| client_key::of(&head, &id, body, certificate));
     let write = NewWrite {
@@ -96,14 +96,14 @@ pub async fn store(
         headers: to_store(head.fields, received.trailers),
         body: received.body,
     };
-    let required = RequiredAcks::new(shared, &config);
+    let required = RequiredAcks::new(sequencer, &config);
     let size = size(&write);
     let appended = append(nodes, write).await;
-    shared.log_health.note(!matches!(appended, Err(AppendError::Log(_))));
+    sequencer.log_health.note(!matches!(appended, Err(AppendError::Log(_))));
     let (sequence, answer, tracker, repeated) = match appended.map_err(|error| not_appended(error, size))? {
         Appended::New { sequence, tracker } => (sequence, None, Some(tracker), false),
         Appended::Known { sequence, answer, tracker } => {
-            shared.metrics.replayed.inc();
+            sequencer.shared.metrics.replayed.inc();
             (sequence, answer, tracker, true)
         }
         // The sender may be a stranger, so the refusal says neither which write it was nor what differs.
@@ -129,13 +129,13 @@ pub async fn store(
 }
 
 /// A write that no node can take is better refused than stored, since its client then knows that nothing was done.
-async fn await_serving_node(shared: &Shared, config: &ReloadableConfig) -> Result<(), Refusal> {
+async fn await_serving_node(sequencer: &Sequencer, config: &ReloadableConfig) -> Result<(), Refusal> {
     let any = |test: fn(&NodeEntry) -> bool| {
         let is_up = |entry: &&NodeEntry| {
             let NodeEntry { node, node_state, .. } = entry;
             node.active && !node.maintenance && node_state.is_usable() && !node_state.is_parked()
         };
-        shared.table.load().entries().iter().filter(is_up).any(test)
+        sequencer.shared.table.load().entries().iter().filter(is_up).any(test)
     };
     let has_serving_node = || any(|entry| entry.node_state.role.is_trusted());
     let has_hope = || any(|entry| !entry.node_state.role.is_out_of_sync());
@@ -143,9 +143,9 @@ async fn await_serving_node(shared: &Shared, config: &ReloadableConfig) -> Resul
         return Ok(());
     }
 
-    if has_hope() || Box::pin(shared.table.load_full().has_node_returned(&[])).await {
+    if has_hope() || Box::pin(sequencer.shared.table.load_full().has_node_returned(&[])).await {
         let deadline = Instant::now() + config.timeout;
-        Box::pin(shared.signals.wait(deadline, || has_serving_node() || !has_hope())).await;
+        Box::pin(sequencer.shared.signals.wait(deadline, || has_serving_node() || !has_hope())).await;
     }
 
     let info = "No node can be primary: each is inactive, in maintenance, down, or not known to be in sync";
@@ -240,7 +240,7 @@ async fn receive(
 /// Appends a write to the log. While the log is full, parks the nodes that block it one by one, and tries
 /// again.
 async fn append(nodes: &Nodes, write: NewWrite) -> Result<Appended, AppendError> {
-    let log = &nodes.shared.log;
+    let log = &nodes.sequencer.log;
     // Copied only if the log may be full, to save memory.
     let copy = nodes.pressure.is_high().then(|| copy_of(&write));
     let mut appended = log.append(write).await;
@@ -269,11 +269,11 @@ fn copy_of(write: &NewWrite) -> NewWrite {
 
 /// Begins to store a body on disk. If the log is full, tries once more when there is space.
 async fn begin(nodes: &Nodes, length: u64) -> Result<Box<dyn Spool>, Refusal> {
-    let mut begun = nodes.shared.log.spool().await;
+    let mut begun = nodes.sequencer.log.spool().await;
     if let Err(AppendError::Full { limit, .. }) = begun
         && nodes.free_log_space(length, limit).await
     {
-        begun = nodes.shared.log.spool().await;
+        begun = nodes.sequencer.log.spool().await;
     }
     begun.map_err(|error| not_appended(error, length))
 }

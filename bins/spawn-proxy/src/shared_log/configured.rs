@@ -72,7 +72,7 @@ impl Configured {
     }
 
     /// Applies the nodes of the start, and then keeps the copy current. Never returns.
-    pub(super) async fn keep_applied(self: Arc<Self>, shared: Arc<Shared<()>>) {
+    pub(super) async fn keep_applied(self: Arc<Self>, shared: Arc<Shared>) {
         let result = self.apply_at_start().await;
         // The start does not wait long for a leader. After that, only the log can tell of a refusal.
         if let Err(error) = &result
@@ -188,7 +188,7 @@ pub(super) async fn serve(
     let request = StoredNodes::from_json(now.as_bytes()).ok()?;
     let adopted = nodes.adopt(before, &request.configured, &request.renamed).await;
     nodes.placed().await;
-    nodes.shared.commit().await;
+    nodes.sequencer.commit().await;
     match adopted {
         Ok(list) => pipe.answer(200, None, list.shared().into()).await,
         Err(ChangeError::Address(error)) => pipe.answer(REFUSED, Some(error.to_string()), "".into()).await,

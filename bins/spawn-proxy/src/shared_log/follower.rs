@@ -11,6 +11,7 @@ use replication::{Access, Assignment};
 use tokio::sync::{Notify, watch};
 
 use crate::config::tls::upstream::UpstreamTls;
+use crate::frontend::Frontend;
 use crate::leader_client::LeaderClient;
 use crate::leader_client::view::{NodeView, Position, View, WriteSettings};
 use crate::nodes::health_check;
@@ -21,11 +22,12 @@ use crate::upstream::state::NodeState;
 use crate::upstream::table::{NodeEntry, NodeTable};
 
 pub(super) struct Follower {
-    pub(super) shared: Arc<Shared<()>>,
+    pub(super) shared: Arc<Shared>,
+    frontend: Arc<Frontend>,
     pub(super) peers: Arc<LeaderClient>,
     /// Notified while a node's table of values is behind the view.
     pub(super) lacks_pairs: Notify,
-    spawner: Spawner<()>,
+    spawner: Spawner,
     epoch: Instant,
     state: Mutex<State>,
 }
@@ -65,9 +67,9 @@ impl Drop for ActiveNode {
 
 impl Follower {
     pub(super) fn new(
-        shared: Arc<Shared<()>>,
+        frontend: Arc<Frontend>,
         peers: Arc<LeaderClient>,
-        spawner: Spawner<()>,
+        spawner: Spawner,
         upstream_tls: watch::Receiver<Arc<UpstreamTls>>,
     ) -> Self {
         let state = Mutex::new(State { encoded: Bytes::new(), upstream_tls, active: HashMap::new() });
@@ -75,7 +77,8 @@ impl Follower {
         let mut earlier =
             (0..32).rev().filter_map(|power| Instant::now().checked_sub(Duration::from_secs(1 << power)));
         Self {
-            shared,
+            shared: frontend.shared.clone(),
+            frontend,
             peers,
             lacks_pairs: Notify::new(),
             spawner,
@@ -166,8 +169,11 @@ impl Follower {
 
     fn begin_checks(&self, node_state: &Arc<NodeState>, thread: usize) -> ActiveNode {
         let ((stop_checks, stopped), own) = (watch::channel(false), node_state.clone());
+        let frontend = self.frontend.clone();
         self.spawner.run_on(thread, move |worker| {
-            drop(tokio::task::spawn_local(health_check::watch(worker, own, stopped)))
+            drop(tokio::task::spawn_local(health_check::watch(worker, own, stopped, move || {
+                frontend.nodes_changed()
+            })))
         });
         ActiveNode {
             node_state: node_state.clone(),

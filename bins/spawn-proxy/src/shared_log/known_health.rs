@@ -5,13 +5,14 @@
 
 use std::sync::Arc;
 
+use crate::sequencer::Sequencer;
 use crate::state::Shared;
 use crate::upstream::state::NodeState;
 
 /// Takes a node out at the `leader` if the `follower` finds it down before the leader's first check has ended.
-pub(super) fn adopt(leader: &Arc<Shared>, follower: &Arc<Shared<()>>) {
+pub(super) fn adopt(leader: &Arc<Sequencer>, follower: &Arc<Shared>) {
     let followed = follower.table.load();
-    for entry in leader.table.load().entries().iter().filter(|entry| entry.node.active) {
+    for entry in leader.shared.table.load().entries().iter().filter(|entry| entry.node.active) {
         if let Some(known) = followed.get(&entry.node.id) {
             let at_leader = entry.node_state.clone();
             let at_follower = known.node_state.clone();
@@ -21,8 +22,8 @@ pub(super) fn adopt(leader: &Arc<Shared>, follower: &Arc<Shared<()>>) {
 }
 
 async fn until_first_check(
-    leader: Arc<Shared>,
-    follower: Arc<Shared<()>>,
+    leader: Arc<Sequencer>,
+    follower: Arc<Shared>,
     at_leader: Arc<NodeState>,
     at_follower: Arc<NodeState>,
 ) {
@@ -41,6 +42,6 @@ async fn until_first_check(
 }
 
 /// A proxy that reaches no node may have been cut off itself, which says nothing about the nodes.
-fn reaches_any_node(follower: &Shared<()>) -> bool {
+fn reaches_any_node(follower: &Shared) -> bool {
     follower.table.load().entries().iter().any(|entry| entry.node.active && entry.node_state.is_usable())
 }

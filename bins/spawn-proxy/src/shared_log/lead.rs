@@ -27,6 +27,7 @@ use crate::nodes::storage;
 use crate::nodes::store::{ListStore, StoredNodes};
 use crate::nodes::watchers;
 use crate::proxy::forwarded::{self, Storing};
+use crate::sequencer::Sequencer;
 use crate::state::Shared;
 use crate::state::worker::Workers;
 
@@ -46,7 +47,7 @@ pub(super) struct Candidate {
     pub(super) options: Arc<RedisOptions>,
     pub(super) log: LogConfig,
     pub(super) workers: usize,
-    pub(super) front: Arc<Shared<()>>,
+    pub(super) front: Arc<Shared>,
     pub(super) peers: Arc<LeaderClient>,
     pub(super) upstream_tls: watch::Receiver<Arc<UpstreamTls>>,
     pub(super) stopping: watch::Receiver<Option<Instant>>,
@@ -97,9 +98,9 @@ impl Candidate {
             why = term.ended() => anyhow::bail!(why),
         };
         // With nothing to compare, a node on probation would be let in before the first report has come.
-        self.peers.reads_for(term.number()).into_iter().for_each(|probe| nodes.shared.offer_probe(probe));
-        known_health::adopt(&nodes.shared, &self.front);
-        let resume = hold_deliveries(&nodes.shared);
+        self.peers.reads_for(term.number()).into_iter().for_each(|probe| nodes.sequencer.offer_probe(probe));
+        known_health::adopt(&nodes.sequencer, &self.front);
+        let resume = hold_deliveries(&nodes.sequencer);
         let workers = Workers::start(&spawner, jobs, &nodes.shared)?;
         watchers::start(&nodes, &spawner, self.log.max_pending_bytes);
         let (successor, mut hand_over) = mpsc::channel(1);
@@ -158,13 +159,13 @@ impl Candidate {
         let (log, lost) = threads::blocking(move || own.open_log(options, next)).await?;
         let first = log.tail().borrow().0 - lost;
         let known = lost_view.map(|view| loss::restore_progress(&log, &view, first));
-        let shared = Arc::new(self.front.with_log(log, Some(term.clone())));
+        let sequencer = Arc::new(Sequencer::new(Arc::new(self.front.for_term()), log, Some(term.clone())));
         let stored =
             term.nodes()?.map(|list| StoredNodes::from_json(&list)).transpose().map_err(anyhow::Error::msg);
         let stored = stored.context("the shared list of nodes cannot be parsed")?;
         let (has_list, upstream_tls) = (stored.is_some(), self.upstream_tls.borrow().clone());
         let nodes = Arc::new(Nodes::new(
-            shared.clone(),
+            sequencer.clone(),
             ListStore::Term(term.clone()),
             stored,
             spawner,
@@ -179,21 +180,21 @@ impl Candidate {
                 first,
                 "Redis has lost acknowledged changes of the log: the lost writes are skipped, and the nodes are checked"
             );
-            shared.driver().send(Event::LogLost { first_lost: first, nodes: &known });
-            shared.commit().await;
+            sequencer.driver.send(Event::LogLost { first_lost: first, nodes: &known });
+            sequencer.commit().await;
             term.settle_loss();
         }
         Ok((nodes, lost))
     }
 
     fn accept_calls(&self, term: &Term, calls: Arc<Calls>, lost: u64) {
-        let (shared, pipes, number) =
-            (calls.executor.nodes.shared.clone(), self.peers.pipes.clone(), term.number());
-        let (stopping, log) = (self.stopping.clone(), shared.log.clone());
+        let (sequencer, pipes, number) =
+            (calls.executor.nodes.sequencer.clone(), self.peers.pipes.clone(), term.number());
+        let (stopping, log) = (self.stopping.clone(), sequencer.log.clone());
         self.peers.leads.store(true, SeqCst);
         self.peers.pipes.accept(Some(Arc::new(move |pipe, call| calls.clone().take(pipe, call))));
         term.show(move || {
-            serde_json::to_vec(&View { term: number, leader: pipes.address(), lost, ..views::of(&shared) })
+            serde_json::to_vec(&View { term: number, leader: pipes.address(), lost, ..views::of(&sequencer) })
                 .ok()
         });
         // A clone's command must not run beside that of a successor.
@@ -239,12 +240,12 @@ impl Candidate {
 
 /// Holds the pending writes back until the future has run. Their proxies are about to repeat them, and an answer
 /// that comes before that is lost.
-fn hold_deliveries(shared: &Arc<Shared>) -> impl Future<Output = ()> + use<> {
-    let shared = shared.clone();
-    shared.driver().send(Event::Paused(shared.usage().pending_bytes > 0));
+fn hold_deliveries(sequencer: &Arc<Sequencer>) -> impl Future<Output = ()> + use<> {
+    let sequencer = sequencer.clone();
+    sequencer.driver.send(Event::Paused(sequencer.log.usage().pending_bytes > 0));
     async move {
         tokio::time::sleep(REPEATS_WAIT).await;
-        shared.driver().send(Event::Paused(false));
+        sequencer.driver.send(Event::Paused(false));
     }
 }
 
@@ -285,9 +286,11 @@ impl Calls {
             Call::Configure { before, now, release } => {
                 configured::serve(nodes, pipe, before, &now, release).await
             }
-            Call::Pairs { node, known } => tables::serve(&nodes.shared, self.term, pipe, &node, known).await,
+            Call::Pairs { node, known } => {
+                tables::serve(&nodes.sequencer, self.term, pipe, &node, known).await
+            }
             Call::Report(report) => {
-                reports::take(&nodes.shared, self.began.elapsed(), &report, data);
+                reports::take(&nodes.sequencer, self.began.elapsed(), &report, data);
                 self.executor.peers.iter().for_each(|peers| peers.roster.note(&report));
                 let advantage = reports::advantage(&nodes.shared, &report);
                 let should_lead = (self.rivals.lock().unwrap_or_else(PoisonError::into_inner)).should_lead(
@@ -299,7 +302,7 @@ impl Calls {
                 if should_lead {
                     let _ = self.successor.try_send(pipe.peer());
                 }
-                nodes.shared.commit().await;
+                nodes.sequencer.commit().await;
                 pipe.answer(200, None, Bytes::new()).await
             }
         }

@@ -1,7 +1,7 @@
 //! Several proxies on one log in Redis.
 //!
 //! Each proxy keeps a `link` to Redis, and lets its `follower` serve reads from the leader's view. When the lease is
-//! free it begins to `lead`: beside itself it runs a whole proxy without listeners, which takes calls and shows its
+//! free it begins to `lead`: it runs a sequencer for one term, which takes calls and shows its
 //! `views`. The calls for `configured` nodes, `reports` and `tables` each have both their ends in one module.
 //! `docs/design/shared-log.md` gives the reasons.
 
@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
 
+use common::node::Node;
 use daemon::Failure;
 use daemon::readiness::Readiness;
 use daemon::state_dir::StateDir;
@@ -30,10 +31,10 @@ use update_log::{RedisOptions, StoreError};
 use crate::backup;
 use crate::config::Config;
 use crate::config::tls::upstream::UpstreamTls;
+use crate::frontend::Frontend;
 use crate::leader_client::{Leader, LeaderClient};
 use crate::nodes::watchers::watch_nodes;
-use crate::nodes::{LoadError, addresses, storage};
-use crate::state::Shared;
+use crate::nodes::{LoadError, storage};
 use crate::state::worker::Spawner;
 use configured::Configured;
 use follower::Follower;
@@ -46,7 +47,7 @@ const READINESS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// This proxy's part in a shared log.
 pub(crate) struct SharedLog {
-    shared: Arc<Shared<()>>,
+    frontend: Arc<Frontend>,
     peers: Arc<LeaderClient>,
     configured: Arc<Configured>,
     upstream_tls: watch::Sender<Arc<UpstreamTls>>,
@@ -65,8 +66,8 @@ impl SharedLog {
         options: RedisOptions,
         earlier_logs: &[PathBuf],
         state: Arc<StateDir>,
-        (shared, peers): (Arc<Shared<()>>, Arc<LeaderClient>),
-        spawner: Spawner<()>,
+        (frontend, peers): (Arc<Frontend>, Arc<LeaderClient>),
+        spawner: Spawner,
     ) -> anyhow::Result<Self> {
         let (options, begun) = (Arc::new(options), Instant::now());
         let failure = |error: StoreError| Failure::code(error.exit_code(), error.to_string());
@@ -84,14 +85,14 @@ impl SharedLog {
         let (upstream_tls, stopping) =
             (watch::Sender::new(config.upstream_tls.clone()), watch::Sender::new(None));
         let follower =
-            Arc::new(Follower::new(shared.clone(), peers.clone(), spawner, upstream_tls.subscribe()));
+            Arc::new(Follower::new(frontend.clone(), peers.clone(), spawner, upstream_tls.subscribe()));
         let configured = Arc::new(Configured::new(peers.clone(), state, stored, config));
         let ((chances, next_chance), (refusal, mut refused)) = (mpsc::channel(1), mpsc::channel(1));
         let candidate = Candidate {
             options: options.clone(),
             log: config.log,
             workers: config.workers,
-            front: shared.clone(),
+            front: frontend.shared.clone(),
             peers: peers.clone(),
             upstream_tls: upstream_tls.subscribe(),
             stopping: stopping.subscribe(),
@@ -100,13 +101,13 @@ impl SharedLog {
         tokio::spawn(link::run(options.clone(), connection, follower.clone(), chances, refusal));
         tokio::spawn(reports::send(follower.clone()));
         tokio::spawn(tables::fetch(follower));
-        tokio::spawn(configured.clone().keep_applied(shared.clone()));
+        tokio::spawn(configured.clone().keep_applied(frontend.shared.clone()));
         let applied = tokio::select! {
             Some(error) = refused.recv() => return Err(failure(error).into()),
             applied = tokio::time::timeout(options.takeover * 2, configured.applied()) => applied,
         };
 
-        let shared_log = Self { shared, peers, configured, upstream_tls, stopping, terms };
+        let shared_log = Self { frontend, peers, configured, upstream_tls, stopping, terms };
         if let Ok(Err(refusal)) = applied {
             shared_log.stop(Instant::now()).await;
             return Err(Failure::configuration(refusal).into());
@@ -117,7 +118,7 @@ impl SharedLog {
     /// Keeps the conditions of `/readyz` current. Without a leader, another proxy may serve clients better.
     pub(crate) fn keep_ready(&self, readiness: &Readiness) {
         let (log, nodes) = (readiness.condition("update-log", true), readiness.condition("nodes", false));
-        let (shared, peers) = (self.shared.clone(), self.peers.clone());
+        let (shared, peers) = (self.frontend.shared.clone(), self.peers.clone());
         let review = move || {
             let lost = match peers.lost.load(SeqCst) {
                 0 => String::new(),
@@ -148,19 +149,25 @@ impl SharedLog {
     /// # Errors
     /// If no leader has confirmed them.
     pub(crate) async fn reload(&self, config: &Config) -> Result<(), LoadError> {
-        let timeout = self.peers.patience(self.shared.config.load().timeout);
+        let timeout = self.peers.patience(self.frontend.shared.config.load().timeout);
         let applied = self.configured.reload(config, timeout).await;
         if matches!(applied, Err(LoadError::Failed(_))) {
             // This proxy sends its reads by a table of its own.
-            let outdated = self.configured.outdated(self.shared.table.load_full().nodes(), config).await;
-            addresses::set_outdated(&self.shared, outdated);
+            let outdated =
+                self.configured.outdated(self.frontend.shared.table.load_full().nodes(), config).await;
+            self.set_outdated(outdated);
         }
         applied?;
 
         self.upstream_tls.send_replace(config.upstream_tls.clone());
         self.peers.catch_up().await;
-        addresses::set_outdated(&self.shared, Vec::new());
+        self.set_outdated(Vec::new());
         Ok(())
+    }
+
+    fn set_outdated(&self, nodes: Vec<Node>) {
+        self.frontend.shared.set_outdated(nodes);
+        self.frontend.nodes_changed();
     }
 
     /// Ends this proxy's term, if it has one, for a shutdown that began at `began`.

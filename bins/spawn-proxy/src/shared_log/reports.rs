@@ -12,6 +12,7 @@ use replication::{Event, Probe, ProbeKind};
 use super::follower::{Follower, State};
 use crate::driver::probes;
 use crate::leader_client::message::{Call, Message, Report, pack, unpack};
+use crate::sequencer::Sequencer;
 use crate::state::Shared;
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -109,7 +110,7 @@ pub(super) async fn send(follower: Arc<Follower>) {
 
 /// The leader's own checks cannot miss a node that is away for this long. If they found nothing, it was the proxy
 /// that was cut off.
-fn long_absence<L>(shared: &Shared<L>) -> Duration {
+fn long_absence(shared: &Shared) -> Duration {
     shared.config.load().health.interval * 2
 }
 
@@ -139,14 +140,15 @@ pub(super) fn advantage(shared: &Shared, report: &Report) -> Advantage {
 }
 
 /// At a leader whose checks have run for the time `led`: acts on a report.
-pub(super) fn take(shared: &Shared, led: Duration, report: &Report, targets: Bytes) {
+pub(super) fn take(sequencer: &Sequencer, led: Duration, report: &Report, targets: Bytes) {
     // A reload reaches the leader with the next report of its own proxy.
-    shared.driver().refresh();
+    sequencer.driver.refresh();
+    let shared = &sequencer.shared;
     let table = shared.table.load();
     let node_state = |id: &String| Some(&table.get(&id.parse().ok()?)?.node_state);
     let unseen = report.long_away.iter().filter(|_| led < long_absence(shared));
     for node_state in report.suspects.iter().chain(unseen).filter_map(node_state) {
-        shared.driver().send(Event::Suspected(&node_state.id));
+        sequencer.driver.send(Event::Suspected(&node_state.id));
     }
     for (id, answered, failed) in &report.reads {
         if let Some(node_state) = node_state(id) {
@@ -164,7 +166,7 @@ pub(super) fn take(shared: &Shared, led: Duration, report: &Report, targets: Byt
         } else {
             ProbeKind::Read
         };
-        shared.offer_probe(probes::with_fields(Probe::new(kind, &target, sequence), &fields));
+        sequencer.offer_probe(probes::with_fields(Probe::new(kind, &target, sequence), &fields));
     }
 }
 

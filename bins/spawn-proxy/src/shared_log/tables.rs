@@ -13,7 +13,7 @@ use crate::leader_client::RETRY_DELAY;
 use crate::leader_client::message::{Call, Message, pack, unpack};
 use crate::leader_client::pipes::Pipe;
 use crate::leader_client::view::Position;
-use crate::state::Shared;
+use crate::sequencer::Sequencer;
 use crate::upstream::dictionary::Version;
 use crate::upstream::state::NodeState;
 
@@ -64,20 +64,20 @@ async fn fetch_one(follower: &Follower, node_state: Arc<NodeState>, known: Versi
 
 /// At the leader: sends the pairs that a proxy with the version `known` lacks.
 pub(super) async fn serve(
-    shared: &Arc<Shared>,
+    sequencer: &Sequencer,
     term: u64,
     pipe: Pipe,
     node: &str,
     known: Version,
 ) -> Option<()> {
     let id: NodeId = node.parse().ok()?;
-    let node_state = shared.table.load().get(&id)?.node_state.clone();
+    let node_state = sequencer.shared.table.load().get(&id)?.node_state.clone();
     let position = views::position(&node_state);
     let (version, added) = node_state.dictionary.added_since(known);
     let coverage = Coverage { is_whole: added.is_none(), version, term, position };
     let packed =
         |notes: Vec<(Bytes, Bytes)>| pack(notes.iter().flat_map(|(key, value)| [&key[..], &value[..]]));
-    let log = shared.log.clone();
+    let log = sequencer.log.clone();
     let data = match added {
         Some(added) => packed(added),
         None => threads::blocking(move || packed(log.notes(&id))).await,

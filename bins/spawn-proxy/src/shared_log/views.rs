@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use crate::leader_client::view::{NodeView, Position, View, WriteSettings};
-use crate::state::Shared;
+use crate::sequencer::Sequencer;
 use crate::upstream::state::NodeState;
 use crate::upstream::table::NodeEntry;
 
@@ -16,8 +16,8 @@ const MAX_DEAD_LETTERS: usize = 256;
 
 /// The view now. Deliveries go on meanwhile, so the order matters: each figure may only be newer than those that
 /// are measured against it.
-pub(super) fn of(shared: &Shared) -> View {
-    let (table, floor) = (shared.table.load(), &shared.floor);
+pub(super) fn of(sequencer: &Sequencer) -> View {
+    let (table, floor) = (sequencer.shared.table.load(), &sequencer.shared.floor);
     // The leader sees no reads, so it has to name the node that may show a write in flight before any does.
     let serving =
         table.by_priority().iter().map(|at| &table.entries()[*at]).filter(|entry| entry.serves_clients());
@@ -30,15 +30,15 @@ pub(super) fn of(shared: &Shared) -> View {
     let mut view = View {
         showing: floor.shown_by().and_then(|(shown, role)| Some((shown, place(role)?))),
         answers: floor.answers(),
-        nodes: table.entries().iter().map(|entry| node(shared, entry)).collect(),
+        nodes: table.entries().iter().map(|entry| node(sequencer, entry)).collect(),
         floor: floor.sequence(),
-        tail: shared.tail().0,
+        tail: sequencer.tail().0,
         release: Some(daemon::release::own()),
-        settings: Some(WriteSettings::of(&shared.config.load())),
-        probed: shared.driver().inspect(|group| group.probed_targets().map(View::hash).collect()),
+        settings: Some(WriteSettings::of(&sequencer.shared.config.load())),
+        probed: sequencer.driver.inspect(|group| group.probed_targets().map(View::hash).collect()),
         ..View::default()
     };
-    view.set_usage(shared.log.usage());
+    view.set_usage(sequencer.log.usage());
     view
 }
 
@@ -49,7 +49,7 @@ pub(super) fn position(node_state: &NodeState) -> Position {
     }
 }
 
-fn node(shared: &Shared, NodeEntry { node, node_state, draining }: &NodeEntry) -> NodeView {
+fn node(sequencer: &Sequencer, NodeEntry { node, node_state, draining }: &NodeEntry) -> NodeView {
     let rounded = |lag: Duration| match u64::try_from(lag.as_millis()).unwrap_or(u64::MAX) {
         0 => 0,
         lag => (lag - lag % LAG_STEP_MS).max(1),
@@ -75,7 +75,7 @@ fn node(shared: &Shared, NodeEntry { node, node_state, draining }: &NodeEntry) -
         generation: node_state.generation(),
         waiting: node_state.is_waiting(),
         limited_by_order: node_state.is_limited_by_order(),
-        queue: shared
+        queue: sequencer
             .log
             .queue(&node.id)
             .map(|queue| (queue.pending, queue.deletes, queue.bytes, queue.oldest_ms)),

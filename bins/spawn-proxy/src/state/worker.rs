@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 
 use crate::config::ReloadableConfig;
-use crate::state::{Log, Shared};
+use crate::state::Shared;
 use crate::upstream::pool::Pool;
 use crate::upstream::table::NodeTable;
 use crate::upstream::{descriptors, keep_alive};
@@ -18,20 +18,29 @@ use crate::upstream::{descriptors, keep_alive};
 const SAMPLED_READS: u32 = 16;
 
 /// The state of one worker thread.
-pub struct Worker<L = Log> {
+pub struct Worker {
     /// The state that all threads share.
-    pub shared: Arc<Shared<L>>,
+    pub shared: Arc<Shared>,
     /// Connections to nodes.
     pub pool: Pool,
     config: Latest<ReloadableConfig>,
     table: Latest<NodeTable>,
     sampled: Cell<(Instant, u32)>,
+    /// Ends the thread.
+    end: Notify,
 }
 
-impl<L> Worker<L> {
-    fn new(shared: Arc<Shared<L>>) -> Self {
+impl Worker {
+    fn new(shared: Arc<Shared>) -> Self {
         let (config, table) = (Latest::new(&shared.config), Latest::new(&shared.table));
-        Self { shared, pool: Pool::default(), config, table, sampled: Cell::new((Instant::now(), 0)) }
+        Self {
+            shared,
+            pool: Pool::default(),
+            config,
+            table,
+            sampled: Cell::new((Instant::now(), 0)),
+            end: Notify::new(),
+        }
     }
 
     /// Whether one more read may be considered as a probe now.
@@ -76,26 +85,21 @@ impl<T> Latest<T> {
     }
 }
 
-type Job<L> = Box<dyn FnOnce(Rc<Worker<L>>) + Send>;
+type Job = Box<dyn FnOnce(Rc<Worker>) + Send>;
 
 /// The worker threads.
-pub struct Workers<L> {
-    jobs: Vec<mpsc::UnboundedSender<Job<L>>>,
+pub struct Workers {
+    jobs: Vec<mpsc::UnboundedSender<Job>>,
     threads: Vec<std::thread::JoinHandle<()>>,
 }
 
 /// Starts tasks on the threads; cheap to clone.
-pub struct Spawner<L = Log>(Vec<mpsc::UnboundedSender<Job<L>>>);
+#[derive(Clone)]
+pub struct Spawner(Vec<mpsc::UnboundedSender<Job>>);
 
-impl<L> Clone for Spawner<L> {
-    fn clone(&self) -> Self {
-        Self(self.0.clone())
-    }
-}
-
-impl<L> Spawner<L> {
+impl Spawner {
     /// Runs `job` on thread `number` (modulo their count); it may `spawn_local` there.
-    pub fn run_on(&self, number: usize, job: impl FnOnce(Rc<Worker<L>>) + Send + 'static) {
+    pub fn run_on(&self, number: usize, job: impl FnOnce(Rc<Worker>) + Send + 'static) {
         if let Some(sender) = self.0.get(number % self.0.len().max(1))
             && sender.send(Box::new(job)).is_err()
         {
@@ -109,9 +113,9 @@ impl<L> Spawner<L> {
     }
 }
 
-impl<L: Send + Sync + 'static> Workers<L> {
+impl Workers {
     /// Prepares the channels to `count` threads. Jobs wait there until the threads have started.
-    pub fn prepare(count: usize) -> (Spawner<L>, Vec<mpsc::UnboundedReceiver<Job<L>>>) {
+    pub fn prepare(count: usize) -> (Spawner, Vec<mpsc::UnboundedReceiver<Job>>) {
         let (senders, receivers) = (0..count).map(|_| mpsc::unbounded_channel()).unzip();
         (Spawner(senders), receivers)
     }
@@ -121,9 +125,9 @@ impl<L: Send + Sync + 'static> Workers<L> {
     /// # Errors
     /// If the system refuses a thread or an event queue.
     pub fn start(
-        spawner: &Spawner<L>,
-        receivers: Vec<mpsc::UnboundedReceiver<Job<L>>>,
-        shared: &Arc<Shared<L>>,
+        spawner: &Spawner,
+        receivers: Vec<mpsc::UnboundedReceiver<Job>>,
+        shared: &Arc<Shared>,
     ) -> std::io::Result<Self> {
         let mut threads = Vec::new();
         for (number, jobs) in receivers.into_iter().enumerate() {
@@ -139,7 +143,7 @@ impl<L: Send + Sync + 'static> Workers<L> {
     pub fn join(self) {
         for sender in &self.jobs {
             // A job that ends the loop, which closes the receiver.
-            let _ = sender.send(Box::new(|worker| worker.shared.end.notify_waiters()));
+            let _ = sender.send(Box::new(|worker| worker.end.notify_one()));
         }
         for thread in self.threads {
             let _ = thread.join();
@@ -147,12 +151,9 @@ impl<L: Send + Sync + 'static> Workers<L> {
     }
 }
 
-async fn serve<L>(shared: Arc<Shared<L>>, mut jobs: mpsc::UnboundedReceiver<Job<L>>) {
+async fn serve(shared: Arc<Shared>, mut jobs: mpsc::UnboundedReceiver<Job>) {
     let worker = Rc::new(Worker::new(shared));
-    let end = worker.shared.end.clone();
-    let ended = end.notified();
-    tokio::pin!(ended);
-    ended.as_mut().enable();
+    let mut ended = std::pin::pin!(worker.end.notified());
     let mut sweep = tokio::time::interval(Duration::from_secs(15));
     let mut suspensions = keep_alive::suspensions();
     let mut shortages = descriptors::shortages();

@@ -5,9 +5,10 @@ pub mod answer;
 pub mod on_demand;
 pub mod sample;
 
+use common::node::NodeId;
 use common::queue::Sequence;
+use update_log::NodeQueue;
 
-use crate::state::Shared;
 use crate::upstream::state::NodeState;
 
 /// A moment at which no write was pending for a set of nodes. If two such moments are equal, no write came
@@ -20,15 +21,15 @@ pub(crate) struct QuietPoint {
 }
 
 impl QuietPoint {
-    /// `None` while a write is pending for one of the nodes.
-    pub(crate) fn of<'a, L>(
-        shared: &Shared<L>,
+    /// `None` while a write is pending for one of the nodes. The `tail` is read before the queues, so that a write in
+    /// between makes the moments differ.
+    pub(crate) fn of<'a>(
+        tail: Sequence,
+        queue_of: impl Fn(&NodeId) -> Option<NodeQueue>,
         nodes: impl IntoIterator<Item = &'a NodeState>,
     ) -> Option<Self> {
-        // The tail is read first, so that a write after this line makes the moments differ.
-        let tail = shared.tail();
         let changes = nodes.into_iter().map(|node_state| {
-            let queue = shared.queue(&node_state.id)?;
+            let queue = queue_of(&node_state.id)?;
             (queue.pending == 0 && !node_state.is_parked()).then(|| node_state.generation())
         });
         Some(Self { tail, changes: changes.collect::<Option<_>>()? })

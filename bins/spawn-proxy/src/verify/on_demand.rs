@@ -15,6 +15,7 @@ use translate::Direction;
 use super::QuietPoint;
 use super::answer::summarize;
 use super::sample::LONGEST;
+use crate::sequencer::Sequencer;
 use crate::state::Shared;
 use crate::state::comparisons::Summary;
 use crate::state::worker::{Spawner, Worker};
@@ -50,17 +51,17 @@ pub struct ComparisonRow {
 
 /// Sends a read of `target` to all active nodes. `None` if too many comparisons are running.
 pub async fn ask_all(
-    shared: &Shared,
+    sequencer: Arc<Sequencer>,
     spawner: &Spawner,
     target: Uri,
     headers: HeaderMap,
 ) -> Option<ComparisonTable> {
-    let permit = shared.comparisons.begin()?;
+    let permit = sequencer.shared.comparisons.begin()?;
     let (sender, table) = oneshot::channel();
     let thread = rand::rng().random_range(0..spawner.count().max(1));
     spawner.run_on(thread, move |worker| {
         tokio::task::spawn_local(async move {
-            let table = ask_until_finished(&worker, &target, &headers).await;
+            let table = ask_until_finished(&worker, &sequencer, &target, &headers).await;
             drop(permit);
             // There is no receiver if the operator has disconnected.
             let _ = sender.send(table);
@@ -69,14 +70,19 @@ pub async fn ask_all(
     table.await.ok()
 }
 
-async fn ask_until_finished(worker: &Rc<Worker>, target: &Uri, headers: &HeaderMap) -> ComparisonTable {
-    let mut rows = ask(worker, target, headers).await;
+async fn ask_until_finished(
+    worker: &Rc<Worker>,
+    sequencer: &Sequencer,
+    target: &Uri,
+    headers: &HeaderMap,
+) -> ComparisonTable {
+    let mut rows = ask(worker, sequencer, target, headers).await;
     for _ in 1..TRIES {
         if !rows.iter().any(|row| row.behind && row.answer.is_ok()) {
             break;
         }
         tokio::time::sleep(PAUSE).await;
-        rows = ask(worker, target, headers).await;
+        rows = ask(worker, sequencer, target, headers).await;
     }
     let equal = verdict(&rows);
     let Shared { comparisons, metrics, .. } = &*worker.shared;
@@ -95,12 +101,19 @@ async fn ask_until_finished(worker: &Rc<Worker>, target: &Uri, headers: &HeaderM
     ComparisonTable { rows, equal }
 }
 
-async fn ask(worker: &Rc<Worker>, target: &Uri, headers: &HeaderMap) -> Vec<ComparisonRow> {
-    let shared = &worker.shared;
-    let table = shared.table.load_full();
+async fn ask(
+    worker: &Rc<Worker>,
+    sequencer: &Sequencer,
+    target: &Uri,
+    headers: &HeaderMap,
+) -> Vec<ComparisonRow> {
+    let table = worker.shared.table.load_full();
     let nodes: Vec<&Arc<NodeState>> =
         table.entries().iter().filter(|entry| entry.node.active).map(|entry| &entry.node_state).collect();
-    let rest = || nodes.iter().map(|node_state| QuietPoint::of(shared, [&***node_state])).collect::<Vec<_>>();
+    let quiet_point = |node_state: &NodeState| {
+        QuietPoint::of(sequencer.tail(), |node| sequencer.log.queue(node), [node_state])
+    };
+    let rest = || nodes.iter().map(|node_state| quiet_point(node_state)).collect::<Vec<_>>();
     let before = rest();
     let answers = join_all(nodes.iter().map(|node_state| ask_one(worker, node_state, target, headers))).await;
     let moments = before.into_iter().zip(rest());

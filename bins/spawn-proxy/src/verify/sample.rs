@@ -17,7 +17,7 @@ use super::QuietPoint;
 use super::answer::{SummarizedBody, summarize};
 use crate::config::{ReloadableConfig, VerifyConfig};
 use crate::driver::probes;
-use crate::state::Shared;
+use crate::frontend::Frontend;
 use crate::state::comparisons::Summary;
 use crate::state::worker::Worker;
 use crate::upstream::pool::{NodeBody, NodeRequest};
@@ -47,8 +47,9 @@ impl Sample {
     /// Sends `request` to a serving node other than `first`, although that one may be the only choice for the client.
     /// `None` if there is no other, if a write is pending for one of the two,
     /// if one has other ids, or if too many comparisons are running.
-    pub fn begin<L: 'static>(
-        worker: &Rc<Worker<L>>,
+    pub fn begin(
+        worker: &Rc<Worker>,
+        frontend: &Arc<Frontend>,
         config: &ReloadableConfig,
         table: &NodeTable,
         first: &Arc<NodeState>,
@@ -62,7 +63,7 @@ impl Sample {
             if nodes.iter().any(|node_state| node_state.dictionary.is_in_use()) {
                 return None;
             }
-            let before = QuietPoint::of(shared, nodes.iter().map(|node_state| &**node_state))?;
+            let before = quiet_point(frontend, &nodes)?;
             Some((nodes, before, shared.comparisons.begin()?))
         };
         let Some((nodes, before, permit)) = ready() else {
@@ -73,6 +74,7 @@ impl Sample {
         let sample = Self { first: nodes[0].id.clone(), names: config.verify.headers.clone(), summary };
         let comparison = Comparison {
             worker: worker.clone(),
+            frontend: frontend.clone(),
             // The client must not get interim answers of this node.
             request: NodeRequest { early: Early::NONE, ..request(&nodes[1]) },
             nodes,
@@ -99,8 +101,9 @@ impl Sample {
 }
 
 /// A comparison of the answers of two nodes.
-struct Comparison<L> {
-    worker: Rc<Worker<L>>,
+struct Comparison {
+    worker: Rc<Worker>,
+    frontend: Arc<Frontend>,
     request: NodeRequest,
     nodes: [Arc<NodeState>; 2],
     before: QuietPoint,
@@ -109,9 +112,9 @@ struct Comparison<L> {
     _permit: OwnedSemaphorePermit,
 }
 
-impl<L> Comparison<L> {
+impl Comparison {
     async fn run(self, first: oneshot::Receiver<Summary>) {
-        let Self { worker, request, nodes, before, names, timeout, _permit } = self;
+        let Self { worker, frontend, request, nodes, before, names, timeout, _permit } = self;
         let shared = &worker.shared;
         let (method, path) = (request.method.to_string(), request.target.to_string());
         let probe = probes::with_fields(
@@ -128,7 +131,7 @@ impl<L> Comparison<L> {
             return;
         };
         if first != second {
-            if !are_alike(shared, &nodes, &before).await {
+            if !are_alike(&frontend, &nodes, &before).await {
                 shared.metrics.reads_unverified.inc();
                 return;
             }
@@ -136,22 +139,27 @@ impl<L> Comparison<L> {
             let answers = nodes.iter().map(|node_state| node_state.id.clone()).zip([first, second]).collect();
             shared.comparisons.add(&method, &path, answers);
             if method == "GET" {
-                shared.offer_probe(probe);
+                frontend.offer_probe(probe);
             }
         }
         shared.metrics.reads_verified.inc();
     }
 }
 
+fn quiet_point(frontend: &Frontend, nodes: &[Arc<NodeState>; 2]) -> Option<QuietPoint> {
+    let sequencer = &frontend.sequencer;
+    QuietPoint::of(sequencer.tail(), |node| sequencer.queue(node), nodes.iter().map(Arc::as_ref))
+}
+
 /// Whether the nodes had applied the same writes before and after they answered, so that a difference means
 /// something.
-async fn are_alike<L>(shared: &Shared<L>, nodes: &[Arc<NodeState>; 2], before: &QuietPoint) -> bool {
-    if let Some(peers) = &shared.peers
+async fn are_alike(frontend: &Frontend, nodes: &[Arc<NodeState>; 2], before: &QuietPoint) -> bool {
+    if let Some(peers) = frontend.leader()
         && !peers.catch_up().await
     {
         return false;
     }
-    if QuietPoint::of(shared, nodes.iter().map(|node_state| &**node_state)).as_ref() != Some(before) {
+    if quiet_point(frontend, nodes).as_ref() != Some(before) {
         return false;
     }
     // A node that never got a dead-lettered write differs for a known reason.

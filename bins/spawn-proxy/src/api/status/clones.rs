@@ -16,7 +16,7 @@ pub(super) struct Explanation {
 /// `None` if the node is active and part of no clone.
 pub(super) fn explain(nodes: &Nodes, node: &Node) -> Option<Explanation> {
     let id = &node.id;
-    let clones = nodes.shared.log.clones();
+    let clones = nodes.sequencer.log.clones();
 
     if let Some(clone) = clones.iter().find(|clone| clone.to == *id) {
         explain_target(nodes, clone)
@@ -35,7 +35,7 @@ pub(super) fn waiting_for_person(nodes: &Nodes) -> Option<String> {
         return None;
     }
 
-    let clone = nodes.shared.log.clones().into_iter().find(|clone| clone.ready)?;
+    let clone = nodes.sequencer.log.clones().into_iter().find(|clone| clone.ready)?;
     let source = clone.from?;
     let seconds = clone.elapsed.as_secs();
     Some(format!(
@@ -65,10 +65,10 @@ fn explain_target(nodes: &Nodes, clone: &OngoingClone) -> Option<Explanation> {
 fn explain_inactive(nodes: &Nodes, id: &NodeId) -> Explanation {
     let summary = match nodes.clone_note(id) {
         Some(why) => format!("Its last clone did not finish, so its data may be incomplete: {why}"),
-        None if !nodes.shared.log.knows(id) => "It has not been active yet".to_owned(),
+        None if !nodes.sequencer.log.knows(id) => "It has not been active yet".to_owned(),
         // The note does not outlast a restart.
         None => "It was deactivated, or a clone to it did not finish".to_owned(),
     };
 
-    Explanation { summary, advice: nodes.shared.driver().advice(id) }
+    Explanation { summary, advice: nodes.sequencer.driver.advice(id) }
 }

@@ -6,7 +6,7 @@ use replication::{Advice, NodeReport, Repair, Status};
 use super::checks::Counts;
 use super::clones::{self, Explanation};
 use crate::api::nodes_json::QueueView;
-use crate::api::queues::{in_order, queues};
+use crate::api::queues::in_order;
 use crate::driver::Driver;
 use crate::nodes::{Nodes, twins};
 use crate::state::Shared;
@@ -16,9 +16,8 @@ use crate::upstream::table::NodeEntry;
 /// A node that is further behind would keep clients waiting after a failover.
 const MAX_LAG_SECONDS: f64 = 5.0;
 
-pub(super) async fn rows<L>(shared: &Shared<L>, managed: Option<&Nodes>) -> Vec<Part> {
+pub(super) async fn rows(shared: &Shared, queues: &[QueueView], managed: Option<&Nodes>) -> Vec<Part> {
     let table = shared.table.load_full();
-    let queues = queues(shared);
     let twins = twins::listed(shared);
 
     let mut rows = Vec::new();
@@ -28,7 +27,7 @@ pub(super) async fn rows<L>(shared: &Shared<L>, managed: Option<&Nodes>) -> Vec<
 
         let row = match (duplicate_row(shared, entry, &twins), queue) {
             (Some(duplicate), _) => duplicate,
-            (None, Some(queue)) => active_row(shared, entry, queue, clone).await,
+            (None, Some(queue)) => active_row(managed, entry, queue, clone).await,
             (None, None) => inactive_row(entry, clone.unwrap_or_default()),
         };
         rows.push(Part { node_name: entry.node.name.as_ref().map(NodeName::to_string), ..row });
@@ -36,14 +35,14 @@ pub(super) async fn rows<L>(shared: &Shared<L>, managed: Option<&Nodes>) -> Vec<
     rows
 }
 
-pub(super) fn count<L>(shared: &Shared<L>, rows: &[Part]) -> Counts {
+pub(super) fn count(shared: &Shared, managed: Option<&Nodes>, rows: &[Part]) -> Counts {
     let table = shared.table.load();
     let is_good = |entry: &&NodeEntry| rows.iter().any(|row| row.ok && row.name == entry.node.id.as_str());
     let good: Vec<&NodeEntry> = table.entries().iter().filter(is_good).collect();
 
     // Bodies that differ do not count, or a rolling upgrade that waits for this status could never go on.
     let may_have_lost_data =
-        |entry: &NodeEntry| report(shared, &entry.node.id).is_some_and(|report| report.may_have_lost_data);
+        |entry: &NodeEntry| report(managed, &entry.node.id).is_some_and(|report| report.may_have_lost_data);
 
     Counts {
         good: good.len(),
@@ -53,12 +52,12 @@ pub(super) fn count<L>(shared: &Shared<L>, rows: &[Part]) -> Counts {
     }
 }
 
-fn report<L>(shared: &Shared<L>, id: &NodeId) -> Option<NodeReport> {
-    shared.local_driver()?.inspect(|group| group.report(id))
+fn report(managed: Option<&Nodes>, id: &NodeId) -> Option<NodeReport> {
+    managed?.sequencer.driver.inspect(|group| group.report(id))
 }
 
 /// The row of a node that is the server of an earlier one, and cannot be a virtual host.
-fn duplicate_row<L>(shared: &Shared<L>, entry: &NodeEntry, twins: &[(NodeId, NodeId)]) -> Option<Part> {
+fn duplicate_row(shared: &Shared, entry: &NodeEntry, twins: &[(NodeId, NodeId)]) -> Option<Part> {
     let (id, twin) = twins.iter().find(|(id, _)| *id == entry.node.id)?;
     if twins::is_sent_its_name(shared, &entry.node) {
         return None;
@@ -74,8 +73,8 @@ fn inactive_row(entry: &NodeEntry, explanation: Explanation) -> Part {
 }
 
 /// The row of a node with a queue, which the target of a clone has too.
-async fn active_row<L>(
-    shared: &Shared<L>,
+async fn active_row(
+    managed: Option<&Nodes>,
     entry: &NodeEntry,
     queue: &QueueView,
     clone: Option<Explanation>,
@@ -88,8 +87,8 @@ async fn active_row<L>(
         Part::new("node", id, false, "cloning", summary).advising(clone.advice)
     } else {
         let row = row_by_state(entry, queue, queue.sync.as_ref().map(|sync| sync.message.clone()));
-        match shared.local_driver() {
-            Some(driver) => with_advice(row, driver, id, queue).await,
+        match managed {
+            Some(nodes) => with_advice(row, &nodes.sequencer.driver, id, queue).await,
             None => row,
         }
     };

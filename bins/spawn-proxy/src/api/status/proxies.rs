@@ -13,23 +13,14 @@ pub(super) struct Redis {
     pub(super) obstacle: Option<String>,
 }
 
-/// The leader answers `/status` for all proxies, so one that does not lead answers only while it knows of no leader.
-pub(super) fn why_no_leader<L>(shared: &Shared<L>, peers: &LeaderClient) -> Option<String> {
-    if shared.local_driver().is_some() {
-        return None;
-    }
-
-    Some(match &*peers.leader.borrow() {
+pub(super) fn why_no_leader(peers: &LeaderClient) -> String {
+    match &*peers.leader.borrow() {
         Leader::Missing { why, .. } => why.clone(),
         Leader::At(_) => "a proxy has just begun to lead".to_owned(),
-    })
+    }
 }
 
-pub(super) fn rows<L>(
-    shared: &Shared<L>,
-    peers: Option<&LeaderClient>,
-    missing_leader: Option<&str>,
-) -> Vec<Part> {
+pub(super) fn rows(shared: &Shared, peers: Option<&LeaderClient>, missing_leader: Option<&str>) -> Vec<Part> {
     let own_name = roster::name(&shared.api_url);
     let Some(peers) = peers else { return vec![Part::new("proxy", own_name, true, "alone", String::new())] };
     if let Some(why) = missing_leader {

@@ -6,16 +6,15 @@ use std::time::Duration;
 use common::queue::Sequence;
 use futures_util::FutureExt;
 use replication::Delivery;
-use update_log::{DeliveryOutcome, DeliveryState, Write};
+use update_log::{DeliveryOutcome, DeliveryState, FileLog, Write};
 
 use super::Deliverer;
-use crate::config::Mode;
+use crate::config::{Mode, ReloadableConfig};
 use crate::delivery::attempt::{self, Attempt, AttemptResult};
 use crate::delivery::failed::has_waiting_client;
 use crate::delivery::retry::{AttemptOutcome, PAUSE_BEFORE_LAST_ATTEMPT};
 use crate::delivery::schedule::NextAction;
 use crate::delivery::window::WindowEntry;
-use crate::state::worker::Worker;
 
 const MAY_BE_APPLIED: &str =
     "the node gave no response and may have applied the write, so it is not sent again";
@@ -24,6 +23,7 @@ impl Deliverer {
     /// Sends the writes that are due. Returns the time until the next one is due.
     pub(super) fn send_due(&mut self) -> Option<Duration> {
         let worker = self.worker.clone();
+        let sequencer = self.sequencer.clone();
         let node_state = self.node_state.clone();
         self.resumed.mark_unchanged();
 
@@ -37,11 +37,8 @@ impl Deliverer {
         let may_send = |write: &Write| {
             let delivery = Delivery { node: &node_state.id, sequence: write.sequence.0 };
             !may_need_unlearnt_value(write, &producers)
-                && (node_state.has_passed_check() || may_go_to_failing_node(&worker, write))
-                && worker
-                    .shared
-                    .driver()
-                    .may_send(delivery, config.is_repeatable(&write.method, &write.target))
+                && (node_state.has_passed_check() || may_go_to_failing_node(&sequencer.log, &config, write))
+                && sequencer.driver.may_send(delivery, config.is_repeatable(&write.method, &write.target))
         };
 
         while node_state.is_usable() {
@@ -69,7 +66,8 @@ impl Deliverer {
     /// Gives up a write that is held back, if the node may have applied it and is never to get it again.
     fn ends_in_doubt(&mut self, sequence: Sequence) -> bool {
         let worker = self.worker.clone();
-        let driver = worker.shared.driver();
+        let sequencer = self.sequencer.clone();
+        let driver = &sequencer.driver;
         let delivery = Delivery { node: &self.node_state.id, sequence: sequence.0 };
 
         let does_harm_twice = self
@@ -96,7 +94,7 @@ impl Deliverer {
             return Vec::new();
         }
 
-        let driver = self.worker.shared.driver();
+        let driver = &self.sequencer.driver;
         let newest = driver.inspect(|group| group.newest_tried());
         let answered = self.schedule.unfinished().take_while(|sequence| sequence.0 <= newest);
         answered.filter(|sequence| driver.log.reference(*sequence).is_some()).collect()
@@ -125,6 +123,7 @@ impl Deliverer {
             refused,
             ordering: key.ordering,
             worker: self.worker.clone(),
+            sequencer: self.sequencer.clone(),
             node_state: self.node_state.clone(),
             write: write.clone(),
             lockstep: self.lockstep.clone(),
@@ -171,7 +170,7 @@ impl Deliverer {
                 .get(sequence)
                 .is_some_and(|entry| config.is_repeatable(&entry.write.method, &entry.write.target))
             && config.writes.unanimous_answer
-            && !is_delivered_anywhere(&self.worker, sequence);
+            && !is_delivered_anywhere(&self.sequencer.log, sequence);
 
         if is_last_attempt_next {
             AttemptOutcome::Failed { retry_after: Some(PAUSE_BEFORE_LAST_ATTEMPT) }
@@ -183,7 +182,7 @@ impl Deliverer {
     /// Writes the results that no further attempt has written, so that a kill of the proxy does not lose them.
     pub(super) fn write_records(&mut self) {
         if std::mem::take(&mut self.has_records) {
-            self.worker.shared.log.write_records().now_or_never();
+            self.sequencer.log.write_records().now_or_never();
             self.lockstep.rest();
         }
     }
@@ -212,7 +211,7 @@ impl Deliverer {
 
     fn record_dead_letter(&mut self, sequence: Sequence) {
         if let Some((write, dead)) = self.as_dead_letter(sequence) {
-            self.worker.shared.driver().give_up(&self.node_state, &write, dead);
+            self.sequencer.driver.give_up(&self.node_state, &write, dead);
         }
         self.give_up(sequence);
     }
@@ -251,13 +250,13 @@ fn may_need_unlearnt_value(write: &Write, producers: &[Sequence]) -> bool {
 /// Such a node may be starting, and respond to everything with 404 or 500, which would end the write. That loses
 /// nothing if the client is told, or if another node has the write. Any other write may have been acknowledged with
 /// 202, so it waits for a node that passes its check.
-fn may_go_to_failing_node(worker: &Worker, write: &Write) -> bool {
-    has_waiting_client(write, &worker.config()) || is_delivered_anywhere(worker, write.sequence)
+fn may_go_to_failing_node(log: &FileLog, config: &ReloadableConfig, write: &Write) -> bool {
+    has_waiting_client(write, config) || is_delivered_anywhere(log, write.sequence)
 }
 
-fn is_delivered_anywhere(worker: &Worker, sequence: Sequence) -> bool {
+fn is_delivered_anywhere(log: &FileLog, sequence: Sequence) -> bool {
     let mut is_delivered = false;
-    worker.shared.log.outcomes(sequence, &mut |outcome| {
+    log.outcomes(sequence, &mut |outcome| {
         is_delivered |= outcome.progress.state == DeliveryState::Delivered;
     });
     is_delivered
