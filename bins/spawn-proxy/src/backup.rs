@@ -10,7 +10,7 @@ use terminal_text::{operand, word};
 use update_log::{RedisConnection, RedisOptions, StoppedLog};
 
 use crate::config::{Config, LogLocation};
-use crate::nodes::storage;
+use crate::sequencer::nodes::storage;
 use crate::upstream::dictionary;
 
 async fn connect(options: &RedisOptions) -> anyhow::Result<RedisConnection> {

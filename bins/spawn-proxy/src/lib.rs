@@ -4,11 +4,12 @@
 //! From the top down, and no module imports one above it:
 //!
 //! - [`app`] starts everything. With a log in Redis, `shared_log` then leads or follows.
-//! - [`proxy`] serves clients, and [`api`] operators. Both can [`verify`] reads. The `commands` call the API of a
-//!   running proxy, with which they share the `status_report`.
-//! - [`nodes`] keeps the list of nodes, and runs the [`delivery`] of writes to each.
-//! - [`state`] is what all threads share. It has the [`driver`] of the state machine that keeps the nodes equal, or
-//!   else the [`leader_client`] for the proxy that has it.
+//! - [`api`] serves operators. The `commands` call the API of a running proxy, with which they share the
+//!   `status_report`.
+//! - The [`frontend`] serves clients. It reaches the sequencer directly, or through the [`leader_client`].
+//! - The [`sequencer`] owns the log, the list of nodes and the deliveries.
+//! - Both sides have the [`state`] of their threads, check the nodes' [`health`], [`verify`] reads, and make a
+//!   [`response`].
 //! - [`upstream`] connects to nodes, and [`config`] has the values of the [`settings`].
 
 pub mod api;
@@ -17,14 +18,12 @@ pub mod auth;
 mod backup;
 mod commands;
 pub mod config;
-pub mod delivery;
-pub mod driver;
 pub mod frontend;
+pub mod health;
 pub mod leader_client;
 pub mod metrics;
-pub mod nodes;
-pub mod proxy;
 pub mod refusal;
+pub mod response;
 pub mod sequencer;
 pub mod settings;
 mod shared_log;

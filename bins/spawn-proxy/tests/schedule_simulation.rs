@@ -13,8 +13,8 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use spawn_proxy::config::DeliveryPolicy;
 use spawn_proxy::config::ordering::{OrderRule, Ordering, OrderingKey, OrderingRules};
-use spawn_proxy::delivery::retry::AttemptOutcome;
-use spawn_proxy::delivery::schedule::{NextAction, Schedule};
+use spawn_proxy::sequencer::delivery::retry::AttemptOutcome;
+use spawn_proxy::sequencer::delivery::schedule::{NextAction, Schedule};
 use spawn_proxy::upstream::state::OutcomeCounts;
 use update_log::Unanswered;
 

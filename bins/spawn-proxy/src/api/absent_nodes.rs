@@ -11,7 +11,7 @@ use update_log::LogError;
 use super::complete::finish_detached;
 use super::envelope::{Content, Reply};
 use super::fault::Fault;
-use crate::nodes::Nodes;
+use crate::sequencer::nodes::Nodes;
 use crate::upstream::dictionary;
 
 #[derive(Serialize)]

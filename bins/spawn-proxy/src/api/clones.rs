@@ -9,8 +9,8 @@ use super::complete::finish_detached;
 use super::envelope::{Content, Reply, dropped, listed};
 use super::fault::Fault;
 use super::nodes_json::NodeView;
-use crate::nodes::Nodes;
-use crate::nodes::clone::CloneError;
+use crate::sequencer::nodes::Nodes;
+use crate::sequencer::nodes::clone::CloneError;
 
 /// Starts a clone. Answers once the deliveries in flight to the source node have ended.
 pub(super) async fn begin(nodes: &Arc<Nodes>, from: NodeId, to: NodeId) -> Result<Reply, Fault> {

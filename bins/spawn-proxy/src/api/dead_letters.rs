@@ -14,8 +14,8 @@ use super::complete::finish_detached;
 use super::envelope::{Content, Reply, dropped, listed};
 use super::fault::Fault;
 use super::writes_json::DeadLetterView;
-use crate::nodes::Nodes;
 use crate::sequencer::Sequencer;
+use crate::sequencer::nodes::Nodes;
 
 /// Lists all dead letters, or those of one node.
 pub(super) async fn list(sequencer: &Sequencer, node: Option<&NodeId>) -> Result<Reply, Fault> {

@@ -10,10 +10,10 @@ use serde_json::{Value, json};
 use update_log::LogError;
 
 use super::routes::Route;
-use crate::nodes::addresses::AddressError;
-use crate::nodes::clone::CloneError;
-use crate::nodes::{ChangeError, IdleError};
 use crate::refusal::Refusal;
+use crate::sequencer::nodes::addresses::AddressError;
+use crate::sequencer::nodes::clone::CloneError;
+use crate::sequencer::nodes::{ChangeError, IdleError};
 
 /// Why a call failed.
 #[derive(Debug)]

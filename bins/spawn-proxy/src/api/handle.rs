@@ -27,8 +27,8 @@ use super::{
 };
 use crate::frontend::{Frontend, SequencerLink};
 use crate::leader_client::LeaderClient;
-use crate::nodes::Nodes;
 use crate::sequencer::Sequencer;
+use crate::sequencer::nodes::Nodes;
 use crate::state::worker::Spawner;
 use crate::upstream::table::NodeEntry;
 

@@ -9,8 +9,8 @@ use serde::Serialize;
 use update_log::NodeQueue;
 
 use super::timestamps::time;
-use crate::driver::Driver;
-use crate::nodes::Nodes;
+use crate::sequencer::driver::Driver;
+use crate::sequencer::nodes::Nodes;
 use crate::upstream::state::NodeState;
 use crate::upstream::table::NodeEntry;
 

@@ -6,7 +6,7 @@ use http::StatusCode;
 use super::call::NodeSelector;
 use super::fault::Fault;
 use super::patch::{NameChange, Patch};
-use crate::nodes::NodeChange;
+use crate::sequencer::nodes::NodeChange;
 
 /// A planned change, and the response to send once it is applied.
 #[derive(Debug, Default)]

@@ -11,8 +11,8 @@ use update_log::{Evidence, RewindError};
 use super::complete::finish_detached;
 use super::fault::Fault;
 use super::query::Query;
-use crate::nodes::Nodes;
 use crate::sequencer::Sequencer;
+use crate::sequencer::nodes::Nodes;
 
 /// Whether a node may be sent writes that it has already.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

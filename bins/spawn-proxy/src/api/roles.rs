@@ -7,7 +7,7 @@ use replication::{Command, CommandError, Decision, Event};
 use super::envelope::Reply;
 use super::fault::Fault;
 use super::nodes_json::NodeView;
-use crate::nodes::Nodes;
+use crate::sequencer::nodes::Nodes;
 
 /// Gives a node a role, and answers once that is durable.
 pub(super) async fn assign(nodes: &Nodes, id: &NodeId, command: Command) -> Result<Reply, Fault> {

@@ -16,7 +16,7 @@ use super::envelope::{Content, Reply};
 use super::nodes_json::QueueView;
 use super::queues::{last_known_queues, queues};
 use crate::leader_client::LeaderClient;
-use crate::nodes::Nodes;
+use crate::sequencer::nodes::Nodes;
 use crate::state::Shared;
 use crate::status_report::{Part, Report};
 use crate::upstream::dictionary;

@@ -15,7 +15,7 @@ use translate::Pair;
 
 use super::envelope::{Content, Reply};
 use super::fault::Fault;
-use crate::nodes::Nodes;
+use crate::sequencer::nodes::Nodes;
 use crate::upstream::state::NodeState;
 
 /// The table is locked for so many pairs at a time.

@@ -12,10 +12,10 @@ use super::fault::Fault;
 use super::patch::{json, kind};
 use super::timestamps::{time, unix_ms};
 use crate::sequencer::Sequencer;
+use crate::sequencer::verify::{self, ComparisonRow};
 use crate::state::Shared;
 use crate::state::comparisons::{ReadDivergence, Summary};
 use crate::state::worker::Spawner;
-use crate::verify::on_demand::{self, ComparisonRow};
 
 /// Headers that a caller cannot set, because they concern the connection to the node or the body.
 const NOT_SENT: [HeaderName; 6] = [
@@ -42,7 +42,7 @@ pub(super) async fn ask_all(
     body: &[u8],
 ) -> Result<Reply, Fault> {
     let (target, headers) = question(body)?;
-    let table = on_demand::ask_all(sequencer.clone(), spawner, target, headers).await.ok_or_else(|| {
+    let table = verify::ask_all(sequencer.clone(), spawner, target, headers).await.ok_or_else(|| {
         let info = "Try again in a moment";
         Fault::new(StatusCode::SERVICE_UNAVAILABLE, "Too many reads are being compared", info)
     })?;

@@ -12,7 +12,7 @@ use daemon::state_path;
 use terminal_text::operand;
 
 use crate::config::{Config, LogLocation};
-use crate::nodes::store::{self, StoredNodes};
+use crate::sequencer::nodes::store::{self, StoredNodes};
 use crate::settings::PROGRAM;
 
 /// The default with a log in Redis. Versions up to 0.6 also kept a log in files there.

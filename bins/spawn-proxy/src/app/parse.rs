@@ -25,7 +25,7 @@ use crate::config::{
     Ack, CloneConfig, Config, DeliveryPolicy, LogConfig, LogLocation, Mode, QueryMode, ReloadableConfig,
     TranslateConfig, WhenFull, WritesConfig,
 };
-use crate::delivery::retry::FIRST_PAUSE;
+use crate::sequencer::delivery::retry::FIRST_PAUSE;
 
 impl DaemonConfig for Config {
     fn from_values(values: &Values, problems: &mut Problems) -> Option<Self> {
@@ -94,7 +94,7 @@ impl DaemonConfig for Config {
     }
 }
 
-/// Nodes [take turns](crate::delivery) only while all writes have one order.
+/// Nodes [take turns](crate::sequencer::delivery) only while all writes have one order.
 fn warn_if_turns_end(
     values: &Values,
     config: &ReloadableConfig,

@@ -1,5 +1,16 @@
 //! The side that serves clients. It sends reads to the nodes itself, and passes writes to the sequencer.
 
+mod client;
+mod forward;
+mod min_sequence;
+mod read_choice;
+mod reads;
+mod run_to_completion;
+mod sample;
+pub mod service;
+mod target;
+mod tunnel;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -9,10 +20,10 @@ use common::ring::RoundRobin;
 use replication::Probe;
 use update_log::{LogUsage, NodeQueue};
 
-use crate::driver::probes;
 use crate::leader_client::LeaderClient;
 use crate::leader_client::view::View;
-use crate::nodes::Nodes;
+use crate::sequencer::driver::probes;
+use crate::sequencer::nodes::Nodes;
 use crate::state::Shared;
 use crate::upstream::descriptors::ReadBudget;
 

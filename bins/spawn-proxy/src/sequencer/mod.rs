@@ -2,6 +2,15 @@
 //!
 //! A proxy with a log in files has one [`Sequencer`] for its life. Of several proxies, only the leader has one, for one
 //! term.
+//!
+//! [`nodes`] keeps the list of nodes, and runs the [`delivery`] to each. [`writes`] go into the log, and the [`driver`]
+//! runs the state machine that keeps the nodes equal.
+
+pub mod delivery;
+pub mod driver;
+pub mod nodes;
+pub mod verify;
+pub mod writes;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -12,8 +21,8 @@ use replication::{Event, Probe};
 use update_log::{FileLog, Term};
 
 use crate::config::Mode;
-use crate::driver::{Driver, probes};
 use crate::state::Shared;
+use driver::{Driver, probes};
 
 /// The log, and what decides on its deliveries.
 pub struct Sequencer {

@@ -15,8 +15,8 @@ use crate::config::Config;
 use crate::leader_client::message::{Call, Message};
 use crate::leader_client::pipes::Pipe;
 use crate::leader_client::{LeaderClient, RETRY_DELAY};
-use crate::nodes::store::{self, StoredNodes};
-use crate::nodes::{ChangeError, LoadError, Nodes, addresses};
+use crate::sequencer::nodes::store::{self, StoredNodes};
+use crate::sequencer::nodes::{ChangeError, LoadError, Nodes, addresses};
 use crate::state::Shared;
 use crate::status_report;
 

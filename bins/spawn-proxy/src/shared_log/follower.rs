@@ -12,9 +12,9 @@ use tokio::sync::{Notify, watch};
 
 use crate::config::tls::upstream::UpstreamTls;
 use crate::frontend::Frontend;
+use crate::health;
 use crate::leader_client::LeaderClient;
 use crate::leader_client::view::{NodeView, Position, View, WriteSettings};
-use crate::nodes::health_check;
 use crate::state::Shared;
 use crate::state::worker::Spawner;
 use crate::upstream::dictionary::Version;
@@ -171,7 +171,7 @@ impl Follower {
         let ((stop_checks, stopped), own) = (watch::channel(false), node_state.clone());
         let frontend = self.frontend.clone();
         self.spawner.run_on(thread, move |worker| {
-            drop(tokio::task::spawn_local(health_check::watch(worker, own, stopped, move || {
+            drop(tokio::task::spawn_local(health::check::watch(worker, own, stopped, move || {
                 frontend.nodes_changed()
             })))
         });

@@ -22,12 +22,12 @@ use crate::leader_client::LeaderClient;
 use crate::leader_client::message::{Call, Message};
 use crate::leader_client::pipes::Pipe;
 use crate::leader_client::view::View;
-use crate::nodes::Nodes;
-use crate::nodes::storage;
-use crate::nodes::store::{ListStore, StoredNodes};
-use crate::nodes::watchers;
-use crate::proxy::forwarded::{self, Storing};
 use crate::sequencer::Sequencer;
+use crate::sequencer::nodes::Nodes;
+use crate::sequencer::nodes::storage;
+use crate::sequencer::nodes::store::{ListStore, StoredNodes};
+use crate::sequencer::nodes::watchers;
+use crate::sequencer::writes::forwarded::{self, Storing};
 use crate::state::Shared;
 use crate::state::worker::Workers;
 

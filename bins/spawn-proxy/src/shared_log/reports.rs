@@ -10,9 +10,9 @@ use common::node::NodeId;
 use replication::{Event, Probe, ProbeKind};
 
 use super::follower::{Follower, State};
-use crate::driver::probes;
 use crate::leader_client::message::{Call, Message, Report, pack, unpack};
 use crate::sequencer::Sequencer;
+use crate::sequencer::driver::probes;
 use crate::state::Shared;
 
 const INTERVAL: Duration = Duration::from_millis(500);

@@ -1,9 +1,9 @@
-//! Read verification: compares the nodes' answers to a sample of client reads, and to reads that an operator
-//! sends to all nodes.
+//! What both sides need to compare the nodes' answers to a read: the frontend for a sample of its clients' reads, and
+//! the sequencer for those that an operator sends to all nodes.
 
 pub mod answer;
-pub mod on_demand;
-pub mod sample;
+
+use std::time::Duration;
 
 use common::node::NodeId;
 use common::queue::Sequence;
@@ -11,11 +11,14 @@ use update_log::NodeQueue;
 
 use crate::upstream::state::NodeState;
 
+/// Timeout of a comparison.
+pub(crate) const LONGEST: Duration = Duration::from_secs(60);
+
 /// A moment at which no write was pending for a set of nodes. If two such moments are equal, no write came
 /// between them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct QuietPoint {
-    tail: Sequence,
+    pub(crate) tail: Sequence,
     /// For each node, the number of changes that operators made to its queue.
     changes: Vec<u64>,
 }

@@ -4,7 +4,7 @@ use common::node::{Node, NodeId};
 use replication::{Advice, Repair};
 use update_log::OngoingClone;
 
-use crate::nodes::Nodes;
+use crate::sequencer::nodes::Nodes;
 
 /// What a node waits for, and what an operator can do.
 #[derive(Default)]

@@ -16,10 +16,10 @@ use tokio::time::timeout;
 use update_log::{Report, ResponseBody, Tracker, WriteResponse};
 
 use super::ack::{RequiredAcks, decided};
-use super::body::ClientBody;
-use super::reply::{self, Answer, json_answer};
 use crate::config::{Ack, ReloadableConfig};
 use crate::refusal::Refusal;
+use crate::response::body::ClientBody;
+use crate::response::reply::{self, Answer, json_answer};
 use crate::sequencer::Sequencer;
 use crate::upstream::headers::{SPAWN_NODE, SPAWN_REASON, SPAWN_SEQUENCE};
 use crate::upstream::trailers::{self, WithTrailers};

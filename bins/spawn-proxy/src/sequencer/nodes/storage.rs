@@ -8,7 +8,7 @@ use daemon::state_dir::{StateDir, StateDirError};
 use update_log::{FileLog, FileLogOptions};
 
 use crate::config::{Config, LogConfig, Mode};
-use crate::nodes::store::{self, StoredNodes};
+use crate::sequencer::nodes::store::{self, StoredNodes};
 
 /// The format version of the data directory. The log has its own.
 const FORMAT: u32 = 1;

@@ -1,4 +1,4 @@
-//! At the leader: takes the writes that proxies [forward](super::forward), as if their clients were its own.
+//! At the leader: takes the writes that proxies forward, as if their clients were its own.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,15 +11,15 @@ use http1::server::{Early, Request};
 use http1::{AnswerHead, Fields, Incoming, RequestHead, Version};
 use tokio::time::sleep;
 
-use super::body::ClientBody;
-use super::reply::{self, Answer};
-use super::writes::{self, Forwarded};
+use super::store::{Forwarded, store};
 use crate::leader_client::RETRY_DELAY;
 use crate::leader_client::message::{Extent, Message, Part, WriteCall};
 use crate::leader_client::pipe_body::{PIECE, PipeBody};
 use crate::leader_client::pipes::Pipe;
-use crate::nodes::Nodes;
+use crate::response::body::ClientBody;
+use crate::response::reply::{self, Answer};
 use crate::sequencer::Sequencer;
+use crate::sequencer::nodes::Nodes;
 
 /// Maximum number of repeated calls that are remembered.
 const MAX_REMEMBERED: usize = 64 * 1024;
@@ -90,7 +90,7 @@ pub async fn serve(
     let forwarded =
         (!has_key).then(|| Forwarded { id: id.as_str().into(), since: write.since.map(Sequence) });
     (has_key || storing.begin(&id, is_repeat).await).then_some(())?;
-    let stored = writes::store(nodes, Request { head, body, early }, &write.certificate, forwarded).await;
+    let stored = store(nodes, Request { head, body, early }, &write.certificate, forwarded).await;
     if !has_key {
         storing.end(&id, is_repeat);
     }

@@ -16,12 +16,12 @@ use tokio::time::Instant;
 use update_log::{AppendError, Appended, Digest, NewWrite, Spool, WriteBody};
 
 use super::ack::RequiredAcks;
+use super::answer::{AwaitedTracker, StoredWrite};
 use super::client_key;
-use super::write_answer::{AwaitedTracker, StoredWrite};
 use crate::config::{Ack, Mode, ReloadableConfig};
-use crate::nodes::Nodes;
 use crate::refusal::Refusal;
 use crate::sequencer::Sequencer;
+use crate::sequencer::nodes::Nodes;
 use crate::upstream::headers::{IDEMPOTENCY_KEY, prepare_trailers};
 use crate::upstream::table::NodeEntry;
 use crate::upstream::trailers;
@@ -155,7 +155,7 @@ async fn await_serving_node(sequencer: &Sequencer, config: &ReloadableConfig) ->
 }
 
 /// The key of a write, and whether the client chose it.
-pub(super) fn identify(fields: &Fields) -> Result<(Arc<str>, bool), Refusal> {
+pub(crate) fn identify(fields: &Fields) -> Result<(Arc<str>, bool), Refusal> {
     let mut values = fields.all(IDEMPOTENCY_KEY);
     let Some(value) = values.next() else {
         return Ok((format!("{:032x}", rand::rng().random::<u128>()).into(), false));

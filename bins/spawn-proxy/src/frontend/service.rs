@@ -15,18 +15,19 @@ use http1::server::Request;
 use rand::RngExt;
 use tracing::{Instrument, Span};
 
-use super::body::ClientBody;
 use super::client::Client;
-use super::reply::{self, Answer};
 use super::run_to_completion::RunToCompletion;
 use super::target::normalize;
-use super::write_answer::StoredWrite;
-use super::{forward, min_sequence, reads, writes};
+use super::{forward, min_sequence, reads};
 use crate::config::rules::Class;
 use crate::config::trace;
 use crate::frontend::{Frontend, SequencerLink};
 use crate::refusal::Refusal;
+use crate::response::body::ClientBody;
+use crate::response::reply::{self, Answer};
 use crate::sequencer::Sequencer;
+use crate::sequencer::writes::answer::StoredWrite;
+use crate::sequencer::writes::store::store;
 use crate::state::worker::Worker;
 use crate::upstream::headers;
 
@@ -143,7 +144,7 @@ async fn take_write(
     headers::prepare_request(&mut request.head.fields, &client.origin, version);
     match &frontend.sequencer {
         SequencerLink::Local(nodes) => {
-            let stored = writes::store(nodes, request, &client.certificate, None).await?;
+            let stored = store(nodes, request, &client.certificate, None).await?;
             Ok(Taken::Stored(stored, nodes.sequencer.clone()))
         }
         SequencerLink::Remote(leader) => {

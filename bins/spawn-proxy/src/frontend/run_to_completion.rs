@@ -6,11 +6,11 @@ use std::task::{Context, Poll, ready};
 
 /// A future that continues in its own task when it is dropped, because a write must be stored even if its
 /// client has disconnected. It must be polled within a local task set.
-pub struct RunToCompletion<F: Future + 'static>(Option<Pin<Box<F>>>);
+pub(super) struct RunToCompletion<F: Future + 'static>(Option<Pin<Box<F>>>);
 
 impl<F: Future + 'static> RunToCompletion<F> {
     /// Lets `work` finish even if its caller is dropped.
-    pub fn new(work: F) -> Self {
+    pub(super) fn new(work: F) -> Self {
         Self(Some(Box::pin(work)))
     }
 }

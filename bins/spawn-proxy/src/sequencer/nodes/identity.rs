@@ -90,7 +90,7 @@ pub(super) mod tests {
     use super::*;
 
     /// `a@x` is the node `a` at the host `x`, and `@x` has no name.
-    pub(in crate::nodes) fn nodes(text: &str) -> Vec<Node> {
+    pub(in crate::sequencer::nodes) fn nodes(text: &str) -> Vec<Node> {
         let node = |word: &str| {
             let (name, host) = word.split_once('@').unwrap();
             Node { name: name.parse().ok(), ..Node::new(NodeId::new(host, 80).unwrap()) }

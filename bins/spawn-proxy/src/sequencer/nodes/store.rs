@@ -211,7 +211,7 @@ fn apply_difference(old: &Node, new: &Node, current: &Node) -> Node {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::nodes::identity::tests::nodes;
+    use crate::sequencer::nodes::identity::tests::nodes;
 
     fn node(port: u16, priority: i64) -> Node {
         Node { priority: Priority(priority), ..Node::new(NodeId::new("h", port).unwrap()) }

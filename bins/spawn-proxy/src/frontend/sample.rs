@@ -13,22 +13,19 @@ use rand::seq::IteratorRandom;
 use replication::{Probe, ProbeKind};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
-use super::QuietPoint;
-use super::answer::{SummarizedBody, summarize};
 use crate::config::{ReloadableConfig, VerifyConfig};
-use crate::driver::probes;
 use crate::frontend::Frontend;
+use crate::sequencer::driver::probes;
 use crate::state::comparisons::Summary;
 use crate::state::worker::Worker;
 use crate::upstream::pool::{NodeBody, NodeRequest};
 use crate::upstream::state::NodeState;
 use crate::upstream::table::NodeTable;
-
-/// Timeout of a comparison.
-pub(super) const LONGEST: Duration = Duration::from_secs(60);
+use crate::verify::answer::{SummarizedBody, summarize};
+use crate::verify::{LONGEST, QuietPoint};
 
 /// A read that is also sent to a second node.
-pub struct Sample {
+pub(super) struct Sample {
     first: NodeId,
     names: Arc<[HeaderName]>,
     summary: oneshot::Sender<Summary>,
@@ -36,7 +33,7 @@ pub struct Sample {
 
 impl Sample {
     /// Whether to compare the answers to this read.
-    pub fn is_due(config: &VerifyConfig, method: &Method, path: &str) -> bool {
+    pub(super) fn is_due(config: &VerifyConfig, method: &Method, path: &str) -> bool {
         config.share > 0.0
             && rand::rng().random::<f64>() < config.share
             && method != Method::TRACE
@@ -47,7 +44,7 @@ impl Sample {
     /// Sends `request` to a serving node other than `first`, although that one may be the only choice for the client.
     /// `None` if there is no other, if a write is pending for one of the two,
     /// if one has other ids, or if too many comparisons are running.
-    pub fn begin(
+    pub(super) fn begin(
         worker: &Rc<Worker>,
         frontend: &Arc<Frontend>,
         config: &ReloadableConfig,
@@ -89,13 +86,13 @@ impl Sample {
 
     /// Whether the answer to the client can be compared: not if another node had to serve the client, or if
     /// the answer is an event stream.
-    pub fn includes(&self, node: &NodeId, head: &AnswerHead) -> bool {
+    pub(super) fn includes(&self, node: &NodeId, head: &AnswerHead) -> bool {
         let kind = head.fields.get("content-type");
         *node == self.first && !kind.is_some_and(|kind| kind.starts_with(b"text/event-stream"))
     }
 
     /// The body for the client, which is summarized while it streams.
-    pub fn watch(self, head: &AnswerHead, body: NodeBody) -> SummarizedBody {
+    pub(super) fn watch(self, head: &AnswerHead, body: NodeBody) -> SummarizedBody {
         SummarizedBody::new(head, body, &self.names, self.summary)
     }
 }

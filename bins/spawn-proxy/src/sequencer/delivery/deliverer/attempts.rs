@@ -10,11 +10,11 @@ use update_log::{DeliveryOutcome, DeliveryState, FileLog, Write};
 
 use super::Deliverer;
 use crate::config::{Mode, ReloadableConfig};
-use crate::delivery::attempt::{self, Attempt, AttemptResult};
-use crate::delivery::failed::has_waiting_client;
-use crate::delivery::retry::{AttemptOutcome, PAUSE_BEFORE_LAST_ATTEMPT};
-use crate::delivery::schedule::NextAction;
-use crate::delivery::window::WindowEntry;
+use crate::sequencer::delivery::attempt::{self, Attempt, AttemptResult};
+use crate::sequencer::delivery::failed::has_waiting_client;
+use crate::sequencer::delivery::retry::{AttemptOutcome, PAUSE_BEFORE_LAST_ATTEMPT};
+use crate::sequencer::delivery::schedule::NextAction;
+use crate::sequencer::delivery::window::WindowEntry;
 
 const MAY_BE_APPLIED: &str =
     "the node gave no response and may have applied the write, so it is not sent again";

@@ -10,7 +10,7 @@ use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep_until};
 
 use super::Nodes;
-use crate::driver::{Job, probes};
+use crate::sequencer::driver::{Job, probes};
 use crate::state::worker::Worker;
 use crate::upstream::state::NodeState;
 

@@ -10,19 +10,19 @@ use crate::upstream::pool::NodeAnswer;
 use crate::upstream::state::NodeState;
 
 /// Adds the header fields that ask a node to switch to one of these protocols.
-pub fn ask(fields: &mut Fields, protocols: &str) {
+pub(super) fn ask(fields: &mut Fields, protocols: &str) {
     name(fields, protocols.as_bytes());
 }
 
 /// Adds the header fields of an upgrade to these protocols.
-pub fn name(fields: &mut Fields, protocols: &[u8]) {
+pub(super) fn name(fields: &mut Fields, protocols: &[u8]) {
     fields.set("connection", "upgrade");
     fields.set("upgrade", protocols);
 }
 
 /// If the node has switched protocols, returns a callback that relays between the two connections until one
 /// of them is closed, or the node goes out of sync.
-pub fn join(
+pub(super) fn join(
     answer: NodeAnswer,
     node_state: &NodeState,
     shared: &Shared,

@@ -6,10 +6,10 @@ use std::time::Duration;
 use daemon::readiness::{ConditionHandle, Readiness};
 use update_log::AppendError;
 
-use crate::nodes::Nodes;
-use crate::nodes::clone_command::run_clones;
-use crate::nodes::{jobs, twins};
 use crate::sequencer::Sequencer;
+use crate::sequencer::nodes::Nodes;
+use crate::sequencer::nodes::clone_command::run_clones;
+use crate::sequencer::nodes::{jobs, twins};
 use crate::state::Shared;
 use crate::state::worker::Spawner;
 use crate::upstream::table::NodeEntry;

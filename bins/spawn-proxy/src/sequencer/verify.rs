@@ -12,9 +12,6 @@ use rand::RngExt;
 use tokio::sync::oneshot;
 use translate::Direction;
 
-use super::QuietPoint;
-use super::answer::summarize;
-use super::sample::LONGEST;
 use crate::sequencer::Sequencer;
 use crate::state::Shared;
 use crate::state::comparisons::Summary;
@@ -22,6 +19,8 @@ use crate::state::worker::{Spawner, Worker};
 use crate::upstream::pool::NodeRequest;
 use crate::upstream::state::NodeState;
 use crate::upstream::translation::Translation;
+use crate::verify::answer::summarize;
+use crate::verify::{LONGEST, QuietPoint};
 
 /// Attempts to find a moment without writes before giving up.
 const TRIES: usize = 5;

@@ -12,15 +12,15 @@ use http1::server::{Early, Request};
 use http1::{AnswerHead, Incoming};
 use tokio::time::{Instant, sleep};
 
-use super::body::ClientBody;
-use super::reply::Answer;
-use super::writes;
 use crate::config::ReloadableConfig;
 use crate::leader_client::message::{Call, Extent, Message, Part, WriteCall};
 use crate::leader_client::pipe_body::{PIECE, PipeBody};
 use crate::leader_client::pipes::Pipe;
 use crate::leader_client::{LeaderClient, RETRY_DELAY};
 use crate::refusal::Refusal;
+use crate::response::body::ClientBody;
+use crate::response::reply::Answer;
+use crate::sequencer::writes::store::identify;
 use crate::state::Shared;
 use crate::upstream::scratch;
 
@@ -39,7 +39,7 @@ pub(super) async fn write(
     certificate: &[u8],
 ) -> Result<Answer, Refusal> {
     let (config, Request { head, body, early }) = (shared.config.load_full(), request);
-    let (id, own_key) = writes::identify(&head.fields)?;
+    let (id, own_key) = identify(&head.fields)?;
     let mut reserved = shared.buffer.reserve();
     let body = KeptBody::receive(shared, &config, body, &mut reserved).await?;
     let write = WriteCall {

@@ -8,9 +8,9 @@ use common::node::NodeId;
 use futures_util::future::join_all;
 use tokio::sync::{mpsc, watch};
 
-use super::health_check;
-use crate::delivery::deliverer::{Deliverer, DeliveryMode, IdleJob};
+use crate::health;
 use crate::sequencer::Sequencer;
+use crate::sequencer::delivery::deliverer::{Deliverer, DeliveryMode, IdleJob};
 
 use crate::state::worker::Spawner;
 use crate::upstream::state::NodeState;
@@ -75,7 +75,7 @@ impl TaskSet {
         let sequencer = self.sequencer.clone();
         self.spawner.run_on(thread, move |worker| {
             let announce = move || sequencer.nodes_changed();
-            tokio::task::spawn_local(health_check::watch(worker, node_state, stopped, announce));
+            tokio::task::spawn_local(health::check::watch(worker, node_state, stopped, announce));
         });
         let (mode, modes) = watch::channel(mode_for(entry));
         let (jobs, jobs_in) = mpsc::channel(MAX_QUEUED_JOBS);

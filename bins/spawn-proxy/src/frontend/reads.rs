@@ -16,17 +16,18 @@ use replication::{Probe, ProbeKind, may_show_loss};
 use tracing::Span;
 use translate::Direction;
 
-use super::body::ClientBody;
 use super::client::Client;
 use super::read_choice::ReadChoice;
-use super::reply::Answer;
+use super::sample::Sample;
 use super::tunnel;
 use crate::config::ReloadableConfig;
 use crate::config::rules::path;
-use crate::delivery::retry::is_final;
-use crate::driver::probes;
 use crate::frontend::Frontend;
 use crate::refusal::Refusal;
+use crate::response::body::ClientBody;
+use crate::response::reply::Answer;
+use crate::sequencer::delivery::retry::is_final;
+use crate::sequencer::driver::probes;
 use crate::state::Shared;
 use crate::state::worker::Worker;
 use crate::upstream::body::OutBody;
@@ -38,7 +39,6 @@ use crate::upstream::route::Choice;
 use crate::upstream::state::{NodeState, RequestKind};
 use crate::upstream::table::NodeEntry;
 use crate::upstream::translation::{TranslatedBody, Translation};
-use crate::verify::sample::Sample;
 
 /// Bodies up to this size are kept in memory, so that they can be sent to a second node.
 const REPLAYABLE: u64 = 64 * 1024;

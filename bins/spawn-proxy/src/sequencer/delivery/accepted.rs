@@ -14,7 +14,7 @@ use super::receive::{Ending, Receiver};
 use super::retry::AttemptOutcome;
 use crate::config::Mode;
 use crate::config::rules::{Class, path};
-use crate::driver::probes;
+use crate::sequencer::driver::probes;
 
 impl Attempt {
     /// `streamed` is the answer of a refusal that was too large to keep.
