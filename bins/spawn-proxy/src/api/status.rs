@@ -9,7 +9,7 @@ use common::node::NodeId;
 use http::StatusCode;
 use replication::{Advice, Repair};
 use serde_json::json;
-use update_log::FileLog;
+use update_log::UpdateLog;
 
 use self::checks::Facts;
 use super::envelope::{Content, Reply};
@@ -62,7 +62,7 @@ async fn report(
 }
 
 /// The tables of absent nodes. They are no obstacle, but stay until an operator removes them.
-fn kept_tables(log: &FileLog) -> Vec<Part> {
+fn kept_tables(log: &UpdateLog) -> Vec<Part> {
     let row = |node: &NodeId| {
         let forget = Advice::choice("If it will not return", Repair::Forget(node.clone()));
         Part::new("table", node, true, "kept", "The translations of an absent node".to_owned())

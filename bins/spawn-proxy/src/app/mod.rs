@@ -20,7 +20,7 @@ use daemon::{Failure, Start};
 use http_body_util::{Either, Full};
 use hyper::service::service_fn;
 use tokio::runtime::Handle;
-use update_log::{FileLog, RedisOptions};
+use update_log::{RedisOptions, UpdateLog};
 
 use crate::api::{self, Api, panel};
 use crate::auth::{Auth, passwd};
@@ -99,7 +99,7 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
 }
 
 /// Runs a proxy that has its log to itself.
-async fn run_alone(listeners: Listeners, state: Arc<StateDir>, log: Arc<FileLog>) -> anyhow::Result<()> {
+async fn run_alone(listeners: Listeners, state: Arc<StateDir>, log: Arc<UpdateLog>) -> anyhow::Result<()> {
     let config = listeners.config.clone();
     let shared = Arc::new(Shared::new(&config, listeners.api_url()));
     let sequencer = Arc::new(Sequencer::new(shared.clone(), log, None));

@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use common::queue::Sequence;
 use daemon::http::Buffer;
 use replication::{Event, Probe};
-use update_log::{FileLog, Term};
+use update_log::{Term, UpdateLog};
 
 use crate::config::Mode;
 use crate::state::Shared;
@@ -29,7 +29,7 @@ pub struct Sequencer {
     /// The configuration and the nodes.
     pub shared: Arc<Shared>,
     /// The update log.
-    pub log: Arc<FileLog>,
+    pub log: Arc<UpdateLog>,
     /// Keeps the nodes equal.
     pub driver: Driver,
     /// Set if the log is in Redis.
@@ -44,7 +44,7 @@ pub struct Sequencer {
 
 impl Sequencer {
     /// For a log that has just been opened.
-    pub fn new(shared: Arc<Shared>, log: Arc<FileLog>, term: Option<Arc<Term>>) -> Self {
+    pub fn new(shared: Arc<Shared>, log: Arc<UpdateLog>, term: Option<Arc<Term>>) -> Self {
         let driver = Driver::new(
             log.clone(),
             term.is_none(),

@@ -2,13 +2,13 @@
 
 use common::queue::Sequence;
 use replication::{Access, LostNode};
-use update_log::FileLog;
+use update_log::UpdateLog;
 
 use crate::leader_client::view::{NodeView, View};
 
 /// Finishes the writes that a node had applied, although the log has them as pending again. The node may have later
 /// ones, which a repeat would undo.
-pub(super) fn restore_progress(log: &FileLog, view: &View, first_lost: u64) -> Vec<LostNode> {
+pub(super) fn restore_progress(log: &UpdateLog, view: &View, first_lost: u64) -> Vec<LostNode> {
     let restore = |node: &NodeView| {
         let (id, applied_before) = (node.id.parse().ok()?, node.position.applied_before);
         let has_lost_records =

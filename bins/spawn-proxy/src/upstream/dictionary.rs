@@ -9,23 +9,23 @@ use bytes::Bytes;
 use common::node::NodeId;
 use serde::{Deserialize, Serialize};
 use translate::{Limits, Pair, Table, TableFull};
-use update_log::FileLog;
+use update_log::UpdateLog;
 
 /// The key of a pair's note is this, followed by the public value.
 const NOTE: &[u8] = b"=";
 
 /// Whether the log has any pair for a node, which may be absent.
-pub fn has_table(log: &FileLog, node: &NodeId) -> bool {
+pub fn has_table(log: &UpdateLog, node: &NodeId) -> bool {
     log.count_notes(node, NOTE, 1) > 0
 }
 
 /// The number of pairs that the log has for a node, which may be absent. It reads all notes of that node.
-pub fn count_pairs(log: &FileLog, node: &NodeId) -> usize {
+pub fn count_pairs(log: &UpdateLog, node: &NodeId) -> usize {
     log.count_notes(node, NOTE, usize::MAX)
 }
 
 /// The nodes, with a queue or absent, for which the log has pairs.
-pub fn nodes_with_tables(log: &FileLog) -> Vec<NodeId> {
+pub fn nodes_with_tables(log: &UpdateLog) -> Vec<NodeId> {
     log.nodes().into_iter().chain(log.absent_nodes()).filter(|node| has_table(log, node)).collect()
 }
 

@@ -8,11 +8,11 @@ use std::time::Duration;
 use daemon::state_dir::ReadLock;
 
 use crate::disk::{self, Disk, RealDisk};
-use crate::file::frame::VERSION;
-use crate::file::journal::random;
-use crate::file::open::PURPOSE;
-use crate::file::recover::FOLDERS;
-use crate::{FileLog, FileLogOptions, OpenError};
+use crate::engine::frame::VERSION;
+use crate::engine::journal::random;
+use crate::engine::open::PURPOSE;
+use crate::engine::recover::FOLDERS;
+use crate::{LogOptions, OpenError, UpdateLog};
 
 /// A log in files that no process is using. It is only read, so it may be on a read-only volume.
 pub struct StoppedLog {
@@ -48,7 +48,7 @@ impl StoppedLog {
         }
 
         let copy_dir = copy.disk.path("");
-        let checked = check_and_close(FileLogOptions::new(&copy_dir)).await;
+        let checked = check_and_close(LogOptions::new(&copy_dir)).await;
         checked.map(|()| copy).map_err(|error| self.name_the_original(error, &copy_dir))
     }
 
@@ -95,11 +95,11 @@ fn copy_file(from: &Path, to: &Path) -> Result<(), OpenError> {
 }
 
 /// Recovers a log and closes it, without removing anything that its owner's settings might keep.
-pub(crate) async fn check_and_close(options: FileLogOptions) -> Result<(), OpenError> {
+pub(crate) async fn check_and_close(options: LogOptions) -> Result<(), OpenError> {
     let path = options.dir.clone();
     let for_ever = Duration::from_secs(u32::MAX.into());
 
-    let log = FileLog::open(FileLogOptions {
+    let log = UpdateLog::open(LogOptions {
         retain: for_ever,
         retain_bytes: u64::MAX,
         remember: for_ever,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use common::node::NodeId;
 use common::queue::Sequence;
 
-/// A clone in progress: see [`FileLog::begin_clone`](crate::FileLog::begin_clone).
+/// A clone in progress: see [`UpdateLog::begin_clone`](crate::UpdateLog::begin_clone).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OngoingClone {
     /// The target node.

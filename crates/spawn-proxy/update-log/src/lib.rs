@@ -4,7 +4,7 @@
 //! nodes it is for, and is durable once appended. A delivery is recorded shortly after it happened and never
 //! before, so a crash can only repeat it, with the same key and a higher attempt number.
 //!
-//! There is one engine, [`FileLog`]. Its files are in a local directory, or in Redis for the [`Term`] of one process
+//! There is one engine, [`UpdateLog`]. Its files are in a local directory, or in Redis for the [`Term`] of one process
 //! among several.
 
 #![forbid(unsafe_code)]
@@ -14,8 +14,8 @@ mod body_file;
 mod cloning;
 mod codec;
 mod disk;
+mod engine;
 mod error;
-mod file;
 mod format;
 mod redis;
 mod tracker;
@@ -31,8 +31,8 @@ use common::queue::{Cursor, Sequence};
 
 pub use backup::StoppedLog;
 pub use cloning::OngoingClone;
+pub use engine::{LogOptions, OpenError, UpdateLog};
 pub use error::{AppendError, LogError, RewindError, UnsubscribeError};
-pub use file::{FileLog, FileLogOptions, OpenError};
 
 pub use common::delivery::{Arrival, DeliveryState, Evidence, Progress};
 pub use redis::{
@@ -55,7 +55,7 @@ pub trait Spool: Send {
     fn finish(self: Box<Self>) -> LogFuture<'static, Result<SpooledBody, AppendError>>;
 }
 
-/// Result of [`FileLog::append`].
+/// Result of [`UpdateLog::append`].
 pub enum Appended {
     /// The write is new and durable.
     New {

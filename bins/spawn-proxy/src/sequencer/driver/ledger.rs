@@ -4,12 +4,12 @@ use bytes::Bytes;
 use common::node::NodeId;
 use common::queue::Sequence;
 use replication::{Ledger, Probe, Record, Stored};
-use update_log::{Arrival, FileLog, Progress};
+use update_log::{Arrival, Progress, UpdateLog};
 
 const RECORD: &[u8] = b"standing";
 const PROBES: &[u8] = b"probes";
 
-pub(super) struct LogLedger<'a>(pub(super) &'a FileLog);
+pub(super) struct LogLedger<'a>(pub(super) &'a UpdateLog);
 
 impl LogLedger<'_> {
     pub(super) fn set_record(&self, node: &NodeId, record: &Record) {

@@ -16,7 +16,7 @@ use replication::{
 use smallvec::SmallVec;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
-use update_log::{DeliveryOutcome, FileLog, Write, WriteResponse};
+use update_log::{DeliveryOutcome, UpdateLog, Write, WriteResponse};
 
 use crate::config::{Mode, ReloadableConfig};
 use crate::metrics::Metrics;
@@ -43,7 +43,7 @@ pub enum Job {
 /// The state machine of one log.
 pub struct Driver {
     /// The log, which keeps all that a restart needs.
-    pub log: Arc<FileLog>,
+    pub log: Arc<UpdateLog>,
     /// Changes when a delivery that was told to wait should ask again.
     pub resumed: watch::Sender<()>,
     config: Arc<ArcSwap<ReloadableConfig>>,
@@ -109,7 +109,7 @@ impl State {
 impl Driver {
     /// Without nodes: [`set_nodes`](Self::set_nodes) adds them.
     pub fn new(
-        log: Arc<FileLog>,
+        log: Arc<UpdateLog>,
         is_only_proxy: bool,
         config: Arc<ArcSwap<ReloadableConfig>>,
         floor: Arc<Floor>,

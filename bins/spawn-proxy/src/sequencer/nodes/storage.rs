@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use daemon::Failure;
 use daemon::state_dir::{StateDir, StateDirError};
-use update_log::{FileLog, FileLogOptions};
+use update_log::{LogOptions, UpdateLog};
 
 use crate::config::{Config, LogConfig, Mode};
 use crate::sequencer::nodes::store::{self, StoredNodes};
@@ -33,16 +33,16 @@ pub(crate) fn open_data_dir(config: &Config) -> anyhow::Result<Arc<StateDir>> {
 }
 
 /// The options for a log in `dir`.
-pub(crate) fn log_options(dir: &Path, config: LogConfig) -> FileLogOptions {
+pub(crate) fn log_options(dir: &Path, config: LogConfig) -> LogOptions {
     let LogConfig { max_pending_bytes, remember, max_keys, retain, retain_bytes } = config;
-    FileLogOptions {
+    LogOptions {
         max_pending_bytes,
         retain,
         retain_bytes,
         remember,
         max_keys,
         cache_bytes: RECENT,
-        ..FileLogOptions::new(dir)
+        ..LogOptions::new(dir)
     }
 }
 
@@ -50,9 +50,9 @@ pub(crate) fn log_options(dir: &Path, config: LogConfig) -> FileLogOptions {
 ///
 /// # Errors
 /// As [`open_data_dir`], and if the log is damaged.
-pub(crate) fn open_log(dir: &Path, config: &Config) -> anyhow::Result<Arc<FileLog>> {
+pub(crate) fn open_log(dir: &Path, config: &Config) -> anyhow::Result<Arc<UpdateLog>> {
     let syncs_attempts = config.reloadable.mode == Mode::Primary;
-    Ok(FileLog::open(FileLogOptions { syncs_attempts, ..log_options(dir, config.log) })
+    Ok(UpdateLog::open(LogOptions { syncs_attempts, ..log_options(dir, config.log) })
         .map_err(|error| Failure::code(error.exit_code(), error.to_string()))?)
 }
 

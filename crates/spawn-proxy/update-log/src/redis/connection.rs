@@ -12,7 +12,7 @@ use redis_link::Redundancy;
 
 use super::options::{RedisOptions, StoreError};
 use super::{checks, convert, scripts};
-use crate::file::journal::random;
+use crate::engine::journal::random;
 
 /// The state of a log in Redis at one moment.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! Redis as a store for the files of a [`FileLog`](crate::FileLog), which several processes share.
+//! Redis as a store for the files of a [`UpdateLog`](crate::UpdateLog), which several processes share.
 //!
 //! Each process [looks](RedisConnection::look) at the log, and lets a [`Contender`] decide when to begin a [`Term`].
 //! The one that leads runs the file engine on a `term_disk`, whose changes go to Redis in `batch`es.

@@ -18,8 +18,8 @@ use super::options::{RedisOptions, StoreError};
 use super::scripts;
 use super::term_disk::TermDisk;
 use crate::disk::{self, Disk};
-use crate::file::journal::random;
-use crate::{FileLog, FileLogOptions, OpenError};
+use crate::engine::journal::random;
+use crate::{LogOptions, OpenError, UpdateLog};
 
 /// Small, because a segment is deleted whole, and Redis keeps it in memory until then.
 const SEGMENT_BYTES: u64 = 8 << 20;
@@ -105,15 +105,10 @@ impl Term {
     ///
     /// # Errors
     /// [`OpenError`].
-    pub fn open_log(
-        &self,
-        options: FileLogOptions,
-        next: Sequence,
-    ) -> Result<(Arc<FileLog>, u64), OpenError> {
+    pub fn open_log(&self, options: LogOptions, next: Sequence) -> Result<(Arc<UpdateLog>, u64), OpenError> {
         let boot = boot(self.lease.granted.losses);
-        let options =
-            FileLogOptions { boot, segment_bytes: options.segment_bytes.min(SEGMENT_BYTES), ..options };
-        FileLog::open_from(self.disk.clone(), options, None, next)
+        let options = LogOptions { boot, segment_bytes: options.segment_bytes.min(SEGMENT_BYTES), ..options };
+        UpdateLog::open_from(self.disk.clone(), options, None, next)
     }
 
     /// Sets what makes the [view](Observation::view) for each commit. It must not block for long. While it returns `None`,

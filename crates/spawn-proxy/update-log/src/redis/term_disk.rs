@@ -16,8 +16,8 @@ use super::commits::Commits;
 use super::options::{RedisOptions, StoreError};
 use crate::LogFuture;
 use crate::disk::{self, Disk, DiskFile, RealDisk};
-use crate::file::recover::FOLDERS;
-use crate::file::spool;
+use crate::engine::recover::FOLDERS;
+use crate::engine::spool;
 
 /// The size of a string in Redis, unless `proto-max-bulk-len` is lower.
 const MAX_FILE: u64 = 512 << 20;

@@ -10,10 +10,10 @@ use super::options::StoreError;
 use super::term::{NODES, boot};
 use super::term_disk::check_file_name;
 use super::{committer, scripts};
-use crate::FileLogOptions;
+use crate::LogOptions;
 use crate::backup::{NewLog, StoppedLog, check_and_close, data_files};
 use crate::disk::{self, Disk};
-use crate::file::journal::random;
+use crate::engine::journal::random;
 
 /// How often a backup begins anew because the log has changed.
 const ATTEMPTS: usize = 5;
@@ -72,7 +72,7 @@ impl RedisConnection {
         }
 
         // Closed as a successor would close it. Elsewhere it would look like a power cut, with every pending write in doubt.
-        let as_successor = FileLogOptions { boot: boot(losses), ..FileLogOptions::new(backup.disk.path("")) };
+        let as_successor = LogOptions { boot: boot(losses), ..LogOptions::new(backup.disk.path("")) };
         check_and_close(as_successor).await.map_err(|error| unusable(std::io::Error::other(error)))?;
         backup.finish().map_err(unusable)?;
         Ok(true)

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use common::queue::Sequence;
 use testkit::{Store, TempDir, eventually};
 use update_log::{
-    AppendError, Appended, DeliveryOutcome, DeliveryState, FailedAttempt, FileLog, UnsubscribeError,
+    AppendError, Appended, DeliveryOutcome, DeliveryState, FailedAttempt, UnsubscribeError, UpdateLog,
     WriteBody, WriteFilter,
 };
 
@@ -103,7 +103,7 @@ fn failure(attempt: u32, status: u16) -> FailedAttempt {
     }
 }
 
-async fn queue_of(log: &FileLog, port: u16, pending: u64) {
+async fn queue_of(log: &UpdateLog, port: u16, pending: u64) {
     eventually(format!("{pending} pending at {port}"), LIMIT, async || {
         log.queue(&node(port)).filter(|queue| queue.pending == pending).map(drop)
     })

@@ -7,8 +7,7 @@ use common::queue::Sequence;
 use testkit::{RedisServer, TempDir, eventually};
 use update_log::DeliveryState::{Dead, Delivered, Discarded, Pending, Rejected};
 use update_log::{
-    Appended, ClientKey, FileLog, FileLogOptions, NewWrite, RedisOptions, ResponseBody, Term, Write,
-    WriteBody,
+    Appended, ClientKey, LogOptions, NewWrite, RedisOptions, ResponseBody, Term, UpdateLog, Write, WriteBody,
 };
 
 use crate::support::redis::{Relay, ask, connect, connection, lead, look, options, read_command};
@@ -50,9 +49,9 @@ async fn now_ms(server: &RedisServer) -> u64 {
 }
 
 /// Opens the log so that the samples' keys have not expired.
-fn open(term: &Term) -> std::sync::Arc<FileLog> {
+fn open(term: &Term) -> std::sync::Arc<UpdateLog> {
     let remember = Duration::from_secs(40 * 365 * 24 * 3600);
-    term.open_log(FileLogOptions { remember, ..FileLogOptions::new("") }, Sequence::FIRST).unwrap().0
+    term.open_log(LogOptions { remember, ..LogOptions::new("") }, Sequence::FIRST).unwrap().0
 }
 
 fn body(write: &Write) -> Vec<u8> {
@@ -62,11 +61,11 @@ fn body(write: &Write) -> Vec<u8> {
     }
 }
 
-async fn attempts(log: &FileLog, port: u16) -> Vec<(u64, u32)> {
+async fn attempts(log: &UpdateLog, port: u16) -> Vec<(u64, u32)> {
     open_at(log, &node(port)).await.iter().map(|one| (one.write.sequence.0, one.progress.attempts)).collect()
 }
 
-async fn repeat(log: &FileLog, key: u8) -> Appended {
+async fn repeat(log: &UpdateLog, key: u8) -> Appended {
     let key = Some(ClientKey { scope: [key; 16], body: [7; 16], legacy_body: None });
     log.append(NewWrite { key, ..new_write("/again", b"") }).await.unwrap()
 }
@@ -139,7 +138,7 @@ async fn check_log(options: &RedisOptions, has_clone: bool) {
     assert_eq!(sequences(&open_at(&log, &node(4)).await), [1021, 1023, 1024, 1025, 1026, 1027]);
 }
 
-async fn check_queues(log: &FileLog) {
+async fn check_queues(log: &UpdateLog) {
     // Node 3 was released in order. The others may have had an attempt in flight.
     assert_eq!(attempts(log, 2).await, [(1025, 4), (1026, 1)]);
     assert_eq!(attempts(log, 3).await, [(1023, 2), (1024, 0), (1025, 0), (1026, 0)]);
@@ -168,7 +167,7 @@ async fn check_queues(log: &FileLog) {
     assert_eq!(log.status(Sequence(1023)).await.unwrap().unwrap().nodes[2].2.as_deref(), Some("busy"));
 }
 
-async fn check_dead_letters(log: &FileLog) {
+async fn check_dead_letters(log: &UpdateLog) {
     let letters = log.dead_letters(None).await.unwrap();
     assert!(letters.iter().all(|one| (one.attempts, one.status, &*one.error) == (3, 500, "poison")));
     let found: Vec<_> = letters.into_iter().map(|one| (one.node, one.sequence.0, one.overtaken)).collect();

@@ -13,20 +13,20 @@ use common::queue::Sequence;
 use http::{Method, StatusCode};
 use http1::Fields;
 use update_log::{
-    AppendError, Appended, DeliveryOutcome, FileLog, FileLogOptions, NewWrite, OpenError, PendingWrite,
-    ResponseBody, WriteBody, WriteResponse,
+    AppendError, Appended, DeliveryOutcome, LogOptions, NewWrite, OpenError, PendingWrite, ResponseBody,
+    UpdateLog, WriteBody, WriteResponse,
 };
 
 /// Set in the process that is to be killed: the log's directory.
 const CHILD: &str = "MUSTER_TEST_LOG_DIR";
 
-fn options(dir: &Path) -> FileLogOptions {
-    FileLogOptions {
+fn options(dir: &Path) -> LogOptions {
+    LogOptions {
         segment_bytes: 64 << 10,
         cache_bytes: 16 << 10,
         retain: Duration::ZERO,
         outcome_delay: Duration::from_millis(2),
-        ..FileLogOptions::new(dir)
+        ..LogOptions::new(dir)
     }
 }
 
@@ -55,7 +55,7 @@ fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap()
 }
 
-async fn read_all(log: &FileLog, name: &str) -> Vec<PendingWrite> {
+async fn read_all(log: &UpdateLog, name: &str) -> Vec<PendingWrite> {
     let mut all: Vec<PendingWrite> = Vec::new();
     loop {
         let from = all.last().map_or(Sequence(0), |last| last.write.sequence.next());
@@ -71,7 +71,7 @@ async fn read_all(log: &FileLog, name: &str) -> Vec<PendingWrite> {
 #[test]
 fn child_process() {
     let Some(dir) = std::env::var_os(CHILD) else { return };
-    let log = FileLog::open(options(Path::new(&dir))).unwrap();
+    let log = UpdateLog::open(options(Path::new(&dir))).unwrap();
     let runtime = runtime();
     runtime.block_on(async {
         log.subscribe(&node("fast")).await.unwrap();
@@ -148,7 +148,7 @@ fn kills_lose_nothing_that_was_acknowledged() {
         }
         child.wait().unwrap();
     }
-    let log = FileLog::open(options(temp.path())).unwrap();
+    let log = UpdateLog::open(options(temp.path())).unwrap();
     let runtime = runtime();
     let slow = runtime.block_on(read_all(&log, "slow"));
     for (index, pending) in slow.iter().enumerate() {
@@ -169,8 +169,8 @@ fn kills_lose_nothing_that_was_acknowledged() {
 #[test]
 fn a_second_process_gets_the_pid_of_the_one_that_has_the_log() {
     let temp = tempfile::tempdir().unwrap();
-    let log = FileLog::open(options(temp.path())).unwrap();
-    let error = FileLog::open(options(temp.path())).unwrap_err();
+    let log = UpdateLog::open(options(temp.path())).unwrap();
+    let error = UpdateLog::open(options(temp.path())).unwrap_err();
     assert!(
         matches!(&error, OpenError::Locked { pid: Some(pid), .. } if *pid == std::process::id()),
         "{error}"
@@ -178,7 +178,7 @@ fn a_second_process_gets_the_pid_of_the_one_that_has_the_log() {
     assert_eq!(error.exit_code(), 1);
     drop(log);
     std::fs::write(temp.path().join("update-log.format"), "1000\n").unwrap();
-    let error = FileLog::open(options(temp.path())).unwrap_err();
+    let error = UpdateLog::open(options(temp.path())).unwrap_err();
     assert_eq!(error.exit_code(), 78, "{error}");
 }
 
@@ -213,7 +213,7 @@ fn a_full_file_system_refuses_and_takes_again() {
     let dir = tiny.0.path().join("log");
     let ballast = tiny.0.path().join("ballast");
     std::fs::write(&ballast, vec![0; 300 << 10]).unwrap();
-    let log = FileLog::open(options(&dir)).unwrap();
+    let log = UpdateLog::open(options(&dir)).unwrap();
     let runtime = runtime();
     runtime.block_on(log.subscribe(&node("a"))).unwrap();
     let mut taken = 0u64;
@@ -239,7 +239,7 @@ fn a_full_file_system_refuses_and_takes_again() {
     }
     runtime.block_on(log.close()).unwrap();
     drop(log);
-    let log = FileLog::open(options(&dir)).unwrap();
+    let log = UpdateLog::open(options(&dir)).unwrap();
     let ids: Vec<_> =
         runtime.block_on(read_all(&log, "a")).iter().map(|pending| pending.write.id.to_string()).collect();
     assert_eq!(ids, (5..=taken).map(|number| format!("u{number}")).collect::<Vec<_>>());
@@ -251,9 +251,8 @@ fn a_full_file_system_refuses_and_takes_again() {
 fn a_log_that_filled_its_file_system_cleans_up_after_itself() {
     let tiny = Tiny::mount(24);
     let dir = tiny.0.path().join("log");
-    let options =
-        FileLogOptions { segment_bytes: 64 << 20, retain: Duration::from_secs(600), ..options(&dir) };
-    let log = FileLog::open(options).unwrap();
+    let options = LogOptions { segment_bytes: 64 << 20, retain: Duration::from_secs(600), ..options(&dir) };
+    let log = UpdateLog::open(options).unwrap();
     let runtime = runtime();
     runtime.block_on(log.subscribe(&node("a"))).unwrap();
     for round in 0..3 {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use common::queue::Sequence;
 use futures_util::FutureExt;
 use replication::Delivery;
-use update_log::{DeliveryOutcome, DeliveryState, FileLog, Write};
+use update_log::{DeliveryOutcome, DeliveryState, UpdateLog, Write};
 
 use super::Deliverer;
 use crate::config::{Mode, ReloadableConfig};
@@ -250,11 +250,11 @@ fn may_need_unlearnt_value(write: &Write, producers: &[Sequence]) -> bool {
 /// Such a node may be starting, and respond to everything with 404 or 500, which would end the write. That loses
 /// nothing if the client is told, or if another node has the write. Any other write may have been acknowledged with
 /// 202, so it waits for a node that passes its check.
-fn may_go_to_failing_node(log: &FileLog, config: &ReloadableConfig, write: &Write) -> bool {
+fn may_go_to_failing_node(log: &UpdateLog, config: &ReloadableConfig, write: &Write) -> bool {
     has_waiting_client(write, config) || is_delivered_anywhere(log, write.sequence)
 }
 
-fn is_delivered_anywhere(log: &FileLog, sequence: Sequence) -> bool {
+fn is_delivered_anywhere(log: &UpdateLog, sequence: Sequence) -> bool {
     let mut is_delivered = false;
     log.outcomes(sequence, &mut |outcome| {
         is_delivered |= outcome.progress.state == DeliveryState::Delivered;

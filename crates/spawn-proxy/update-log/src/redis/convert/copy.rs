@@ -11,7 +11,7 @@ use super::decode::{self, CHUNK, Packed};
 use super::nodes::{self, Fields, OldNode};
 use super::{Attempt, PIECE};
 use crate::codec::Input;
-use crate::file::import::{Body, Import, ImportedDelivery, ImportedFiles, ImportedLetter, ImportedWrite};
+use crate::engine::import::{Body, Import, ImportedDelivery, ImportedFiles, ImportedLetter, ImportedWrite};
 use crate::format::responses::{self, Rank, SavedResponse};
 use crate::redis::options::StoreError;
 use crate::{DeliveryState, Divergence};

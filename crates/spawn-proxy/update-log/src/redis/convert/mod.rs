@@ -19,7 +19,7 @@ use redis::{Cmd, FromRedisValue, InfoDict, Pipeline, RedisError, ToRedisArgs};
 use super::committer::Memory;
 use super::options::{RedisOptions, StoreError};
 use super::{committer, scripts};
-use crate::file::journal::random;
+use crate::engine::journal::random;
 
 const STEP: &str = concat!(include_str!("../lua/prelude.lua"), include_str!("step.lua"));
 /// An old proxy reports several times a second. This much silence also outlasts its leases of nodes.

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use super::Attempt;
 use super::decode::Packed;
-use crate::file::import::Subscription;
+use crate::engine::import::Subscription;
 use crate::format::dead_letter::RetryCounts;
 use crate::format::record::{CloneSource, Slot};
 use crate::redis::options::StoreError;

@@ -2,23 +2,23 @@
 
 use common::queue::Sequence;
 use testkit::eventually;
-use update_log::{DeliveryOutcome, FileLog, LogError, OngoingClone, RewindError};
+use update_log::{DeliveryOutcome, LogError, OngoingClone, RewindError, UpdateLog};
 
 use crate::support::{LIMIT, Place, append, begin, delivered, new_write, node, open_at, sequences};
 
-async fn deliver(log: &FileLog, port: u16) {
+async fn deliver(log: &UpdateLog, port: u16) {
     for one in open_at(log, &node(port)).await {
         begin(log, &node(port), &one.write).await;
         log.record_outcome(&node(port), &one.write, delivered(one.progress.attempts + 1));
     }
 }
 
-async fn letters(log: &FileLog, port: u16) -> Vec<u64> {
+async fn letters(log: &UpdateLog, port: u16) -> Vec<u64> {
     let letters = log.dead_letters(Some(&node(port))).await.unwrap();
     letters.iter().map(|letter| letter.sequence.0).collect()
 }
 
-async fn ready(log: &FileLog) -> OngoingClone {
+async fn ready(log: &UpdateLog) -> OngoingClone {
     eventually("the data to be ready", LIMIT, async || log.clones().into_iter().find(|clone| clone.ready))
         .await
 }
@@ -93,7 +93,7 @@ pub(crate) async fn a_clone_that_is_given_up_or_too_late_leaves_the_copied_node_
     append(&log, new_write("/1", b"x")).await;
     assert!(open_at(&log, &node(1)).await.is_empty());
     assert_eq!(log.unsubscribe(&node(2), true).await.unwrap(), 1);
-    let goes_on = async |log: &FileLog, expected: &[u64]| {
+    let goes_on = async |log: &UpdateLog, expected: &[u64]| {
         eventually(format!("it to get {expected:?}"), LIMIT, async || {
             (sequences(&open_at(log, &node(1)).await) == expected).then_some(())
         })

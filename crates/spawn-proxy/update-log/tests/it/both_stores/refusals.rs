@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use common::queue::Sequence;
 use testkit::eventually;
-use update_log::{AppendError, Appended, DeliveryOutcome, DeliveryState, FileLog, ResponseBody, Tracker};
+use update_log::{AppendError, Appended, DeliveryOutcome, DeliveryState, ResponseBody, Tracker, UpdateLog};
 
 use super::failure;
 use crate::support::{
@@ -86,7 +86,7 @@ pub(crate) async fn a_key_is_forgotten_after_its_time(place: Place) {
 }
 
 /// A node gives its final response to a write.
-async fn answers(log: &FileLog, port: u16, sequence: Sequence, attempt: u32, status: u16) {
+async fn answers(log: &UpdateLog, port: u16, sequence: Sequence, attempt: u32, status: u16) {
     let open = open_at(log, &node(port)).await;
     let one = open.iter().find(|one| one.write.sequence == sequence).expect("it is open");
     begin(log, &node(port), &one.write).await;
@@ -98,13 +98,13 @@ async fn answers(log: &FileLog, port: u16, sequence: Sequence, attempt: u32, sta
     );
 }
 
-async fn fails(log: &FileLog, port: u16, sequence: Sequence, attempt: u32, status: u16) {
+async fn fails(log: &UpdateLog, port: u16, sequence: Sequence, attempt: u32, status: u16) {
     assert!(log.begin_attempt(&node(port), sequence).await);
     log.failed(&node(port), sequence, failure(attempt, status)).await.unwrap();
 }
 
 /// Repeats a request; returns the new write's sequence, or else the stored status and the tracker.
-async fn repeat(log: &FileLog, key: u8) -> Result<Sequence, (Option<u16>, Option<Arc<Tracker>>)> {
+async fn repeat(log: &UpdateLog, key: u8) -> Result<Sequence, (Option<u16>, Option<Arc<Tracker>>)> {
     match log.append(keyed("/k", b"same", key)).await.unwrap() {
         Appended::New { sequence, .. } => Ok(sequence),
         Appended::Known { answer, tracker, .. } => {
@@ -115,7 +115,7 @@ async fn repeat(log: &FileLog, key: u8) -> Result<Sequence, (Option<u16>, Option
 }
 
 /// Waits until every node has finished a write.
-async fn finished(log: &FileLog, sequence: Sequence) {
+async fn finished(log: &UpdateLog, sequence: Sequence) {
     eventually("the write to be finished", LIMIT, async || {
         let status = log.status(sequence).await.unwrap()?;
         status.nodes.iter().all(|(_, progress, _)| progress.state != DeliveryState::Pending).then_some(())
@@ -124,7 +124,7 @@ async fn finished(log: &FileLog, sequence: Sequence) {
 }
 
 /// Repeats a request once every node has finished the first.
-async fn repeat_finished(log: &FileLog, key: u8, first: Sequence) -> Result<Sequence, Option<u16>> {
+async fn repeat_finished(log: &UpdateLog, key: u8, first: Sequence) -> Result<Sequence, Option<u16>> {
     finished(log, first).await;
     repeat(log, key).await.map_err(|(status, _)| status)
 }

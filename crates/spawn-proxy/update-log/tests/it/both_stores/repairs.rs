@@ -4,13 +4,15 @@ use std::time::Duration;
 
 use common::queue::Sequence;
 use testkit::eventually;
-use update_log::{AppendError, DeliveryOutcome, DeliveryState, FileLog, RetryResult, RewindError, WriteBody};
+use update_log::{
+    AppendError, DeliveryOutcome, DeliveryState, RetryResult, RewindError, UpdateLog, WriteBody,
+};
 
 use super::{failure, queue_of};
 use crate::support::{LIMIT, Place, answer, append, begin, delivered, new_write, node, open_at, sequences};
 
 /// Dead-letters a pending write of a node, and waits until that is recorded.
-async fn give_up(log: &FileLog, port: u16, sequence: u64, attempts: u32) {
+async fn give_up(log: &UpdateLog, port: u16, sequence: u64, attempts: u32) {
     let open = open_at(log, &node(port)).await;
     let one = open.iter().find(|one| one.write.sequence.0 == sequence).expect("it is open");
     begin(log, &node(port), &one.write).await;
@@ -23,7 +25,7 @@ async fn give_up(log: &FileLog, port: u16, sequence: u64, attempts: u32) {
     .await;
 }
 
-async fn deliver(log: &FileLog, port: u16, sequence: u64) {
+async fn deliver(log: &UpdateLog, port: u16, sequence: u64) {
     let open = open_at(log, &node(port)).await;
     let one = open.iter().find(|one| one.write.sequence.0 == sequence).expect("it is open");
     begin(log, &node(port), &one.write).await;

@@ -13,8 +13,8 @@ use http1::Fields;
 use testkit::{Share, TempDir};
 pub(crate) use update_log::NewWrite;
 use update_log::{
-    Appended, ClientKey, DeliveryOutcome, FileLog, FileLogOptions, PendingWrite, RedisOptions, ResponseBody,
-    Term, Tracker, Write, WriteBody, WriteResponse,
+    Appended, ClientKey, DeliveryOutcome, LogOptions, PendingWrite, RedisOptions, ResponseBody, Term,
+    Tracker, UpdateLog, Write, WriteBody, WriteResponse,
 };
 
 pub(crate) const LIMIT: Duration = Duration::from_secs(20);
@@ -65,7 +65,7 @@ pub(crate) fn delivered(attempt: u32) -> DeliveryOutcome {
     }
 }
 
-pub(crate) async fn append(log: &FileLog, write: NewWrite) -> (Sequence, Arc<Tracker>) {
+pub(crate) async fn append(log: &UpdateLog, write: NewWrite) -> (Sequence, Arc<Tracker>) {
     match log.append(write).await.unwrap() {
         Appended::New { sequence, tracker } => (sequence, tracker),
         Appended::Known { sequence, .. } => panic!("known as {sequence}"),
@@ -77,11 +77,11 @@ pub(crate) fn sequences(pending: &[PendingWrite]) -> Vec<u64> {
     pending.iter().map(|one| one.write.sequence.0).collect()
 }
 
-pub(crate) async fn open_at(log: &FileLog, node: &NodeId) -> Vec<PendingWrite> {
+pub(crate) async fn open_at(log: &UpdateLog, node: &NodeId) -> Vec<PendingWrite> {
     log.read(node, Sequence::FIRST, 10_000).await.unwrap()
 }
 
-pub(crate) async fn begin(log: &FileLog, node: &NodeId, write: &Arc<Write>) {
+pub(crate) async fn begin(log: &UpdateLog, node: &NodeId, write: &Arc<Write>) {
     assert!(log.begin_attempt(node, write.sequence).await, "an attempt at {}", write.sequence);
 }
 
@@ -93,20 +93,20 @@ pub(crate) enum Place {
 }
 
 impl Place {
-    pub(crate) fn open(&self, change: impl FnOnce(&mut Limits)) -> Arc<FileLog> {
+    pub(crate) fn open(&self, change: impl FnOnce(&mut Limits)) -> Arc<UpdateLog> {
         let mut limits = Limits::default();
         change(&mut limits);
-        let options = |dir: &TempDir| FileLogOptions {
+        let options = |dir: &TempDir| LogOptions {
             max_pending_bytes: limits.max_pending_bytes,
             max_keys: limits.max_keys,
             retain: limits.retain,
             retain_bytes: limits.retain_bytes,
             remember: limits.remember,
             segment_bytes: 4096,
-            ..FileLogOptions::new(dir.join("log"))
+            ..LogOptions::new(dir.join("log"))
         };
         match self {
-            Self::Files(dir) => FileLog::open(options(dir)).unwrap(),
+            Self::Files(dir) => UpdateLog::open(options(dir)).unwrap(),
             Self::Redis(term, server, dir) => {
                 let url = format!("redis://{}/{}", server.addr(), server.prefix());
                 let (mut term, store) = (term.lock().unwrap(), redis::options(&url, dir));

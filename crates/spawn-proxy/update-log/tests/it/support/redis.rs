@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use common::queue::Sequence;
 use testkit::{RedisServer, TempDir};
-use update_log::{FileLog, FileLogOptions, Observation, RedisConnection, RedisOptions, StoreError, Term};
+use update_log::{LogOptions, Observation, RedisConnection, RedisOptions, StoreError, Term, UpdateLog};
 
 use super::LIMIT;
 
@@ -33,8 +33,8 @@ pub(crate) async fn lead(options: &RedisOptions) -> Term {
     }
 }
 
-pub(crate) fn open_log(term: &Term) -> Arc<FileLog> {
-    term.open_log(FileLogOptions::new(""), Sequence::FIRST).unwrap().0
+pub(crate) fn open_log(term: &Term) -> Arc<UpdateLog> {
+    term.open_log(LogOptions::new(""), Sequence::FIRST).unwrap().0
 }
 
 pub(crate) async fn connection(server: &RedisServer) -> redis::aio::MultiplexedConnection {
