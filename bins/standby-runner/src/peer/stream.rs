@@ -175,16 +175,20 @@ impl Receiver {
         }
     }
 
-    /// Every call and every answer passes here, and so does the check of the other side's release.
     pub(crate) async fn json<T: DeserializeOwned>(&mut self) -> io::Result<T> {
-        let message = serde_json::from_slice(&self.frame().await?);
-        release::check(self.release.as_ref(), message.is_ok()).map_err(io::Error::other)?;
-        Ok(message?)
+        read_json(&self.frame().await?, self.release.as_ref())
     }
 
     pub(crate) async fn answer<T: DeserializeOwned>(&mut self) -> io::Result<T> {
         self.json::<Answer<T>>().await?.map_err(|why| io::Error::other(Refused(why)))
     }
+}
+
+/// Every call and every answer passes here, and so does the check of the release that its sender has `told`.
+fn read_json<T: DeserializeOwned>(frame: &[u8], told: Option<&Release>) -> io::Result<T> {
+    let message = serde_json::from_slice(frame);
+    release::check(told, message.is_ok()).map_err(io::Error::other)?;
+    Ok(message?)
 }
 
 fn ended() -> io::Error {
@@ -194,4 +198,40 @@ fn ended() -> io::Error {
 pub(super) fn broken(error: h2::Error) -> io::Error {
     tracing::debug!(%error, "a stream to another machine has ended");
     ended()
+}
+
+#[cfg(test)]
+mod tests {
+    use daemon::release::TooOld;
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::peer::is_due_to;
+    use crate::protocol::Call;
+
+    fn is_too_old(call: &Value, told: Option<Release>) -> bool {
+        let read = read_json::<Call>(call.to_string().as_bytes(), told.as_ref());
+        read.is_err_and(|error| is_due_to::<TooOld>(&error))
+    }
+
+    #[test]
+    fn the_calls_of_release_0_5_are_refused_and_those_of_0_6_are_not() {
+        let mut report = json!({ "Report": { "group": 9, "report": {
+            "copy": 1, "advertises": "m1:1", "local": { "integrity": "intact", "has_room": true }, "epoch": 1,
+            "counter": 1, "leads": false, "contends": true, "stranded": false, "disk_stalls": false,
+        }}});
+        let mut of_backup =
+            json!({ "ReportBackup": { "group": 9, "name": "b", "time": null, "problem": null } });
+        for call in [&report, &of_backup, &json!("Introduce")] {
+            assert!(is_too_old(call, None), "{call}");
+            assert!(!is_too_old(call, Some(release::own())), "{call}");
+        }
+
+        report["Report"]["report"]["uplink_is_lost"] = json!(false);
+        of_backup["ReportBackup"]["faults"] = json!([]);
+        for call in [&report, &of_backup] {
+            assert!(!is_too_old(call, None), "{call}");
+            assert!(is_too_old(call, Some(Release::new(0, 5, 0))), "{call}");
+        }
+    }
 }
