@@ -179,10 +179,14 @@ async fn what_keeps_the_job_from_running_is_an_error() {
         (&["--every", "10s"][..], "longer than --at-least"),
         (&["--at-least", "10s"], "--at-least: must be longer than --timeout, 10s"),
         (&["--timeout", "30s", "--wait"], "--at-least: must be longer than --timeout, 30s"),
-        (&["--compat", "go-one", "--wait"], "once does not work with go-one"),
     ] {
         assert!(fails(78, &crontab(&lock, flags, "true"), "").await.contains(part));
     }
+
+    let dir = TempDir::new();
+    let file = dir.write("settings.toml", "compat = 'go-one'");
+    let said = fails(78, &crontab(&lock, &["--config", file.to_str().unwrap(), "--wait"], "true"), "").await;
+    assert!(said.contains("once does not work with go-one"), "{said}");
 }
 
 #[tokio::test]

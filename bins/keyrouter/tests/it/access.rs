@@ -140,7 +140,7 @@ async fn confirm_empty_sends_the_token_only_to_the_configured_certificate() {
     let said = confirm();
     assert!(said.contains("the token was not sent") && said.contains(tls[1]), "{said}");
     // A probe has no secret to lose, so it accepts the old certificate.
-    let probe = [&["healthcheck", "--address", &address], &tls[..]].concat();
+    let probe = [&["healthcheck", "--address", &address], &tls[..2]].concat();
     testkit::eventually("it to be ready", crate::harness::SOON, async || {
         keyrouter(&probe).status.success().then_some(())
     })
@@ -162,7 +162,7 @@ async fn confirm_empty_names_the_certificate_of_another_tls_server() {
     let output = keyrouter(&[&flags[..], &tls].concat());
 
     let said = text(&output.stderr);
-    assert!(output.status.code() == Some(1) && said.contains("its certificate is not the one in"), "{said}");
+    assert!(output.status.code() == Some(1) && said.contains("is not the one in"), "{said}");
     assert_eq!(stranger.reads(), 0);
 }
 
@@ -189,7 +189,7 @@ async fn confirm_empty_names_the_flag_that_does_not_match_the_daemon() {
     for (flags, expected) in [
         (&[][..], "give its file with --api-token-file"),
         (&["--api-token-file", wrong.to_str().unwrap()], "is not the daemon's"),
-        (&tls, "without the TLS settings"),
+        (&tls, "does not use TLS"),
     ] {
         let output = keyrouter(&[&["confirm-empty", "s", "--address", &address], flags].concat());
         let said = text(&output.stderr);

@@ -208,7 +208,7 @@ async fn all_usage_errors_are_reported_at_once() {
     let said = fails(78, "consul://h", &["services", "--ttl", "5s", "--check-config"]).await;
     assert!(said.contains("10"), "{said}");
     fails(2, "redis://h", &["services"]).await;
-    let said = fails(78, &store, &["services", "--check-host", "h", "--check-config"]).await;
+    let said = fails(78, &store, &["serve", "--check-host", "h", "--check-config"]).await;
     assert!(said.contains("only Consul polls"), "{said}");
     let said = fails(78, &store, &["serve", "--check-http", "http://h/", "--check-config"]).await;
     assert!(said.contains("only `register` runs a check"), "{said}");
