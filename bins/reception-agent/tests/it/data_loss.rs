@@ -87,9 +87,7 @@ async fn in_a_directory_the_next_candidate_waits_for_a_leader_whose_record_is_de
     let first = beating(&store.url(), "a", FLAGS, &beats).start();
     beats.after(0, SOON).await;
     let mut second = cautious(&store.url(), "b", &beats);
-    second.logs("in the candidate queue").await;
-    // It reads the queue right after that line.
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    second.logs("another candidate leads").await;
 
     first.sigstop();
     let deleted = now();
@@ -158,7 +156,7 @@ async fn in_a_directory_a_promise_outlasts_the_agent_that_made_it() {
         .await;
     let beats = Beats::new();
     let mut second = cautious(&store.url(), "b", &beats);
-    second.logs("in the candidate queue").await;
+    second.logs("another candidate leads").await;
 
     let sent = now();
     let promised_ms: u64 = stand().await.header("leader-for-ms").unwrap().parse().unwrap();

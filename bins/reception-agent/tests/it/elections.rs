@@ -36,7 +36,7 @@ async fn a_stop_hands_over(store: &str) {
     );
     // Candidates have no address unless they are given one.
     assert_eq!(done(store, &["leader", "job"]).await, format!("a token {}\n", led.token));
-    second.logs("in the candidate queue").await;
+    second.logs("another candidate leads").await;
     assert!(first.stop().await.success());
     let stopped = now();
     let successor = beats.next(led.last).await;
@@ -59,7 +59,7 @@ async fn the_killed_are_replaced(store: &str, expire: impl AsyncFnOnce()) {
     let led = beats.after(0, SOON).await;
     let mut second = beating(store, "b", LONG, &beats).start();
     // Join the queue before the fault, so that the test does not have to wait for that as well.
-    second.logs("in the candidate queue").await;
+    second.logs("another candidate leads").await;
     first.kill9();
     eventually("the command to be gone", KILLED, async || is_gone(led.pid).then_some(())).await;
     expire().await;
@@ -138,7 +138,7 @@ async fn a_stopped_leaders_command_dies_at_its_deadline() {
     let mut first = beating(&etcd.url(), "a", &flags, &beats).start();
     let led = beats.after(0, SOON).await;
     let mut second = beating(&etcd.url(), "b", &flags, &beats).start();
-    second.logs("in the candidate queue").await;
+    second.logs("another candidate leads").await;
     let stopped = now();
     first.sigstop();
     let successor = beats.next(stopped).await;

@@ -141,9 +141,15 @@ impl Candidacy for CarefulCandidate {
             self.wake_at = Boottime::NEVER;
             let standing = self.in_store.standing().await?;
             let election = self.backend.election(&self.name).await?;
+            let had_seen_a_term = self.succession.has_seen_a_term();
             self.succession.observe(Boottime::now(), unix_micros(), &election);
 
-            let Standing::Leads(number) = standing else { return Ok(Standing::Waits) };
+            let Standing::Leads(number) = standing else {
+                if self.succession.has_seen_a_term() && !had_seen_a_term {
+                    tracing::info!(name = %self.name, "another candidate leads; ready to follow it");
+                }
+                return Ok(Standing::Waits);
+            };
             if election.has_unlisted_leader
                 || election.first.as_ref().is_none_or(|first| first.token != number)
             {

@@ -75,6 +75,11 @@ impl Succession {
         }
     }
 
+    /// Whether the candidate has seen a term running, so that it need not wait for forgotten leaders.
+    pub(super) fn has_seen_a_term(&self) -> bool {
+        self.queued.saw_a_term
+    }
+
     /// When the candidate may lead, if it is first.
     ///
     /// A leader that the store has forgotten got its last renewal before this candidate's record was created. So
