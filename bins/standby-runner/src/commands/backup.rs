@@ -38,7 +38,8 @@ pub(crate) async fn run(config: &Config, values: &Values, dir: &Path) -> anyhow:
     );
 
     let earlier = values.opt_path(key!("share-with"));
-    let group = Group::find(config).await?;
+    // A backup is what an upgrade begins with.
+    let group = Group::find_unchecked(config).await?;
     let dir = real_path(dir)?;
     let shown = dir.display();
     ensure!(

@@ -7,6 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::Context;
+use daemon::release::TooOld;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
@@ -14,7 +15,7 @@ use standby::Record;
 use terminal_text::printable;
 
 use crate::config::Config;
-use crate::peer::{Keys, Peer, Purpose, Stream, within};
+use crate::peer::{Keys, Peer, Purpose, Stream, is_due_to, within};
 use crate::protocol::{Answer, Call, Details, StandbyDetails};
 use crate::store::{COMMAND_TIMEOUT, Store};
 
@@ -72,8 +73,28 @@ pub(super) struct Group {
 
 impl Group {
     pub(super) async fn find(config: &Config) -> anyhow::Result<Self> {
+        let group = Self::find_unchecked(config).await?;
+        group.check_releases().await?;
+        Ok(group)
+    }
+
+    /// Without [`Self::check_releases`].
+    pub(super) async fn find_unchecked(config: &Config) -> anyhow::Result<Self> {
         let (keys, mut store) = (config.keys()?, Store::new(config, COMMAND_TIMEOUT)?);
         Ok(Self { record: store.existing().await?, store, keys })
+    }
+
+    /// A runner that is too old would act on a command, which could not follow it. In a survey it would look lost.
+    pub(super) async fn check_releases(&self) -> anyhow::Result<()> {
+        let addresses: BTreeSet<&String> = self.record.copies.values().collect();
+        let answers = join_all(addresses.iter().map(|address| details_of(&self.keys, address))).await;
+
+        for (address, answer) in addresses.iter().zip(answers) {
+            if answer.is_err_and(|error| is_due_to::<TooOld>(&error)) {
+                return Err(TooOld).with_context(|| format!("the runner on {address} is too old"));
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn primary(&self) -> anyhow::Result<&str> {

@@ -119,8 +119,15 @@ async fn look(
     let store = config.lock.address();
     let to_json = |status: &Status| serde_json::to_string(status).expect("a status has no map");
 
-    let (survey, members, inventories) = match Group::find(config).await {
-        Ok(group) => gather(config, &group.keys, take_survey(&group)).await,
+    let gathered = async {
+        let group = Group::find_unchecked(config).await?;
+        // Both at once, so that a silent machine is waited for only once.
+        let (checked, gathered) =
+            tokio::join!(group.check_releases(), gather(config, &group.keys, take_survey(&group)));
+        checked.map(|()| gathered)
+    };
+    let (survey, members, inventories) = match gathered.await {
+        Ok(gathered) => gathered,
         Err(error) => {
             let exists = error.is::<NoGroup>().then_some(false);
             let error = with_way_out(error, installed);
