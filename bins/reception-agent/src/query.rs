@@ -158,9 +158,10 @@ mod tests {
 
     #[test]
     fn causes_are_short_and_without_the_address() {
-        let etcd = "etcd: reading keys: http://127.0.0.1:1: cannot connect: client error (Connect): tcp connect error: Connection refused (os error 111)";
+        let etcd =
+            "etcd: reading keys: http://127.0.0.1:1: cannot connect: Connection refused (os error 111)";
         assert_eq!(cause("etcd://127.0.0.1:1", etcd), "connection refused");
-        let name = "Consul at http://x:1: reading a key: cannot connect: client error (Connect): dns error: failed to lookup address information: Name or service not known";
+        let name = "Consul at http://x:1: reading a key: cannot connect: failed to lookup address information: Name or service not known";
         assert_eq!(cause("consul://x:1", name), "name or service not known");
         let broken = "Consul at http://x:1: reading a key: the answer broke off: HTTP 500";
         assert_eq!(cause("consul://x:1", broken), "reading a key: the answer broke off: HTTP 500");

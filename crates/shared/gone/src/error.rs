@@ -42,13 +42,10 @@ pub enum LockError {
 }
 
 impl LockError {
-    /// A failed request, with the cause in its plainest words. A failure to connect loses the chain of
-    /// libraries that it passed, and its error number.
+    /// A failed request, with the cause in its plainest words. A failure to connect loses its error number.
     pub(crate) fn unreachable(lock: &str, what: &str) -> Self {
         let plain = |what: &str| {
-            let Some((before, chain)) = what.split_once("cannot connect: ") else { return what.to_owned() };
-            let layers = ["client error (Connect): ", "tcp connect error: ", "dns error: "];
-            let cause = layers.iter().fold(chain, |rest, layer| rest.strip_prefix(layer).unwrap_or(rest));
+            let Some((before, cause)) = what.split_once("cannot connect: ") else { return what.to_owned() };
             format!("{before}{}", cause.split(" (os error ").next().unwrap_or(cause))
         };
         let what = what.split("; ").map(plain).collect::<Vec<_>>().join("; ");

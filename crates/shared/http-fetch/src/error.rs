@@ -49,6 +49,11 @@ pub enum FetchError {
     },
 }
 
+/// The innermost cause of an error. Those around it only name the layers of the client.
+pub(crate) fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
+    std::iter::successors(Some(error), |error| error.source()).last().unwrap_or(error).to_string()
+}
+
 /// Formats an error with its causes, because hyper's own message says little.
 pub(crate) fn with_causes(error: &(dyn std::error::Error + 'static)) -> String {
     let mut text = error.to_string();

@@ -186,7 +186,8 @@ impl Fetch {
         ca_option: &str,
     ) -> Result<http::Response<Incoming>, FetchError> {
         self.client.request(request.map(Full::new)).await.map_err(|error| {
-            let what = error::with_causes(&error);
+            let what =
+                if error.is_connect() { error::root_cause(&error) } else { error::with_causes(&error) };
             let what = explain_tls(&what, ca_option).unwrap_or(what);
             if error.is_connect() { FetchError::Connect { what } } else { FetchError::Broken { what } }
         })

@@ -85,8 +85,9 @@ impl OwnApi {
             return Ok(self);
         }
 
+        let advice = if status.is_success() { "another program listens there" } else { TLS_ADVICE };
         Err(Failure::running(format!(
-            "{} does not respond as the API of {} ({status}): check the address; {TLS_ADVICE}",
+            "{} does not respond as the API of {} ({status}): check the address; {advice}",
             self.address, program.name
         )))
     }
