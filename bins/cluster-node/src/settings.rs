@@ -375,7 +375,8 @@ const DOCTOR: Subcommand = Subcommand {
         "peer",
         "data-dir",
         "connect-timeout",
-    ]]),
+    ]])
+    .ignoring_the_rest(),
     settings: &[],
     arguments: &[Argument::required("peer", "The peer's name")],
 };

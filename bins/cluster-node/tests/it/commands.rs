@@ -90,6 +90,7 @@ async fn the_doctor_says_which_side_is_wrong() {
         let peer_name = peer.split('=').next().unwrap().to_owned();
         let args = [
             "doctor",
+            "--api=127.0.0.1:0",
             &peer_name,
             "--name",
             name,

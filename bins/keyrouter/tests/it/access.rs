@@ -140,7 +140,7 @@ async fn confirm_empty_sends_the_token_only_to_the_configured_certificate() {
     let said = confirm();
     assert!(said.contains("the token was not sent") && said.contains(tls[1]), "{said}");
     // A probe has no secret to lose, so it accepts the old certificate.
-    let probe = [&["healthcheck", "--address", &address], &tls[..2]].concat();
+    let probe = [&["healthcheck", "--address", &address], &tls[..]].concat();
     testkit::eventually("it to be ready", crate::harness::SOON, async || {
         keyrouter(&probe).status.success().then_some(())
     })

@@ -67,8 +67,9 @@ async fn accepted_write_has_an_https_location_and_healthcheck_works_over_tls() {
 
     let port = proxy.api.port().to_string();
     let command = ["healthcheck", "--api-port", &port];
-    for flag in ["--tls-cert", "--api-tls-cert"] {
-        let all = [&command[..], &[flag, text(&pki.certificate)]].concat();
+    let (certificate, key) = (text(&pki.certificate), text(&pki.key));
+    for [cert_flag, key_flag] in [["--tls-cert", "--tls-key"], ["--api-tls-cert", "--api-tls-key"]] {
+        let all = [&command[..], &[cert_flag, certificate, key_flag, key]].concat();
         // The proxy starts listening shortly before it is ready.
         eventually("it to be ready", SOON, async || call(&all).status.success().then_some(())).await;
     }

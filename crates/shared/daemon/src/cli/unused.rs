@@ -44,8 +44,10 @@ impl Callee {
                 of_unit.map_or(Treatment::Used, |own| Self::Own(own).treatment(program, flag))
             }
             Self::Healthcheck if locates_api(program, flag) => Treatment::Used,
+            // Users give it the daemon's own command line.
+            Self::Healthcheck => Treatment::Ignored,
             Self::ControlsUnit if names_job(program, flag) => Treatment::Used,
-            Self::Healthcheck | Self::ControlsUnit | Self::WithoutSettings => Treatment::UNUSED,
+            Self::ControlsUnit | Self::WithoutSettings => Treatment::UNUSED,
         }
     }
 }

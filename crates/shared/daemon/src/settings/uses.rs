@@ -19,12 +19,14 @@ pub struct Uses {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Treatment {
     Used,
+    /// Accepted, and left out of the help.
+    Ignored,
     /// A usage error, with this advice.
     Refused(&'static str),
 }
 
 impl Treatment {
-    pub(crate) const UNUSED: Self = Self::Refused("that has no effect on it, so leave it out");
+    pub(crate) const UNUSED: Self = Self::Refused("leave out what has no effect on it");
 }
 
 impl Uses {
@@ -47,6 +49,11 @@ impl Uses {
     /// Gives this advice for every flag that has not been named.
     pub const fn refusing_the_rest(self, advice: &'static str) -> Self {
         Self { rest: Treatment::Refused(advice), ..self }
+    }
+
+    /// For a subcommand that users call with the daemon's own command line.
+    pub const fn ignoring_the_rest(self) -> Self {
+        Self { rest: Treatment::Ignored, ..self }
     }
 
     pub(crate) fn treatment(&self, flag: &str) -> Treatment {

@@ -72,7 +72,12 @@ fn a_subcommand_lists_a_flag_or_says_that_it_does_not_use_it() {
             let is_verdict = |line: &&str| line.contains("cannot be combined");
             let named: BTreeSet<&str> = said.lines().filter(is_verdict).flat_map(flags_in).collect();
 
-            assert!(unlisted.is_subset(&named), "{daemon} {words} {flags}: {said}");
+            // The manual says to give these two the daemon's own flags.
+            if ["healthcheck", "doctor"].contains(&words.as_str()) {
+                assert!(unlisted.is_disjoint(&named), "{daemon} {words} {flags}: {said}");
+            } else {
+                assert!(unlisted.is_subset(&named), "{daemon} {words} {flags}: {said}");
+            }
         }
     }
 }
