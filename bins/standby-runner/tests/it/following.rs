@@ -178,7 +178,12 @@ async fn damage_that_cannot_be_repaired_reaches_status_the_metric_and_the_list()
     assert!(code == 1 && listed.contains("FILES") && listed.contains("  damaged\n"), "{listed}");
 
     fs::remove_file(copy.join("files/stray")).unwrap();
-    assert_eq!(follower.call(&["--verify"]).await.0, 0);
+    // The damage has made the follower begin a new copy, which it may have finished just now.
+    let (code, said) = eventually("all copies to have checksums", SOON, async || {
+        Some(follower.call(&["--verify"]).await).filter(|(_, said)| !said.contains("has got its checksums"))
+    })
+    .await;
+    assert_eq!(code, 0, "{said}");
     group.status(r#""faults":[]"#).await;
 }
 
