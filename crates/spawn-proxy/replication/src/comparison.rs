@@ -235,9 +235,9 @@ impl<'a> Comparison<'a> {
         self.rows.last().filter(|row| row.is_state() && row.is_held_by(node))
     }
 
-    /// Whether the node has the same state page as one that serves.
-    pub(crate) fn has_state_of_admitted_node(&self, node: usize) -> bool {
-        self.state_page_of(node).is_some_and(|row| self.agreeing_peers(row, node).any(Replica::is_admitted))
+    /// A node in service whose state page equals this one's.
+    pub(crate) fn admitted_node_with_state_of(&self, node: usize) -> Option<&Replica> {
+        self.agreeing_peers(self.state_page_of(node)?, node).find(|peer| peer.is_admitted())
     }
 
     /// `agreed_state` is as for [`Self::differences`].

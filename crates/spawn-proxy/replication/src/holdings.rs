@@ -72,6 +72,14 @@ impl Holdings {
         self.is_unproven = false;
     }
 
+    /// Its state page equals that of a node with these holdings. If it was sent every write, that page has ruled out the
+    /// only thing that an older node could have besides: data from before the log.
+    pub(crate) fn note_equal_state(&mut self, other: &Self) {
+        if self.first_write() == 1 {
+            self.appeared = self.appeared.min(other.appeared);
+        }
+    }
+
     /// The node will not be sent this write, and perhaps not later ones either.
     pub(crate) fn skip(&mut self, sequence: u64) {
         self.first_skipped = Some(self.first_skipped.map_or(sequence, |first| first.min(sequence)));

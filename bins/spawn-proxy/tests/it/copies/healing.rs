@@ -1,7 +1,7 @@
 //! Healing overwrites a node only on good grounds, and otherwise leaves the choice to a person.
 
-use testkit::eventually;
 use testkit::http::ask;
+use testkit::{TempDir, eventually};
 
 use super::service::{Data, Fault, Service};
 use super::{in_front_of, primary_mode, three};
@@ -38,6 +38,26 @@ async fn two_nodes_that_agree_heal_an_emptied_primary() {
 
     copies[0].set_data(Data::default());
     ask("PUT", &path).header("X-Must-Exist", "1").body("3").of(proxy.addr).await;
+
+    assert_overwrites(&proxy.process.logs(OVERWRITTEN).await, &copies[0]);
+}
+
+/// That is how service discovery lists them.
+#[tokio::test]
+async fn the_first_of_three_nodes_that_came_one_by_one_is_healed_like_the_others() {
+    let copies = three(false);
+    let dir = TempDir::new();
+    let flags = in_front_of(&copies[..1]).settings(&dir, "health-check.state-url = '/state'");
+    let mut proxy = healing(flags).spawn().await;
+    for copy in &copies[1..] {
+        assert_eq!(proxy.change(copy.addr, r#"{"active":true}"#).await, 201);
+        let is_admitted = async || (proxy.queue(copy.addr).await["state"] == "flowing").then_some(());
+        eventually("the new node to be admitted", SOON, is_admitted).await;
+    }
+    proxy.put("/items/a", "1").await;
+    proxy.caught_up().await;
+
+    proxy.maintain(&copies[0], || copies[0].set_data(Data::default())).await;
 
     assert_overwrites(&proxy.process.logs(OVERWRITTEN).await, &copies[0]);
 }

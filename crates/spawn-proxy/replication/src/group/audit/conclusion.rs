@@ -141,9 +141,11 @@ impl Step<'_> {
         let is_compared = |other: &usize| *other == node || self.group.replicas[*other].is_admitted();
         let has_lag = audit.participants().filter(is_compared).any(|other| audit.lags(other));
 
-        if !has_lag && comparison.has_state_of_admitted_node(node) {
-            self.admit(node, Change::Vouched);
-        }
+        let Some(equal) = comparison.admitted_node_with_state_of(node).filter(|_| !has_lag) else { return };
+
+        let holdings = equal.record.holdings;
+        self.group.replicas[node].record.holdings.note_equal_state(&holdings);
+        self.admit(node, Change::Vouched);
     }
 
     /// Ends a probation, or lets an unchecked node become a checked one.
