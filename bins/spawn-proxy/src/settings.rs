@@ -20,7 +20,6 @@ pub static PROGRAM: Program = Program {
     examples: "spawn-proxy --node 10.0.0.1:8080 --node 10.0.0.2:8080 --node 10.0.0.3:8080 --round-robin\n\
                spawn-proxy --profile couchdb --node 10.0.0.1:5984 --node 10.0.0.2:5984\n\
                spawn-proxy --config /etc/spawn.toml --check-config\n\
-               spawn-proxy --config /etc/spawn.toml --print-config\n\
                spawn-proxy --config /etc/spawn.toml status\n\
                spawn-proxy node replace 10.0.0.3:8080 --with 10.0.0.1:8080\n\
                spawn-proxy passwd alice >> users.toml",
@@ -44,6 +43,10 @@ pub static PROGRAM: Program = Program {
     ],
     subcommands: &[
         commands::STATUS,
+        commands::WAIT_FOR_NODES,
+        commands::SWITCHOVER,
+        commands::MAINTENANCE,
+        commands::END_MAINTENANCE,
         commands::REPLACE,
         commands::RESEND,
         commands::RETRY,

@@ -61,7 +61,7 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
         start.one_shot();
         return status::print(&start.loaded, &mut std::io::stdout().lock());
     }
-    if let Some(action) = start.subcommand.and_then(|name| name.strip_prefix("node ")) {
+    if let Some(action) = start.subcommand.and_then(action_on_nodes) {
         start.one_shot();
         return Ok(node::run(action, &start.arguments, &start.loaded)?);
     }
@@ -95,6 +95,14 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
                 &earlier_logs,
             ))
         }
+    }
+}
+
+/// The last word of a subcommand that acts on the nodes of a running proxy.
+fn action_on_nodes(subcommand: &str) -> Option<&str> {
+    match subcommand {
+        "wait" | "switchover" => Some(subcommand),
+        _ => subcommand.strip_prefix("node "),
     }
 }
 

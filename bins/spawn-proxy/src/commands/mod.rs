@@ -1,4 +1,4 @@
-//! The subcommands that operate a running proxy through its API: [`status`], and the repairs of [`node`].
+//! The subcommands that operate a running proxy through its API: [`status`], and those that act on a [`node`].
 
 mod client;
 pub(crate) mod node;

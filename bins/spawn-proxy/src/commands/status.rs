@@ -11,7 +11,7 @@ use terminal_text::printable;
 use super::client::Client;
 use super::rows;
 use super::shell::Shell;
-use crate::status_report::Report;
+use crate::status_report::{HAS_LEADER, NODES_IN_SERVICE, Report};
 
 /// The one check that the proxy cannot make itself.
 const PROXY_RESPONDS: &str = "proxy_responds";
@@ -31,12 +31,60 @@ pub(crate) fn print(loaded: &Loaded, out: &mut impl Write) -> anyhow::Result<()>
     };
     report.checks.insert(0, proxy_responds(Outcome::Passed, Vec::new()));
 
-    let can_lose_a_machine = report.can_lose_a_machine;
-    let output = if as_json { json(report, &shell) } else { text(&report, &shell) };
+    let verdict = if loaded.values().switch(key!("nodes-only")) {
+        Verdict::on_nodes(&report)
+    } else {
+        Verdict::on_machines(&report)
+    };
+    let output =
+        if as_json { json(report, &shell) } else { rows::with_advice(&report.parts, &shell) + &verdict.text };
     out.write_all(output.as_bytes())?;
 
-    ensure!(can_lose_a_machine, Failure::silent(1));
+    ensure!(verdict.is_good, Failure::silent(1));
     Ok(())
+}
+
+/// What decides the exit code.
+struct Verdict {
+    is_good: bool,
+    /// The lines below the rows. The last one is the verdict itself.
+    text: String,
+}
+
+impl Verdict {
+    /// Whether a machine can be lost. The last line has the code of the check that has decided it.
+    fn on_machines(report: &Report) -> Self {
+        let with_result = |result| report.checks.iter().filter(move |check| check.result == result);
+        let mut text = String::new();
+
+        for check in with_result(Outcome::Warning) {
+            text.push_str(&findings("Warning", check));
+        }
+        for check in with_result(Outcome::Failed).skip(1) {
+            text.push_str(&findings("Also failed", check));
+        }
+
+        let code = with_result(Outcome::Failed).next().map(|check| format!(" [{}]", check.code));
+        let verdict = format!("{}{}", report.advice, code.unwrap_or_default());
+        Self { is_good: report.can_lose_a_machine, text: format!("{text}{}\n", printable(&verdict)) }
+    }
+
+    /// Whether all nodes serve. Without a leader, their rows are old.
+    fn on_nodes(report: &Report) -> Self {
+        let is_obstacle = |check: &&Check| {
+            [HAS_LEADER, NODES_IN_SERVICE].contains(&check.code.as_str()) && check.result != Outcome::Passed
+        };
+        if let Some(check) = report.checks.iter().find(is_obstacle) {
+            return Self { is_good: false, text: findings("Failed", check) };
+        }
+
+        match report.parts.iter().filter(|part| part.is_node()).count() {
+            0 => Self { is_good: false, text: "Failed: the list has no node.\n".to_owned() },
+            count => {
+                Self { is_good: true, text: format!("All {count} node(s) serve clients and keep up.\n") }
+            }
+        }
+    }
 }
 
 fn proxy_responds(result: Outcome, findings: Vec<String>) -> Check {
@@ -50,23 +98,6 @@ fn json(mut report: Report, shell: &Shell) -> String {
 
     let line = serde_json::to_string(&report).expect("a report has no map");
     format!("{}\n", printable(&line))
-}
-
-/// The last line is the verdict, with the code of the check that has decided it.
-fn text(report: &Report, shell: &Shell) -> String {
-    let with_result = |result| report.checks.iter().filter(move |check| check.result == result);
-    let mut text = rows::with_advice(&report.parts, shell);
-
-    for check in with_result(Outcome::Warning) {
-        text.push_str(&findings("Warning", check));
-    }
-    for check in with_result(Outcome::Failed).skip(1) {
-        text.push_str(&findings("Also failed", check));
-    }
-
-    let code = with_result(Outcome::Failed).next().map(|check| format!(" [{}]", check.code));
-    let verdict = format!("{}{}", report.advice, code.unwrap_or_default());
-    format!("{text}{}\n", printable(&verdict))
 }
 
 fn findings(label: &str, check: &Check) -> String {

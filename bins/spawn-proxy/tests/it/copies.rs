@@ -14,6 +14,7 @@ mod linearizable;
 mod list;
 mod names;
 mod operator;
+mod planned_work;
 mod primary;
 mod profiles;
 mod reads;

@@ -5,7 +5,7 @@
 use common::status::{Check, Outcome};
 
 use crate::config::Ack;
-use crate::status_report::{HAS_LEADER, Part};
+use crate::status_report::{HAS_LEADER, NODES_IN_SERVICE, Part};
 
 /// All that the checks look at.
 pub(super) struct Facts<'a> {
@@ -57,7 +57,7 @@ const RULES: [Rule; 10] = [
     Rule::new("redis_redundant", &[LOG_SHARED], redis_obstacle),
     Rule {
         with_finding: Outcome::Warning,
-        ..Rule::new("nodes_in_service", &[HAS_LEADER], nodes_out_of_service)
+        ..Rule::new(NODES_IN_SERVICE, &[HAS_LEADER], nodes_out_of_service)
     },
 ];
 

@@ -45,8 +45,8 @@ fn judge(node: &Node, waited: Duration, downtime: Duration) -> Progress<String> 
         Progress::Failed(format!(
             "{id} fails its health check: start its service, and it then catches up without another command"
         ))
-    } else if !node.row.ok || !node.has_writes_from(waited) {
-        Progress::Waiting(format!("{id} has {} pending write(s); {}", node.queue.pending, node.condition()))
+    } else if !node.is_ready(waited) {
+        Progress::Waiting(node.progress())
     } else if node.row.summary.is_empty() {
         Progress::Done(format!("{id} is in sync, and serves clients."))
     } else {

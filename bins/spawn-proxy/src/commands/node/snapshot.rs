@@ -22,6 +22,7 @@ pub(super) struct Node {
     pub(super) name: Option<String>,
     pub(super) is_active: bool,
     pub(super) in_maintenance: bool,
+    pub(super) is_primary: bool,
     /// The clone to it that is under way.
     pub(super) clone: Option<OngoingClone>,
     pub(super) queue: Queue,
@@ -69,6 +70,8 @@ struct ListedNode {
     name: Option<String>,
     active: bool,
     maintenance: bool,
+    #[serde(default)]
+    primary: bool,
     clone: Option<ListedClone>,
 }
 
@@ -155,6 +158,7 @@ impl Node {
             name: listed.name,
             is_active: listed.active,
             in_maintenance: listed.maintenance,
+            is_primary: listed.primary,
             clone: listed.clone.and_then(ListedClone::ongoing),
             queue: queue.cloned().unwrap_or_default(),
             row: row.cloned().unwrap_or_default(),
@@ -190,6 +194,16 @@ impl Node {
         self.queue.pending == 0 || self.queue.oldest_seconds < ago.as_secs_f64()
     }
 
+    /// Whether it serves clients, and has finished the writes that were pending this long ago.
+    pub(super) fn is_ready(&self, ago: Duration) -> bool {
+        self.row.ok && self.has_writes_from(ago)
+    }
+
+    /// What to show while it is not ready.
+    pub(super) fn progress(&self) -> String {
+        format!("{} has {} pending write(s); {}", self.id, self.queue.pending, self.condition())
+    }
+
     /// Its state, and why it is in it.
     pub(super) fn condition(&self) -> String {
         match self.row.summary.as_str() {
@@ -219,6 +233,7 @@ impl Node {
             name: None,
             is_active: state != "inactive",
             in_maintenance: state == "maintenance",
+            is_primary: state == "primary",
             clone: None,
             queue: Queue { sync, ..Queue::default() },
             row: Part { up: Some(state != "down"), ..row },
