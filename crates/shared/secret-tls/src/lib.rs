@@ -85,6 +85,16 @@ impl SharedKeys {
         })
     }
 
+    /// For a client that makes its handshakes itself. The server's name does not matter.
+    pub fn client_config(&self) -> Arc<ClientConfig> {
+        self.connector.config().clone()
+    }
+
+    /// For a server that makes its handshakes itself.
+    pub fn server_config(&self) -> Arc<ServerConfig> {
+        self.acceptor.config().clone()
+    }
+
     /// The client's handshake.
     ///
     /// # Errors
