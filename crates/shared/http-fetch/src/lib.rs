@@ -168,6 +168,19 @@ impl Fetch {
         tokio::time::timeout(within, whole).await.map_err(|_| FetchError::Silent { within })?
     }
 
+    /// Sends a request, and leaves the body of the response to the caller. `within` is the timeout for the head only.
+    ///
+    /// # Errors
+    /// Any [`FetchError`] but those of a status or a size.
+    pub async fn stream(
+        &self,
+        request: Request<Bytes>,
+        within: Duration,
+    ) -> Result<http::Response<Incoming>, FetchError> {
+        let head = tokio::time::timeout(within, self.head(request, "ca"));
+        head.await.map_err(|_| FetchError::Silent { within })?
+    }
+
     /// Sends a request, and returns the status without waiting for the body. It consumes the client, so that the
     /// connection is closed: a health check has to show that the server still accepts new ones.
     ///

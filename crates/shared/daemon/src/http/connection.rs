@@ -77,6 +77,8 @@ pub(super) struct Shared {
     pub(super) limits: Limits,
     pub(super) drain: Drain,
     pub(super) tls: Option<Tls>,
+    /// Clients need not use that.
+    pub(super) accepts_plain: bool,
 }
 
 /// Serves one connection until it is closed. An error ends only this connection.

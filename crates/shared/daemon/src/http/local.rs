@@ -27,10 +27,12 @@ pub(super) async fn serve<S>(
     S: Service<Body: 'static> + 'static,
 {
     let peer = Peer::of(&stream, addr);
+    let is_plain =
+        shared.accepts_plain && !begins_with_handshake(&stream, shared.limits.header_timeout).await;
     let stream = Socket::new(stream, progress.clone());
     let limits = HeadLimits { bytes: shared.limits.max_head_bytes, fields: shared.limits.max_headers };
     let noted = Noted { progress: progress.clone(), drain: shared.drain.clone() };
-    let Some(tls) = &shared.tls else {
+    let Some(tls) = shared.tls.as_ref().filter(|_| !is_plain) else {
         return http1::serve(stream, limits, noted, make(&peer)).await;
     };
     let served = async {
@@ -45,6 +47,15 @@ pub(super) async fn serve<S>(
     };
     // Boxed, or plaintext connections would take as much memory as TLS connections.
     Box::pin(served).await;
+}
+
+async fn begins_with_handshake(stream: &TcpStream, patience: std::time::Duration) -> bool {
+    /// The type of TLS's first record. No method of HTTP begins with this byte.
+    const HANDSHAKE: u8 = 22;
+
+    let mut first = [0];
+    let peeked = tokio::time::timeout(patience, stream.peek(&mut first)).await;
+    matches!(peeked, Ok(Ok(1))) && first == [HANDSHAKE]
 }
 
 /// Reports the stage of a connection to the [`Progress`] that the accept loop checks.

@@ -36,13 +36,20 @@ pub struct Server {
 impl Server {
     /// A server for this listener, with these limits, until `drain` begins.
     pub fn new(listener: Listener, limits: Limits, drain: Drain) -> Self {
-        Self { listener, shared: Shared { limits, drain, tls: None } }
+        Self { listener, shared: Shared { limits, drain, tls: None, accepts_plain: false } }
     }
 
     /// Uses TLS if there is a configuration for it.
     #[must_use]
     pub fn with_tls(mut self, tls: Option<Tls>) -> Self {
         self.shared.tls = tls;
+        self
+    }
+
+    /// Lets [`Self::serve_local`] serve plain HTTP beside TLS. [`Peer::tls`] tells the two apart.
+    #[must_use]
+    pub fn accepting_plain(mut self) -> Self {
+        self.shared.accepts_plain = true;
         self
     }
 
