@@ -13,7 +13,7 @@ use common::queue::Sequence;
 use super::core::Core;
 use super::dead_letters;
 use super::inbox::{Departure, Droppable};
-use super::notes::NAME;
+use super::notes::{NAME, TICKET};
 use super::redelivery;
 use super::shared::{Shared, disk_error};
 use super::state::{Node, State};
@@ -90,13 +90,16 @@ impl Core {
             .any(|record| matches!(record, Record::Finished { slot, .. } if *slot == node))
     }
 
-    /// Gives the target the notes of the source, which describe the data that it now has. It keeps its own name.
+    /// Gives the target the notes of the source, which describe the data that it now has. It keeps its own name and ticket.
     fn copy_notes(&mut self, CloneSlots { source, target }: CloneSlots) {
-        let name = self.notes.get(target, NAME).map(Bytes::copy_from_slice);
+        let own_notes =
+            [NAME, TICKET].map(|key| (key, self.notes.get(target, key).map(Bytes::copy_from_slice)));
         self.change_notes(target, NoteChange::CopyOf(source));
 
-        if self.notes.get(target, NAME) != name.as_deref() {
-            self.change_notes(target, NoteChange::of(NAME.into(), name));
+        for (key, own) in own_notes {
+            if self.notes.get(target, key) != own.as_deref() {
+                self.change_notes(target, NoteChange::of(key.into(), own));
+            }
         }
     }
 

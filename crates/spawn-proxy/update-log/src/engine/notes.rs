@@ -13,6 +13,8 @@ use crate::format::record::{NoteChange, Slot};
 
 /// The key of the note behind [`UpdateLog::name`](crate::UpdateLog::name).
 pub(super) const NAME: &[u8] = b"name";
+/// The note of the ticket with which a wrapper runs the node.
+pub(super) const TICKET: &[u8] = b"ticket";
 
 /// A note, or without a value its removal.
 #[derive(Debug, PartialEq, Eq)]
