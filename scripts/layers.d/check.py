@@ -39,6 +39,7 @@ LAYERS = {
     "standby": 1,
     "supervise": 1,
     "daemon": 1,
+    "beside": 2,
     "gone": 2,
     "managed-service": 2,
     "mirror": 2,
