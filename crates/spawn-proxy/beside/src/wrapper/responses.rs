@@ -18,9 +18,12 @@ use crate::protocol::Refusal;
 
 const INDEX: &str = "index";
 
+/// With the length of the body, if the service has announced one.
+type Head = (AnswerHead, Option<u64>);
+
 pub(super) struct Response {
-    /// With the length of the body, if the service has announced one. `None` until the head may be passed on.
-    pub(super) head: watch::Sender<Option<Result<(AnswerHead, Option<u64>), Refusal>>>,
+    /// `None` until it may be passed on.
+    pub(super) head: watch::Sender<Option<Result<Head, Refusal>>>,
     pub(super) body: Rc<Spool>,
 }
 
