@@ -27,6 +27,8 @@ mod directory;
 mod keys;
 pub mod protocol;
 mod remote;
+#[cfg(test)]
+mod scratch;
 pub mod wrapper;
 
 pub use keys::Keys;

@@ -8,6 +8,9 @@ mod send;
 #[cfg(test)]
 mod tests;
 
+use std::io;
+use std::path::Path;
+
 use serde::{Deserialize, Serialize};
 
 pub(crate) use receive::receive;
@@ -52,4 +55,17 @@ struct Attributes {
     modified: (i64, i64),
     /// Names and values.
     extended: Vec<(Vec<u8>, Vec<u8>)>,
+}
+
+/// The names of the extended attributes that are copied. Labels under `security.` belong to the host.
+fn extended_names(path: &Path) -> io::Result<Vec<Vec<u8>>> {
+    // Most files have none, and some file systems know none.
+    let mut names = vec![0; rustix::fs::llistxattr_query(path).unwrap_or(0)];
+    if !names.is_empty() {
+        let length = rustix::fs::llistxattr(path, &mut names[..])?;
+        names.truncate(length);
+    }
+
+    let is_copied = |name: &&[u8]| !name.is_empty() && !name.starts_with(b"security.");
+    Ok(names.split(|byte| *byte == 0).filter(is_copied).map(Vec::from).collect())
 }

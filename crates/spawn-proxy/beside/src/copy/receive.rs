@@ -9,7 +9,7 @@ use anyhow::{Context, bail, ensure};
 use rustix::fs::{AtFlags, CWD, Mode, Timespec, Timestamps, XattrFlags};
 use tar::{Archive, Entry, Header};
 
-use super::{Attributes, CHANGE, Change};
+use super::{Attributes, CHANGE, Change, extended_names};
 use crate::directory::listing;
 
 const WRITE_SIZE: usize = 1 << 20;
@@ -104,6 +104,12 @@ fn open_to_write(path: &Path) -> io::Result<File> {
 }
 
 fn set_attributes(path: &Path, header: &Header, attributes: &Attributes) -> anyhow::Result<()> {
+    // Others are from the first pass, or inherited from a directory.
+    let is_unwanted = |name: &Vec<u8>| attributes.extended.iter().all(|(wanted, _)| wanted != name);
+    for name in extended_names(path)?.into_iter().filter(is_unwanted) {
+        rustix::fs::lremovexattr(path, &name[..])?;
+    }
+
     for (name, value) in &attributes.extended {
         rustix::fs::lsetxattr(path, &name[..], value, XattrFlags::empty())
             .with_context(|| format!("cannot set the attribute {}", String::from_utf8_lossy(name)))?;

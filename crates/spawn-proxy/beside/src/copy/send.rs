@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::{self, File, Metadata};
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, Read, Write};
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Component, Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -10,7 +11,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context, ensure};
 use tar::{Builder, EntryType, Header, HeaderMode};
 
-use super::{Attributes, CHANGE, Change};
+use super::{Attributes, CHANGE, Change, extended_names};
 use crate::directory::listing::{self, Listed};
 
 /// The unit that is compared.
@@ -101,9 +102,7 @@ impl Sender {
                 None => self.send_entry(tar, entry, pass, &mut buffer),
             };
 
-            let has_vanished = |error: &anyhow::Error| {
-                error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == ErrorKind::NotFound)
-            };
+            let has_vanished = |error: &anyhow::Error| error.downcast_ref().is_some_and(listing::is_outdated);
             if pass == Pass::Last || !sent.as_ref().is_err_and(has_vanished) {
                 sent.with_context(|| format!("cannot copy {}", self.root.join(&entry.path).display()))?;
             }
@@ -179,13 +178,17 @@ impl Sender {
 
         loop {
             buffer.clear();
-            if (&mut content).take((BLOCK * BLOCKS_PER_READ) as u64).read_to_end(buffer)? == 0 {
-                break;
-            }
+            (&mut content).take((BLOCK * BLOCKS_PER_READ) as u64).read_to_end(buffer)?;
+
             for run in changed_runs(buffer, &earlier, &mut blocks) {
                 append(tar, entry, &Change::Blocks { offset: size + run.start as u64 }, &buffer[run])?;
             }
             size += buffer.len() as u64;
+
+            // If a truncated file grew again, further hashes would not be those of whole blocks.
+            if buffer.len() < BLOCK * BLOCKS_PER_READ {
+                break;
+            }
         }
 
         let is_settled = matches!(pass, Pass::First { settled_before } if metadata.ctime() < settled_before);
@@ -197,20 +200,10 @@ impl Sender {
         let path = self.root.join(path);
         let mut extended = Vec::new();
 
-        // Most files have none, and some file systems know none.
-        let mut names = vec![0; rustix::fs::llistxattr(&path, &mut [0_u8; 0]).unwrap_or(0)];
-        if !names.is_empty() {
-            let length = rustix::fs::llistxattr(&path, &mut names[..])?;
-            names.truncate(length);
-        }
-
-        // Labels under `security.` belong to the host.
-        for name in
-            names.split(|byte| *byte == 0).filter(|name| !name.is_empty() && !name.starts_with(b"security."))
-        {
+        for name in extended_names(&path)? {
             let mut value = vec![0; LONGEST_EXTENDED_ATTRIBUTE];
-            let length = rustix::fs::lgetxattr(&path, name, &mut value[..])?;
-            extended.push((name.to_vec(), value[..length].to_vec()));
+            let length = rustix::fs::lgetxattr(&path, &name[..], &mut value[..])?;
+            extended.push((name, value[..length].to_vec()));
         }
         Ok(Attributes { modified: (metadata.mtime(), metadata.mtime_nsec()), extended })
     }
@@ -299,15 +292,15 @@ fn send_link(
     if pass == Pass::Last {
         let mut header = header_of(entry, 0);
         header.set_entry_type(if entry.metadata.is_symlink() { EntryType::Symlink } else { EntryType::Link });
-        announce(tar, change)?;
-        tar.append_link(&mut header, &entry.path, target)?;
+
+        set_name(tar, &mut header.as_old_mut().linkname, EntryType::GNULongLink, target)?;
+        append_entry(tar, header, &entry.path, change, &[])?;
     }
     Ok(())
 }
 
 fn append(tar: &mut Builder<impl Write>, entry: &Listed, change: &Change, content: &[u8]) -> io::Result<()> {
-    announce(tar, change)?;
-    tar.append_data(&mut header_of(entry, content.len()), &entry.path, content)
+    append_entry(tar, header_of(entry, content.len()), &entry.path, change, content)
 }
 
 /// An entry that stands for no file.
@@ -315,12 +308,37 @@ fn append_signal(tar: &mut Builder<impl Write>, path: &Path, change: &Change) ->
     let mut header = Header::new_gnu();
     header.set_size(0);
 
-    announce(tar, change)?;
-    tar.append_data(&mut header, path, io::empty())
+    append_entry(tar, header, path, change, &[])
 }
 
-fn announce(tar: &mut Builder<impl Write>, change: &Change) -> io::Result<()> {
-    tar.append_pax_extensions([(CHANGE, &serde_json::to_vec(change)?[..])])
+fn append_entry(
+    tar: &mut Builder<impl Write>,
+    mut header: Header,
+    path: &Path,
+    change: &Change,
+    content: &[u8],
+) -> io::Result<()> {
+    tar.append_pax_extensions([(CHANGE, &serde_json::to_vec(change)?[..])])?;
+    set_name(tar, &mut header.as_old_mut().name, EntryType::GNULongName, path)?;
+
+    header.set_cksum();
+    tar.append(&header, content)
+}
+
+/// Puts a name in a field of the next header, or before that header if it is too long. The library's own way changes the
+/// text of links, and fails on some long names that are not UTF-8.
+fn set_name(tar: &mut Builder<impl Write>, field: &mut [u8], kind: EntryType, name: &Path) -> io::Result<()> {
+    let name = name.as_os_str().as_bytes();
+    if name.len() < field.len() {
+        field[..name.len()].copy_from_slice(name);
+        return Ok(());
+    }
+
+    let mut header = Header::new_gnu();
+    header.set_entry_type(kind);
+    header.set_size(name.len() as u64);
+    header.set_cksum();
+    tar.append(&header, name)
 }
 
 fn header_of(entry: &Listed, size: usize) -> Header {

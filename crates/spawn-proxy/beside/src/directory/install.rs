@@ -3,7 +3,9 @@
 //! The directory itself is never renamed, since it may be a mount point. So entries move one by one, and the record says
 //! how far that has come. The copy is synced before the first one moves, and a crash only delays the rest.
 
-use std::fs;
+use std::fs::{self, Permissions};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -86,8 +88,11 @@ impl Directory {
                 listing::remove(&self.own(PROGRESS))?;
                 listing::remove(&self.own(RESPONSES))?;
 
-                // Some services insist on the mode of their directory, which only its owner can set.
-                let _ = fs::set_permissions(&self.root, self.incoming().metadata()?.permissions());
+                // Some services insist on the owner and the mode of their directory, which not everybody can set.
+                let copied = self.incoming().metadata()?;
+                let _ = chown(&self.root, Some(copied.uid()), Some(copied.gid()));
+                let _ = fs::set_permissions(&self.root, copied.permissions());
+
                 self.stopped()?
             }
             Phase::Running { .. } | Phase::Stopped { .. } | Phase::Lost => return Ok(false),
@@ -104,8 +109,23 @@ fn move_entries(from: &Path, to: &Path) -> anyhow::Result<()> {
     }
 
     for entry in entries {
-        fs::rename(entry.path(), to.join(entry.file_name()))
+        move_entry(&entry.path(), &to.join(entry.file_name()))
             .with_context(|| format!("cannot move {} to {}", entry.path().display(), to.display()))?;
     }
     Ok(())
+}
+
+/// A directory gets another parent only while it is writable itself.
+fn move_entry(from: &Path, to: &Path) -> io::Result<()> {
+    match fs::rename(from, to) {
+        Err(error) if error.kind() == ErrorKind::PermissionDenied && from.symlink_metadata()?.is_dir() => {
+            let permissions = from.metadata()?.permissions();
+            fs::set_permissions(from, Permissions::from_mode(permissions.mode() | 0o200))?;
+
+            let moved = fs::rename(from, to);
+            fs::set_permissions(if moved.is_ok() { to } else { from }, permissions)?;
+            moved
+        }
+        moved => moved,
+    }
 }

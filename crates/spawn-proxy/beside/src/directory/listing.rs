@@ -39,13 +39,11 @@ pub(crate) fn all(root: &Path) -> anyhow::Result<Vec<Listed>> {
 
     for entry in walk.filter_entry(|entry| entry.depth() > 1 || is_data(entry.file_name())) {
         let entry = match entry {
-            Err(error) if error.io_error().is_some_and(|error| error.kind() == ErrorKind::NotFound) => {
-                continue;
-            }
+            Err(error) if error.io_error().is_some_and(is_outdated) => continue,
             found => found.context("cannot list the service's files")?,
         };
         let metadata = match entry.path().symlink_metadata() {
-            Err(error) if error.kind() == ErrorKind::NotFound => continue,
+            Err(error) if is_outdated(&error) => continue,
             found => found.with_context(|| format!("cannot look at {}", entry.path().display()))?,
         };
 
@@ -58,6 +56,11 @@ pub(crate) fn all(root: &Path) -> anyhow::Result<Vec<Listed>> {
         listing.push(Listed { path: entry.path().strip_prefix(root)?.to_owned(), metadata });
     }
     Ok(listing)
+}
+
+/// Whether an error says that an entry has gone since it was listed, or has become something else.
+pub(crate) fn is_outdated(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::IsADirectory)
 }
 
 /// Changes with any name, and with the size or the time of any file. It survives `cp -a`, so a volume can be moved.

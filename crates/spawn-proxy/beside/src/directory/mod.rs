@@ -42,8 +42,8 @@ struct Record {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 enum Phase {
-    /// A wrapper that finds this has crashed. The *witnesses* are names at the top of the directory. If none of them is
-    /// left, somebody has run `rm DIR/*`, which spares the record.
+    /// A wrapper that finds this has crashed. The *witnesses* are names at the top of the directory. If neither they
+    /// nor others are left, somebody has run `rm DIR/*`, which spares the record.
     Running { witnesses: Vec<String> },
     /// With the digest of the files.
     Stopped { files: String },
@@ -205,11 +205,14 @@ impl Directory {
     }
 
     fn witnesses(&self) -> io::Result<Vec<String>> {
-        let entries: Vec<_> = listing::top(&self.root)?.take(MAX_WITNESSES).collect::<io::Result<_>>()?;
-        let names = entries.into_iter().filter_map(|entry| entry.file_name().into_string().ok());
+        let names = listing::top(&self.root)?
+            .filter_map(|entry| entry.map(|entry| entry.file_name().into_string().ok()).transpose());
 
         // A shell's `*` spares hidden files.
-        Ok(names.filter(|name| !name.starts_with('.')).collect())
+        names
+            .filter(|name| !name.as_ref().is_ok_and(|name| name.starts_with('.')))
+            .take(MAX_WITNESSES)
+            .collect()
     }
 
     fn renew_witnesses(&self, record: &mut Record) -> anyhow::Result<()> {
@@ -226,8 +229,11 @@ impl Directory {
         Ok(())
     }
 
+    /// A service that compacts its data replaces files without any write, so other files count too.
     fn has_any(&self, witnesses: &[String]) -> bool {
-        witnesses.is_empty() || witnesses.iter().any(|name| self.has(name))
+        witnesses.is_empty()
+            || witnesses.iter().any(|name| self.has(name))
+            || self.witnesses().is_ok_and(|others| !others.is_empty())
     }
 
     fn has(&self, name: &str) -> bool {
