@@ -110,7 +110,10 @@ impl Holding {
 
 /// Whether the log has served by this node without a wrapper, or began with it beside nodes that have none.
 fn was_bare(node: &Node, group: &Group) -> bool {
-    let has_had_ticket = node.entry.as_ref().is_some_and(|entry| entry.ticket.is_some() || entry.is_void);
+    // A refill offers a ticket too, but only the first start of a bare node begins a trial.
+    let has_had_ticket = node.entry.as_ref().is_some_and(|entry| {
+        entry.ticket.is_some() || entry.is_void || entry.offered.is_some() && !entry.is_on_trial
+    });
     let is_trusted = matches!(node.standing, Standing::InSync | Standing::Unchecked);
 
     let has_bare_peer = group.nodes.iter().any(|other| other.sight == Sight::Bare || other.is_on_trial());
