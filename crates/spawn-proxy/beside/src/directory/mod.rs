@@ -15,9 +15,9 @@ mod tests;
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anyhow::{Context, bail, ensure};
 use daemon::{durable, private};
@@ -66,31 +66,30 @@ struct RunFiles {
 pub(crate) struct Directory {
     root: PathBuf,
     /// Has the lock.
-    handle: File,
+    handle: Mutex<Arc<File>>,
     run: Mutex<Option<RunFiles>>,
 }
 
 impl Directory {
     /// Creates the directory if need be, and finishes a refill that a crash has interrupted.
     pub(crate) fn open(root: &Path) -> anyhow::Result<Self> {
-        let cannot_open = || format!("cannot open {}", root.display());
-        fs::create_dir_all(root).with_context(cannot_open)?;
-        let root = root.canonicalize().with_context(cannot_open)?;
-        let handle = File::open(&root).with_context(cannot_open)?;
+        let handle = open_locked(root)?;
+        let root = root.canonicalize().with_context(|| format!("cannot open {}", root.display()))?;
 
-        match handle.try_lock() {
-            Err(TryLockError::WouldBlock) => {
-                bail!(
-                    "another wrapper or its service uses {}: give each copy a directory of its own",
-                    root.display()
-                )
-            }
-            locked => locked.with_context(cannot_open)?,
-        }
-
-        let directory = Self { root, handle, run: Mutex::default() };
+        let directory = Self { root, handle: Mutex::new(handle.into()), run: Mutex::default() };
         directory.finish_install()?;
         Ok(directory)
+    }
+
+    /// A person may remove the directory itself, or mount a volume there. The lock and the syncs must follow.
+    fn follow_root(&self) -> anyhow::Result<()> {
+        let identity = |metadata: fs::Metadata| (metadata.dev(), metadata.ino());
+        let mut handle = self.handle();
+
+        if self.root.metadata().ok().map(identity) != Some(identity(handle.metadata()?)) {
+            *handle = open_locked(&self.root)?.into();
+        }
+        Ok(())
     }
 
     pub(crate) fn root(&self) -> &Path {
@@ -99,7 +98,7 @@ impl Directory {
 
     /// A descriptor that keeps the directory locked.
     pub(crate) fn lock(&self) -> io::Result<File> {
-        self.handle.try_clone()
+        self.handle().try_clone()
     }
 
     /// The path of one of the wrapper's own files.
@@ -113,6 +112,8 @@ impl Directory {
 
     /// What it has, while the service is stopped.
     pub(crate) fn inspect(&self) -> anyhow::Result<Data> {
+        self.follow_root()?;
+
         let Some(record) = self.read_record()? else {
             let has_files = listing::top(&self.root)?.next().is_some();
             return Ok(if has_files { Data::Unrecorded } else { Data::Empty });
@@ -193,11 +194,16 @@ impl Directory {
     }
 
     pub(crate) fn sync(&self) -> anyhow::Result<()> {
-        rustix::fs::syncfs(&self.handle).with_context(|| format!("cannot sync {}", self.root.display()))
+        let handle = self.handle().clone();
+        rustix::fs::syncfs(handle).with_context(|| format!("cannot sync {}", self.root.display()))
     }
 
     fn digest(&self) -> anyhow::Result<String> {
         Ok(listing::digest(&listing::all(&self.root)?))
+    }
+
+    fn handle(&self) -> MutexGuard<'_, Arc<File>> {
+        self.handle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn run(&self) -> MutexGuard<'_, Option<RunFiles>> {
@@ -267,6 +273,23 @@ impl Directory {
     fn read_progress(&self) -> Progress {
         serde_json::from_slice(&fs::read(self.own(PROGRESS)).unwrap_or_default()).unwrap_or_default()
     }
+}
+
+fn open_locked(root: &Path) -> anyhow::Result<File> {
+    let cannot_open = || format!("cannot open {}", root.display());
+    fs::create_dir_all(root).with_context(cannot_open)?;
+    let handle = File::open(root).with_context(cannot_open)?;
+
+    match handle.try_lock() {
+        Err(TryLockError::WouldBlock) => {
+            bail!(
+                "another wrapper or its service uses {}: give each copy a directory of its own",
+                root.display()
+            )
+        }
+        locked => locked.with_context(cannot_open)?,
+    }
+    Ok(handle)
 }
 
 /// It always has the same length, within one sector, so a power cut cannot tear it.

@@ -96,6 +96,16 @@ fn a_second_wrapper_is_refused_while_the_service_has_the_lock() {
 }
 
 #[test]
+fn a_directory_that_was_removed_is_made_and_locked_anew() {
+    let (_scratch, directory) = stopped();
+    listing::remove(&directory.root).unwrap();
+    assert_eq!(directory.inspect().unwrap(), Data::Empty);
+
+    let error = Directory::open(&directory.root).err().unwrap().to_string();
+    assert!(error.starts_with("another wrapper or its service uses"), "{error}");
+}
+
+#[test]
 fn after_an_orderly_stop_the_files_are_intact() {
     let (_scratch, directory) = stopped();
     write(directory.root.join("lost+found/#12"), "debris");

@@ -69,7 +69,6 @@ impl Wrapper {
     async fn check_is_at_rest(&self, expected: Id) -> anyhow::Result<()> {
         self.check_state(expected)?;
         ensure!(self.state().service == Service::Stopped, "its service is running");
-        ensure!(!self.drain.is_draining(), "the wrapper is shutting down");
         ensure!(
             !self.is_port_open().await,
             "another program listens on {}, and may be using the data: stop it",
@@ -77,6 +76,9 @@ impl Wrapper {
         );
 
         self.inspect().await?;
+
+        // After the last wait, since a shutdown stops only a service that has been started by then.
+        ensure!(!self.drain.is_draining(), "the wrapper is shutting down");
         self.check_state(expected)
     }
 

@@ -52,7 +52,13 @@ pub(super) async fn pass_on(wrapper: &Rc<Wrapper>, mut request: Request) -> Resu
 /// Comes before each request, since the service would make new files in the place of those that were removed.
 fn check_is_open(wrapper: &Wrapper, run: &Run) -> Result<(), Refusal> {
     let is_running = wrapper.state().service == Service::Running;
-    if is_running && run.writes_in_flight.in_flight() == 0 && wrapper.directory.has_vanished() {
+
+    // Under load some write is always in flight, and none has a reason to remove the record.
+    let has_vanished = || match run.writes_in_flight.in_flight() {
+        0 => wrapper.directory.has_vanished(),
+        _ => !wrapper.directory.has_record(),
+    };
+    if is_running && has_vanished() {
         run.end(Ending::Vanished);
     }
     if is_running && run.ending().is_none() { Ok(()) } else { Err(Refusal::Closed) }

@@ -54,7 +54,7 @@ impl Wrapper {
         let mut sender = match pass.stopped_with {
             None => Sender::new(self.directory.root().to_owned(), destination),
             Some(_) => {
-                let first_pass = self.copies.sending.take().filter(|(copy, _)| *copy == pass.copy);
+                let first_pass = self.copies.sending.borrow_mut().take_if(|(copy, _)| *copy == pass.copy);
                 first_pass.context("it has not sent the first pass of this copy")?.1
             }
         };
@@ -69,7 +69,8 @@ impl Wrapper {
                 Some(ticket) => sender.last_pass(out, || check_has_stopped(directory, ticket)).map(|()| None),
             });
             match work.await {
-                Ok(sending) => drop(wrapper.copies.sending.replace(sending)),
+                Ok(Some(sending)) => drop(wrapper.copies.sending.replace(Some(sending))),
+                Ok(None) => {}
                 Err(error) => {
                     tracing::warn!(error = format!("{error:#}"), "a copy to another node has failed")
                 }
@@ -132,10 +133,15 @@ impl Wrapper {
 
         let apply = self.on_disk(move |directory| {
             let incoming = directory.incoming();
-            copy::receive(BufReader::new(reader), &incoming, is_last_pass, |bytes| {
+            let mut reader = BufReader::new(reader);
+            copy::receive(&mut reader, &incoming, is_last_pass, |bytes| {
                 source_bytes.store(bytes, Relaxed);
                 if is_last_pass { Ok(()) } else { check_has_room(&incoming, bytes) }
-            })
+            })?;
+
+            // The source is ready for the last pass only once it has ended the first.
+            io::copy(&mut reader, &mut io::sink())?;
+            Ok(())
         });
         let download = async move {
             while let Some(frame) = archive.frame().await {
@@ -167,7 +173,8 @@ impl Wrapper {
         admission: Admission,
         keeps_old_for_good: bool,
     ) -> anyhow::Result<()> {
-        let mut incoming = self.copies.incoming.lock().await;
+        // To wait for a fetch, whose source may be silent, would hold up every other command.
+        let mut incoming = self.copies.incoming.try_lock().ok().context("it is still fetching a copy")?;
         ensure!(incoming.take() == Some((copy, true)), "it has not fetched all of this copy");
 
         let installed = self.on_disk(move |directory| directory.install(admission, keeps_old_for_good)).await;

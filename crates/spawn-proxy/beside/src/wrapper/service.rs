@@ -22,6 +22,8 @@ const LOOK_FOR_PORT_EVERY: Duration = Duration::from_millis(10);
 const PATIENCE_WITH_READS: Duration = Duration::from_secs(2);
 const SIGTERM: i32 = 15;
 const SIGKILL: i32 = 9;
+/// With SIGILL, SIGABRT, SIGBUS and SIGSEGV. A shell exits with 128 plus the signal that has ended its command.
+const FATAL_SIGNALS: [i32; 5] = [4, 6, 7, SIGKILL, 11];
 
 /// Why a run ends. A later reason replaces an earlier one only if it is worse.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,8 +50,24 @@ pub(super) struct Run {
 }
 
 impl Run {
+    fn new(admission: Admission, address: String, writes: Writes<Rc<Response>>) -> Self {
+        Self {
+            admission,
+            ticket: admission.ticket.to_string(),
+            upstream: Upstream::new(address),
+            writes: writes.into(),
+            reads_in_flight: Drain::new(),
+            writes_in_flight: Drain::new(),
+            ending: watch::Sender::new(None),
+        }
+    }
+
     pub(super) fn end(&self, why: Ending) {
         self.ending.send_modify(|known| *known = (*known).max(Some(why)));
+
+        // No request begins from now on, and until a drain knows that, it is never idle.
+        self.reads_in_flight.begin();
+        self.writes_in_flight.begin();
     }
 
     pub(super) fn ending(&self) -> Option<Ending> {
@@ -86,15 +104,7 @@ impl Wrapper {
             }
             _ => Writes::new(Progress::default(), []),
         };
-        let run = Rc::new(Run {
-            admission,
-            ticket: admission.ticket.to_string(),
-            upstream: Upstream::new(self.config.service.clone()),
-            writes: writes.into(),
-            reads_in_flight: Drain::new(),
-            writes_in_flight: Drain::new(),
-            ending: watch::Sender::new(None),
-        });
+        let run = Rc::new(Run::new(admission, self.config.service.clone(), writes));
 
         self.run.replace(Some(run.clone()));
         self.set_state(Service::Starting, data);
@@ -186,7 +196,7 @@ impl Wrapper {
         }
 
         // Again, with the files that the service has made.
-        self.record_run(run).await
+        self.record_run(run).await.inspect_err(|_| run.end(Ending::Broke))
     }
 
     async fn end_processes(&self, run: &Run, child: &Child) -> Condition {
@@ -207,7 +217,8 @@ impl Wrapper {
         let exit = child.wait().await;
         run.writes_in_flight.wait_idle(self.config.drain_timeout).await;
 
-        self.resists_stop.set(exit.why == Why::Stopped && !is_orderly(exit));
+        // A service that was already stuck says nothing of how a source would stop.
+        self.resists_stop.set(is_idle && !is_left_over && exit.why == Why::Stopped && !is_orderly(exit));
         let condition = match run.ending() {
             Some(Ending::Vanished) => Condition::Changed,
             Some(Ending::Stop | Ending::PortClosed) if is_idle && !is_left_over && is_orderly(exit) => {
@@ -241,7 +252,7 @@ impl Wrapper {
 fn is_orderly(exit: Exit) -> bool {
     let has_ended_in_order = match (exit.why, exit.status) {
         // Many programs report the signal as a failure.
-        (Why::Stopped, Status::Code(code)) => code != 128 + SIGKILL,
+        (Why::Stopped, Status::Code(code)) => !FATAL_SIGNALS.contains(&(code - 128)),
         // Somebody else may have sent the signal, as systemd does to all processes of a unit.
         (Why::Exited, Status::Code(code)) => code == 0 || code == 128 + SIGTERM,
         (Why::Stopped | Why::Exited, Status::Signal(signal)) => signal == SIGTERM,
@@ -268,6 +279,21 @@ fn log_end(condition: Condition, exit: Exit) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::protocol::Id;
+
+    #[tokio::test]
+    async fn a_run_that_ends_is_idle_once_its_last_write_has_finished() {
+        let admission = Admission { log: Id(1), ticket: Id(2) };
+        let run = Run::new(admission, String::new(), Writes::new(Progress::default(), []));
+        let write = run.writes_in_flight.guard();
+
+        run.end(Ending::Stop);
+        assert!(run.reads_in_flight.wait_idle(Duration::ZERO).await);
+        assert!(!run.writes_in_flight.wait_idle(Duration::ZERO).await);
+
+        drop(write);
+        assert!(run.writes_in_flight.wait_idle(Duration::ZERO).await);
+    }
 
     #[test]
     fn a_stop_is_orderly_only_if_nothing_was_killed() {
@@ -279,6 +305,7 @@ mod tests {
 
         assert!(!judge(Why::Stopped, Status::Signal(SIGKILL), 0));
         assert!(!judge(Why::Stopped, Status::Code(137), 0));
+        assert!(!judge(Why::Stopped, Status::Code(139), 0));
         assert!(!judge(Why::Stopped, Status::Code(0), 1));
         assert!(!judge(Why::Exited, Status::Code(1), 0));
         assert!(!judge(Why::GuardLost, Status::Unknown, 0));

@@ -159,6 +159,42 @@ mod tests {
     }
 
     #[test]
+    fn a_repeat_after_an_orderly_stop_gets_the_saved_response() {
+        let mut before = new();
+        send(&mut before, 4, 4, "settled");
+        send(&mut before, 5, 5, "saved");
+        before.responded(5);
+
+        let mut after = Writes::new(before.progress(), before.remembered().cloned());
+        assert_eq!(send(&mut after, 5, 5, "again"), Handling::Repeat("saved"));
+        assert_eq!(send(&mut after, 4, 4, "late"), Handling::Stale);
+        assert_eq!(after.progress(), Progress { settled: 5, newest: 5 });
+    }
+
+    #[test]
+    fn writes_that_overtake_each_other_do_not_set_the_progress_back() {
+        let mut writes = new();
+        assert_eq!(send(&mut writes, 7, 6, "quick"), Handling::First);
+        assert_eq!(send(&mut writes, 6, 5, "slow"), Handling::First);
+        assert_eq!(writes.progress(), Progress { settled: 6, newest: 0 });
+
+        writes.responded(7);
+        writes.responded(6);
+        assert_eq!(writes.progress(), Progress { settled: 6, newest: 7 });
+    }
+
+    #[test]
+    fn endless_retries_of_dead_letters_do_not_fill_the_memory() {
+        let mut writes = new();
+        for sequence in 1..=5000 {
+            send(&mut writes, sequence, 9000, "retry");
+        }
+
+        assert_eq!(writes.remembered().count(), 4096);
+        assert_eq!(send(&mut writes, 5000, 9000, "again"), Handling::Repeat("retry"));
+    }
+
+    #[test]
     fn a_write_that_was_not_applied_may_come_again() {
         let mut writes = new();
         send(&mut writes, 5, 5, "503");
