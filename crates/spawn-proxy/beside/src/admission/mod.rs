@@ -4,6 +4,7 @@
 //! what the log and the wrappers say now, so a proxy that has just started decides as its predecessor would have.
 
 mod holding;
+mod reasons;
 #[cfg(test)]
 mod tests;
 
@@ -26,6 +27,8 @@ pub struct Entry {
     pub ticket: Option<Id>,
     /// The next one. Both are valid until that is confirmed.
     pub offered: Option<Id>,
+    /// The first write that the record under these tickets can know of.
+    pub first_write: u64,
     /// Its queue no longer goes with the data that these tickets stand for.
     pub is_void: bool,
     /// It is inactive only for a refill, which is tried again if it fails.
@@ -45,6 +48,7 @@ impl Entry {
             era,
             ticket: None,
             offered: None,
+            first_write: 1,
             is_void: false,
             awaits_refill: false,
             is_on_trial: false,
