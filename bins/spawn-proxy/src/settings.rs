@@ -8,6 +8,7 @@ use daemon::settings::{Api, Argument, BareUnit, Kind, Program, Setting, Subcomma
 pub(crate) use self::commands::API_CLIENT_FLAGS;
 use self::rows::{MATCH, NODE};
 
+mod beside;
 mod commands;
 mod logins;
 pub mod profiles;
@@ -26,6 +27,7 @@ pub static PROGRAM: Program = Program {
     settings: SETTINGS,
     main_flags: &[
         "node",
+        "nodes-secret-file",
         "profile",
         "mode",
         "host",
@@ -38,10 +40,9 @@ pub static PROGRAM: Program = Program {
         "timeout",
         "check-url",
         "ordering",
-        "clone-command",
-        "heal",
     ],
     subcommands: &[
+        beside::SUBCOMMAND,
         commands::STATUS,
         commands::WAIT_FOR_NODES,
         commands::SWITCHOVER,
@@ -184,6 +185,13 @@ static SETTINGS: &[Setting] = &[
     .flag("node")
     .warn_if_removed("no node is configured any more")
     .value_name("NODE"),
+    Setting::new(
+        "nodes-secret-file",
+        Kind::Path,
+        "File with the secret of the nodes that run under `spawn-proxy beside`",
+    )
+    .flag("nodes-secret-file")
+    .warn_if_removed("wrapped nodes can no longer be reached"),
     Setting::new(
         "moved-nodes",
         Kind::Texts,

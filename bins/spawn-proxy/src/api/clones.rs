@@ -14,6 +14,13 @@ use crate::sequencer::nodes::clone::CloneError;
 
 /// Starts a clone. Answers once the deliveries in flight to the source node have ended.
 pub(super) async fn begin(nodes: &Arc<Nodes>, from: NodeId, to: NodeId) -> Result<Reply, Fault> {
+    if nodes.has_wrapper(&to).await {
+        let refused =
+            |error| Fault::new(StatusCode::CONFLICT, "The node cannot be refilled", format!("{error:#}"));
+        nodes.order_refill(&from, &to).await.map_err(refused)?;
+        return Ok(node(nodes, &to));
+    }
+
     let (own, target) = (nodes.clone(), to.clone());
     finish_detached(async move { own.begin_clone(&from, &target).await }).await?.map_err(Fault::from)?;
     Ok(node(nodes, &to))
@@ -22,6 +29,10 @@ pub(super) async fn begin(nodes: &Arc<Nodes>, from: NodeId, to: NodeId) -> Resul
 /// Finishes a clone whose data has been copied.
 pub(super) async fn finish(nodes: &Arc<Nodes>, to: NodeId) -> Result<Reply, Fault> {
     known(nodes, &to)?;
+    if nodes.wrappers.refill_of(&to).is_some() {
+        let info = "The clone finishes by itself; DELETE the clone to cancel it";
+        return Err(Fault::new(StatusCode::CONFLICT, "The wrappers copy the data", info));
+    }
     if nodes.shared.config.load().clone.command.is_some() && nodes.clone_to(&to).is_some() {
         let info = "The clone finishes when the command succeeds; DELETE the clone to cancel it";
         return Err(Fault::new(StatusCode::CONFLICT, "The clone-command copies the data", info));
@@ -34,6 +45,15 @@ pub(super) async fn finish(nodes: &Arc<Nodes>, to: NodeId) -> Result<Reply, Faul
 /// Cancels a clone.
 pub(super) async fn give_up(nodes: &Arc<Nodes>, to: NodeId) -> Result<Reply, Fault> {
     known(nodes, &to)?;
+
+    let (own, target) = (nodes.clone(), to.clone());
+    let was_refilled = finish_detached(async move { own.cancel_refill(&target).await }).await?;
+    let failed = |error| {
+        Fault::new(StatusCode::SERVICE_UNAVAILABLE, "The refill may begin again", format!("{error:#}"))
+    };
+    if was_refilled.map_err(failed)? {
+        return Ok(Reply::new(StatusCode::OK, Content::Wrapped(dropped(0))));
+    }
     let (own, target) = (nodes.clone(), to.clone());
     let why = "it was cancelled through the API";
     let ended = finish_detached(async move { own.give_up_clone(&target, why).await }).await?;

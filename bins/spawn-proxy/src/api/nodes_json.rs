@@ -159,6 +159,16 @@ pub(super) struct CloneView {
 impl CloneView {
     /// The state of a node's clone; `None` if there is none, and none has failed.
     pub(super) fn of(nodes: &Nodes, entry: &NodeEntry) -> Option<Self> {
+        if let Some(refill) = nodes.wrappers.refill_of(&entry.node.id) {
+            return Some(Self {
+                state: "copying",
+                from: Some(refill.source.to_string()),
+                sequence: None,
+                seconds: Some(refill.began.elapsed().as_secs()),
+                message: nodes.wrappers.progress(&entry.node.id),
+            });
+        }
+
         let message = nodes.clone_note(&entry.node.id);
         match nodes.clone_to(&entry.node.id) {
             Some(clone) => Some(Self {

@@ -43,6 +43,11 @@ pub(super) async fn sync(
     from: Option<Sequence>,
     repeats: Repeats,
 ) -> Result<(), Fault> {
+    if nodes.is_wrapped(id) {
+        let info = "It gets each write only once. To give it what it lacks, clone another node to it";
+        return Err(Fault::new(StatusCode::CONFLICT, "The node has a wrapper", info));
+    }
+
     let sequencer = &nodes.sequencer;
     if sequencer.shared.table.load().get(id).is_none() {
         return Err(Fault::no_record());

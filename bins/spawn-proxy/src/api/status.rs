@@ -4,6 +4,7 @@ mod checks;
 mod clones;
 mod nodes;
 mod proxies;
+mod wrapped;
 
 use common::node::NodeId;
 use http::StatusCode;

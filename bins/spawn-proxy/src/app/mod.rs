@@ -48,6 +48,9 @@ const API_DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 /// # Errors
 /// Why the proxy could not start, in one sentence.
 pub fn run(start: Start<Config>) -> anyhow::Result<()> {
+    if let Some(config) = &start.config.wrapper {
+        return run_wrapper(&start, config.clone());
+    }
     if start.subcommand == Some("passwd") {
         start.one_shot();
         let name = start.arguments.get("name").unwrap_or_default();
@@ -96,6 +99,17 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
             ))
         }
     }
+}
+
+/// Runs `beside`.
+fn run_wrapper(start: &Start<Config>, config: beside::wrapper::Config) -> anyhow::Result<()> {
+    let command = start.arguments.all("command").to_vec();
+    let keys_of = |reloaded: Config| Some(reloaded.wrapper?.keys);
+    let runtime = threads::local_runtime()?;
+
+    tokio::task::LocalSet::new().block_on(&runtime, async {
+        beside::wrapper::run(config, command, Lifecycle::new(start)?, keys_of).await
+    })
 }
 
 /// The last word of a subcommand that acts on the nodes of a running proxy.

@@ -5,6 +5,7 @@ mod moved_nodes;
 mod nodes;
 mod rules;
 mod verify;
+mod wrapper;
 
 use std::net::IpAddr;
 
@@ -37,6 +38,7 @@ impl DaemonConfig for Config {
             check_combination(values, reloadable, problems);
             warn_if_turns_end(values, reloadable, log_location.as_ref(), problems);
         }
+        let wrapper = wrapper::wrapper(values, problems);
         let api_token = token(values, problems);
         let auth = AuthConfig::from_values(values, problems);
         let passwd = passwd_cost(values, problems);
@@ -84,6 +86,7 @@ impl DaemonConfig for Config {
             api_token: api_token?,
             auth: auth?,
             passwd: passwd?,
+            wrapper,
             cors_origin,
             tls: tls?,
             upstream_tls: upstream_tls?.into(),
@@ -102,9 +105,10 @@ fn warn_if_turns_end(
     problems: &mut Problems,
 ) {
     let would_take_turns = config.mode == Mode::Primary && matches!(log, Some(LogLocation::Redis(_)));
-    if would_take_turns && config.writes.ordering_rules.has_separate_orders() {
+    let is_wrapped = values.is_set(key!("nodes-secret-file"));
+    if would_take_turns && !is_wrapped && config.writes.ordering_rules.has_separate_orders() {
         let message = "with any row of updates.order, the nodes no longer take turns at writes, so the loss of the leader can \
-                       leave all of them in doubt: run a proxy beside each node, or remove the rows";
+                       leave all of them in doubt: run the nodes under `spawn-proxy beside`, or remove the rows";
         problems.warn(values, key!("updates.order"), message);
     }
 }
@@ -199,6 +203,9 @@ fn check_combination(values: &Values, config: &ReloadableConfig, problems: &mut 
     let CloneConfig { heals, command, .. } = &config.clone;
     if *heals && command.is_none() {
         problems.report(values, key!("heal"), "needs a clone-command, which copies a node's data");
+    }
+    if config.mode == Mode::Broadcast && values.is_set(key!("nodes-secret-file")) {
+        problems.report(values, key!("mode"), "must be primary for wrapped nodes, which get each write once");
     }
 }
 

@@ -55,6 +55,8 @@ pub struct Config {
     pub auth: AuthConfig,
     /// The cost of the password hashes that `passwd` makes.
     pub passwd: Params,
+    /// The settings of `beside`, if that is the subcommand.
+    pub wrapper: Option<beside::wrapper::Config>,
     /// The origin whose pages may call the API from a browser.
     pub cors_origin: Option<String>,
     /// TLS of the listeners.

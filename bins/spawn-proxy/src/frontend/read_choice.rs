@@ -184,6 +184,11 @@ impl<'a> ReadChoice<'a> {
     /// `last`, or else 503: after one more check if there is no node to wait for, and otherwise after `--timeout`.
     pub(super) async fn wait(&mut self, last: &mut Option<Refusal>) -> Result<(), Refusal> {
         let deadline = self.deadline();
+        // A source has refused the read only because it was being stopped.
+        if self.frontend.shared.table.load().has_resting_node() {
+            self.failed.clear();
+        }
+
         let any = |test: &dyn Fn(&NodeTable, &NodeEntry) -> bool| {
             let table = self.frontend.shared.table.load();
             table.entries().iter().any(|entry| entry.serves_reads() && test(&table, entry))
@@ -191,6 +196,7 @@ impl<'a> ReadChoice<'a> {
         let is_ready = || any(&|table, entry| self.fits(table)(entry));
         let has_hope = || {
             self.min_sequence.is_some() && self.failed.is_empty()
+                || self.frontend.shared.table.load().has_resting_node()
                 || any(&|_, entry| {
                     !entry.node_state.role.is_out_of_sync() && !self.failed.contains(&entry.node.id)
                 })

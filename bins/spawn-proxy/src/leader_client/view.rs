@@ -12,6 +12,7 @@ use update_log::{LogUsage, NodeQueue};
 use crate::config::ordering::Ordering;
 use crate::config::{Mode, ReloadableConfig};
 use crate::upstream::dictionary::Version;
+use crate::upstream::wrapper::Permit;
 
 /// The leader's state at one commit.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -73,6 +74,10 @@ pub struct NodeView {
     pub(crate) tls: bool,
     pub(crate) draining: bool,
     pub(crate) parked: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) permit: Option<Permit>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) resting: bool,
     /// Whether it fails the health checks of the leader.
     pub(crate) down: bool,
     pub(crate) standing: Access,

@@ -153,7 +153,7 @@ impl Follower {
         for (node, draining) in nodes() {
             let known = state.active.get(&node.id).map(|own| own.node_state.clone());
             let node_state = known.unwrap_or_else(|| Arc::new(NodeState::new(node.id.clone(), self.epoch)));
-            node_state.set_tls(tls.of(&node));
+            node_state.set_tls(&tls, &node);
             if node.active {
                 state
                     .active
@@ -221,6 +221,8 @@ impl Follower {
             own.down_after_check = node.down.then(|| node_state.checks().borrow().number);
             node_state.ask_for_check();
         }
+        node_state.set_permit(node.permit.clone());
+        node_state.wrapper.set_resting(node.resting);
         node_state.set_parked(node.parked);
         node_state.set_waiting(node.waiting);
         node_state.set_limited_by_order(node.limited_by_order);

@@ -63,6 +63,8 @@ fn node(sequencer: &Sequencer, NodeEntry { node, node_state, draining }: &NodeEn
         tls: node.tls,
         draining: *draining,
         parked: node_state.is_parked(),
+        permit: node_state.wrapper.permit().as_deref().cloned(),
+        resting: node_state.wrapper.is_resting(),
         down: !node_state.is_healthy(),
         position: position(node_state),
         pairs: node_state.dictionary.version(),

@@ -19,3 +19,4 @@ pub mod stream;
 pub mod table;
 pub mod trailers;
 pub mod translation;
+pub mod wrapper;

@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use beside::protocol::{Refusal, TICKET};
 use bytes::Bytes;
 use common::node::NodeId;
 use http::{Method, StatusCode};
@@ -76,6 +77,20 @@ pub enum ExchangeError {
 }
 
 impl ExchangeError {
+    /// A wrapper's refusal is what the same fault would be at a bare node.
+    #[cold]
+    fn of_wrapper(node_state: &NodeState, refusal: Refusal) -> Self {
+        let node = node_state.id.clone();
+        let reason = refusal.to_string();
+
+        match refusal {
+            Refusal::Broke => Self::Broken { node, reason, status: None, is_malformed: false },
+            Refusal::Stranger | Refusal::Closed | Refusal::Stale => {
+                Self::Connect { node, source: io::Error::other(reason) }
+            }
+        }
+    }
+
     /// Whether nothing was sent because the proxy is short of descriptors or ports. That says nothing about the node.
     pub fn is_shortage(&self) -> bool {
         matches!(self, Self::Connect { source, .. } if descriptors::is_shortage(source))
@@ -246,6 +261,13 @@ impl Pool {
         let mut now = Instant::now();
         let timed_out =
             |connecting| ExchangeError::TimedOut { node: node_state.id.clone(), after: timeout, connecting };
+        let ticket = match node_state.wrapper.permit() {
+            Some(permit) => {
+                Some(permit.ticket.ok_or_else(|| ExchangeError::of_wrapper(node_state, Refusal::Closed))?)
+            }
+            None => None,
+        };
+
         let upgrade = request.fields.has("upgrade");
         let logs_in = headers::logs_in_connection(&request.fields);
         let idle = self.idle(&node_state.id);
@@ -285,7 +307,13 @@ impl Pool {
             let copy = if request.again { request.body.copy() } else { None };
             let can_resend = upstream.reused && copy.is_some();
             let body = copy.unwrap_or_else(|| std::mem::replace(&mut request.body, OutBody::empty()));
+            if let Some(ticket) = ticket {
+                request.fields.set(TICKET, ticket.to_string());
+            }
             upstream.client.begin(&request.method, &request.target, &request.fields, body);
+            if ticket.is_some() {
+                request.fields.remove(TICKET);
+            }
             let is_reused = upstream.reused;
             let head = poll_fn(|context| upstream.poll_head(context, &request.early, deadline));
             let head =
@@ -295,6 +323,9 @@ impl Pool {
                     let (node, reason) =
                         (node_state.id.clone(), "it switched protocols without being asked".into());
                     return Err(ExchangeError::Broken { node, reason, status: None, is_malformed: true });
+                }
+                Ok(head) if let Some(refusal) = node_state.wrapper.refusal_in(&head) => {
+                    return Err(ExchangeError::of_wrapper(node_state, refusal));
                 }
                 Ok(head) => {
                     let new = || ServedConnection::new(&node_state.keep_alive);

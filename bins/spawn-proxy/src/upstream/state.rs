@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
-use common::node::NodeId;
+use common::node::{Node, NodeId};
 use http::HeaderValue;
 use replication::Role;
 use tokio::sync::{Notify, watch};
@@ -16,7 +16,8 @@ use update_log::ReadCounter;
 use super::dictionary::Dictionary;
 use super::health::{Health, SharedHealth};
 use super::keep_alive::KeepAlive;
-use crate::config::tls::upstream::NodeTls;
+use super::wrapper::{Permit, WrapperState};
+use crate::config::tls::upstream::{NodeTls, UpstreamTls};
 
 /// Request counts by kind, as the legacy program counted them: `set` is POST, PUT, PATCH and so on.
 #[derive(Debug, Default)]
@@ -92,7 +93,11 @@ pub struct NodeState {
     pub success: RequestCounts,
     /// Requests that were refused (5xx, 408, 425, 429) or got no answer.
     pub failure: RequestCounts,
+    /// Its wrapper.
+    pub wrapper: WrapperState,
     tls: ArcSwapOption<NodeTls>,
+    /// For the time that it has a wrapper.
+    wrapper_tls: ArcSwapOption<NodeTls>,
     /// The addresses of the name when it was last resolved; `None` if not known, or if the node has an
     /// address and no name.
     pub addresses: ArcSwapOption<Vec<IpAddr>>,
@@ -151,7 +156,9 @@ impl NodeState {
             dictionary: Dictionary::default(),
             success: RequestCounts::default(),
             failure: RequestCounts::default(),
+            wrapper: WrapperState::default(),
             tls: ArcSwapOption::empty(),
+            wrapper_tls: ArcSwapOption::empty(),
             addresses: ArcSwapOption::empty(),
             epoch,
             health: SharedHealth::new(Health::Healthy),
@@ -255,17 +262,37 @@ impl NodeState {
 
     /// The node's TLS settings; `None` for plain HTTP.
     pub fn tls(&self) -> arc_swap::Guard<Option<Arc<NodeTls>>> {
-        self.tls.load()
+        if self.wrapper.has_permit() { self.wrapper_tls.load() } else { self.tls.load() }
     }
 
     /// Replaces the TLS settings for new connections. An unhealthy node is checked at once, because the
     /// change may have repaired the connection.
-    pub fn set_tls(&self, tls: Option<NodeTls>) {
-        if tls.as_ref() != self.tls.load().as_deref() {
-            self.tls.store(tls.map(Arc::new));
-            if !self.is_healthy() {
-                self.check_now.notify_one();
+    pub fn set_tls(&self, settings: &UpstreamTls, node: &Node) {
+        for (current, new) in [(&self.tls, settings.of(node)), (&self.wrapper_tls, settings.of_wrappers())] {
+            if new.as_ref() != current.load().as_deref() {
+                current.store(new.map(Arc::new));
+                if !self.is_healthy() {
+                    self.check_now.notify_one();
+                }
             }
+        }
+    }
+
+    /// Whether a wrapper may be at its address. Until the first check has shown that, a write would travel in clear.
+    pub fn may_be_wrapped(&self) -> bool {
+        self.wrapper_tls.load().is_some()
+    }
+
+    /// Sets how requests reach the node through its wrapper; `None` for a bare node. Without a secret, all are bare.
+    pub fn set_permit(&self, permit: Option<Permit>) {
+        let permit = permit.filter(|_| self.may_be_wrapped());
+        let lacks_ticket = permit.as_ref().is_some_and(|permit| permit.ticket.is_none());
+
+        if self.wrapper.set_permit(permit) {
+            self.check_now();
+        }
+        if lacks_ticket && self.health.replace(Health::Down) != Health::Down {
+            self.role.went_away();
         }
     }
 

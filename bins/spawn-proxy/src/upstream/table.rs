@@ -80,6 +80,11 @@ impl NodeTable {
         (entries.len() < self.entries.len()).then(|| Self::new(entries))
     }
 
+    /// Whether a node is stopped for a moment only, so that a request which finds no other should wait.
+    pub fn has_resting_node(&self) -> bool {
+        self.entries.iter().any(|entry| entry.node_state.wrapper.is_resting())
+    }
+
     /// For a request that has found no node: checks those that are down, because one may be back since its last
     /// check, as in a rolling restart. Returns whether one is. Nodes in `except` are left out.
     pub async fn has_node_returned(&self, except: &[NodeId]) -> bool {

@@ -74,6 +74,8 @@ pub struct Observation {
     pub is_behind: bool,
     /// It has dead letters.
     pub has_dead_letters: bool,
+    /// A wrapper knows what it has: it is up only with its data, and applies no write twice.
+    pub is_wrapped: bool,
 }
 
 /// One write at one node.

@@ -112,6 +112,13 @@ pub enum Reason {
     Unlearnt,
 }
 
+impl Reason {
+    /// Whether the log has not sent the node all writes. Every other reason comes from its responses.
+    pub fn is_lack_of_writes(self) -> bool {
+        matches!(self, Self::Missed | Self::New | Self::Lost)
+    }
+}
+
 impl Finding {
     pub(crate) fn new(reason: Reason, sequence: Option<u64>) -> Self {
         Self {

@@ -7,7 +7,7 @@ use common::node::NodeId;
 
 use crate::event::Observation;
 use crate::finding::{Finding, Reason};
-use crate::probe::Probe;
+use crate::probe::{Probe, ProbeKind};
 use crate::record::Record;
 use crate::role::Assignment;
 use crate::standing::Standing;
@@ -153,6 +153,11 @@ impl Replica {
     /// Whether it can be sent requests.
     pub(crate) fn is_present(&self) -> bool {
         self.observed.is_up && !self.observed.in_maintenance
+    }
+
+    /// A wrapper knows whether the node has kept its data, but not whether that equals the others'.
+    pub(crate) fn is_asked_for(&self, probe: &Probe) -> bool {
+        !self.observed.is_wrapped || probe.kind == ProbeKind::State
     }
 
     pub(crate) fn takes_writes(&self) -> bool {

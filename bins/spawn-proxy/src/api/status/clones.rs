@@ -35,7 +35,8 @@ pub(super) fn waiting_for_person(nodes: &Nodes) -> Option<String> {
         return None;
     }
 
-    let clone = nodes.sequencer.log.clones().into_iter().find(|clone| clone.ready)?;
+    let clone =
+        nodes.sequencer.log.clones().into_iter().find(|clone| clone.ready && !nodes.is_wrapped(&clone.to))?;
     let source = clone.from?;
     let seconds = clone.elapsed.as_secs();
     Some(format!(

@@ -5,6 +5,7 @@ use replication::{Advice, NodeReport, Repair, Status};
 
 use super::checks::Counts;
 use super::clones::{self, Explanation};
+use super::wrapped;
 use crate::api::nodes_json::QueueView;
 use crate::api::queues::in_order;
 use crate::sequencer::driver::Driver;
@@ -25,8 +26,9 @@ pub(super) async fn rows(shared: &Shared, queues: &[QueueView], managed: Option<
         let queue = queues.iter().find(|queue| queue.node() == entry.node.id.as_str());
         let clone = managed.and_then(|nodes| clones::explain(nodes, &entry.node));
 
-        let row = match (duplicate_row(shared, entry, &twins), queue) {
-            (Some(duplicate), _) => duplicate,
+        let special = duplicate_row(shared, entry, &twins).or_else(|| wrapped::row(managed?, entry));
+        let row = match (special, queue) {
+            (Some(special), _) => special,
             (None, Some(queue)) => active_row(managed, entry, queue, clone).await,
             (None, None) => inactive_row(entry, clone.unwrap_or_default()),
         };

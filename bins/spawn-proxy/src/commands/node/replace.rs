@@ -158,8 +158,8 @@ fn judge_clone(snapshot: &Snapshot, target: &NodeId) -> Progress<CloneEnd> {
             Progress::Waiting(format!("{} finishes the writes from before the clone", clone.source))
         }
         Some(clone) => Progress::Waiting(match &clone.output {
-            Some(output) => format!("The clone-command runs: {output}"),
-            None => "The clone-command runs".to_owned(),
+            Some(output) => format!("The data is being copied: {output}"),
+            None => "The data is being copied".to_owned(),
         }),
     }
 }

@@ -167,7 +167,9 @@ impl Node {
     }
 
     pub(super) fn is_out_of_sync(&self) -> bool {
-        self.queue.sync.as_ref().is_some_and(|sync| sync.state == "out-of-sync")
+        // The data of a wrapped node may be wrong although no response has shown that.
+        self.row.state == "out-of-sync"
+            || self.queue.sync.as_ref().is_some_and(|sync| sync.state == "out-of-sync")
     }
 
     /// Whether the proxy holds its data to be right, even if it has not checked that.

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
+use beside::Keys;
 use common::node::{Node, NodeId};
 use daemon::settings::{Problems, Values, key};
 use daemon::tls::{ClientFiles, TlsError, key_pair};
@@ -15,6 +16,8 @@ pub struct UpstreamTls {
     files: ClientFiles,
     name: Option<ServerName<'static>>,
     config: OnceLock<Arc<ClientConfig>>,
+    /// From `nodes-secret-file`.
+    pub keys: Option<Keys>,
 }
 
 impl UpstreamTls {
@@ -40,7 +43,17 @@ impl UpstreamTls {
             let failed = |error: TlsError| problems.report_combination(values, key, error.to_string());
             let _ = config.set(files.load().map_err(failed).ok()?);
         }
-        Some(Self { files, name, config })
+        let keys = values.opt_path(key!("nodes-secret-file")).map(|file| Keys::read(&file)).transpose();
+        let keys =
+            keys.map_err(|error| problems.report(values, key!("nodes-secret-file"), format!("{error:#}")));
+
+        Some(Self { files, name, config, keys: keys.ok()? })
+    }
+
+    /// The TLS settings for all wrappers; `None` without a secret. That identifies them, whatever their names are.
+    pub fn of_wrappers(&self) -> Option<NodeTls> {
+        let config = self.keys.as_ref()?.client_config();
+        Some(NodeTls { config, name: ServerName::try_from("wrapper").ok() })
     }
 
     /// The TLS settings for this node; `None` for plain HTTP.

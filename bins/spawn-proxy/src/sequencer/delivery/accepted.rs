@@ -194,7 +194,7 @@ impl Attempt {
             Mode::Primary => answers::digest_of_status(answer.status),
         };
 
-        if self.number > 1 && answer.status.is_client_error() {
+        if self.number > 1 && answer.status.is_client_error() && !self.is_applied_once() {
             self.shared().metrics.maybe_duplicates.inc();
         }
 

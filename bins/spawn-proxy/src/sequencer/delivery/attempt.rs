@@ -43,6 +43,8 @@ pub(super) struct Attempt {
     pub baton: Cell<Option<OwnedMutexGuard<()>>>,
     /// The number of this attempt, from 1.
     pub number: u32,
+    /// See [`SETTLED`](beside::protocol::SETTLED). It holds once this attempt is announced.
+    pub settled: u64,
     /// Earlier failures that count against the write.
     pub failures: u32,
 
@@ -217,7 +219,12 @@ impl Attempt {
     }
 
     pub(super) fn is_in_doubt(&self) -> bool {
-        self.sequencer.driver.inspect(|group| group.is_in_doubt(self.delivery()))
+        !self.is_applied_once() && self.sequencer.driver.inspect(|group| group.is_in_doubt(self.delivery()))
+    }
+
+    /// Whether a wrapper responds to any repeat, in the place of the service.
+    pub(super) fn is_applied_once(&self) -> bool {
+        self.node_state.wrapper.applies_once(self.write.sequence.0)
     }
 
     pub(super) fn is_idempotent(&self) -> bool {
@@ -225,7 +232,7 @@ impl Attempt {
     }
 
     pub(super) fn is_repeatable(&self) -> bool {
-        self.config.is_repeatable(&self.write.method, &self.write.target)
+        is_repeatable(&self.config, &self.node_state, &self.write)
     }
 
     /// Puts on record that the write goes out, and with it the results of earlier ones. Returns the newest write
@@ -308,6 +315,11 @@ impl Attempt {
             None => !self.client_still_waits(),
         })
     }
+}
+
+/// Whether it does no harm to send this write to this node twice.
+pub(super) fn is_repeatable(config: &ReloadableConfig, node_state: &NodeState, write: &Write) -> bool {
+    config.is_repeatable(&write.method, &write.target) || node_state.wrapper.applies_once(write.sequence.0)
 }
 
 /// Whether recording again is of no use.

@@ -30,7 +30,8 @@ impl Attempt {
                 delivery: self.delivery(),
                 status: status.as_u16(),
                 client_waits,
-                is_repeatable: self.is_repeatable(),
+                // Another attempt would only get the same response from the wrapper.
+                is_repeatable: self.is_repeatable() && !self.is_applied_once(),
             };
             match driver.send_from(&self.node_state, event, identity) {
                 Some(Decision::Wait) => drop(resumed.changed().await),

@@ -134,6 +134,9 @@ impl Attempt {
         fields.push(IDEMPOTENCY_KEY, &*self.write.id);
         fields.push(SPAWN_SEQUENCE, self.write.sequence.0.to_string());
         fields.push(SPAWN_ATTEMPT, self.number.to_string());
+        if self.node_state.wrapper.has_permit() {
+            fields.set(beside::protocol::SETTLED, self.settled.to_string());
+        }
         if let Some(term) = &self.sequencer.term {
             fields.push(SPAWN_TERM, term.number().to_string());
         }

@@ -233,6 +233,11 @@ impl Driver {
         self.inspect(|group| group.may_send(self.clock.now(), delivery, is_repeatable, &LogLedger(&self.log)))
     }
 
+    /// See [`Group::lacks_decided_write`].
+    pub fn lacks_decided_write(&self, id: &NodeId) -> bool {
+        self.inspect(|group| group.lacks_decided_write(id, &LogLedger(&self.log)))
+    }
+
     /// See [`Group::is_accepted`].
     pub fn is_accepted(&self, sequence: Sequence) -> bool {
         self.inspect(|group| group.is_accepted(sequence.0, &LogLedger(&self.log)))
@@ -363,6 +368,7 @@ fn observation(entry: &NodeEntry, max_lag: Duration) -> Observation {
         applied_before: node_state.applied_before(),
         is_behind: node_state.lag() > max_lag,
         has_dead_letters: node_state.has_dead_letters(),
+        is_wrapped: node_state.wrapper.is_trusted(),
     }
 }
 

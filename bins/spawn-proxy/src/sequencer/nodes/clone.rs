@@ -101,27 +101,13 @@ impl Nodes {
         match known(to) {
             Some(node) if node.active && is_out_of_sync(to) => {
                 self.check_source(&copied, to)?;
-                let deactivated = |nodes: &[Node]| {
-                    let nodes = nodes
-                        .iter()
-                        .map(|node| Node { active: node.active && node.id != *to, ..node.clone() });
-                    Ok::<_, E>(NodeChange { nodes: nodes.collect(), discard: true, ..NodeChange::default() })
-                };
-                self.change(deactivated).await?;
+                self.deactivate(to).await?;
             }
             Some(node) if node.active => return Err(CloneError::Active(to.clone()).into()),
             Some(_) => {}
             None => {
                 self.check_source(&copied, to)?;
-                let listed = |nodes: &[Node]| {
-                    let new = Node { active: false, ..target.clone() };
-                    let new = (!nodes.iter().any(|node| node.id == *to)).then_some(new);
-                    Ok::<_, E>(NodeChange {
-                        nodes: nodes.iter().cloned().chain(new).collect(),
-                        ..NodeChange::default()
-                    })
-                };
-                self.change(listed).await?;
+                self.list_as_inactive(&target).await?;
             }
         }
 
@@ -138,6 +124,27 @@ impl Nodes {
         self.notes.set(to, None);
         tracing::info!(node = %to, %from, "clone started");
         Ok(())
+    }
+
+    /// Drops the queue of a node that is about to be overwritten.
+    pub(super) async fn deactivate<E>(&self, id: &NodeId) -> Result<(), ChangeError<E>> {
+        let deactivated = |nodes: &[Node]| {
+            let nodes =
+                nodes.iter().map(|node| Node { active: node.active && node.id != *id, ..node.clone() });
+            Ok(NodeChange { nodes: nodes.collect(), discard: true, ..NodeChange::default() })
+        };
+
+        self.change(deactivated).await.map(drop)
+    }
+
+    pub(super) async fn list_as_inactive<E>(&self, new: &Node) -> Result<(), ChangeError<E>> {
+        let listed = |nodes: &[Node]| {
+            let is_listed = nodes.iter().any(|node| node.id == new.id);
+            let new = (!is_listed).then(|| Node { active: false, ..new.clone() });
+            Ok(NodeChange { nodes: nodes.iter().cloned().chain(new).collect(), ..NodeChange::default() })
+        };
+
+        self.change(listed).await.map(drop)
     }
 
     /// Makes the log's checks in advance, so that a refused clone does not add a node.

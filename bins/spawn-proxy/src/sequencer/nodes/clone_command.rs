@@ -58,6 +58,11 @@ fn advance(
     clone: &OngoingClone,
     commands: &mut HashMap<NodeId, Command>,
 ) -> Option<Result<(), String>> {
+    if nodes.is_wrapped(&clone.to) {
+        let is_orphan = nodes.wrappers.refill_of(&clone.to).is_none();
+        return is_orphan.then(|| Err("the proxy that led the refill has stopped".to_owned()));
+    }
+
     let Some(from) = &clone.from else {
         return Some(Err("the source node was removed or parked".to_owned()));
     };

@@ -64,6 +64,13 @@ async fn probe(
 }
 
 async fn heal(nodes: Arc<Nodes>, from: NodeId, to: NodeId) {
+    // The rules for wrappers try a refill again that has failed.
+    if nodes.is_wrapped(&to) {
+        nodes.heal_by_refill(from, to).await;
+        nodes.sequencer.driver.send(Event::Healed { has_failed: false });
+        return;
+    }
+
     let mut changes = nodes.shared.signals.watch_nodes();
     // An operator may have removed the node since its last clone failed.
     let is_active = || nodes.shared.table.load().get(&to).map(|entry| entry.node.active);

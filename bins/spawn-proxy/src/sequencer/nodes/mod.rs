@@ -21,6 +21,7 @@ pub mod store;
 mod task_set;
 pub mod twins;
 pub mod watchers;
+pub mod wrappers;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -65,6 +66,8 @@ pub struct Nodes {
     pub sequencer: Arc<Sequencer>,
     /// How full the log is.
     pub pressure: LogPressure,
+    /// What the wrapped nodes wait for.
+    pub wrappers: wrappers::Wrappers,
     editor: Mutex<Editor>,
     upstream_tls: ArcSwap<UpstreamTls>,
     /// The progress of clones, and why the last ones failed.
@@ -191,6 +194,7 @@ impl Nodes {
             shared: sequencer.shared.clone(),
             sequencer,
             pressure: LogPressure::default(),
+            wrappers: wrappers::Wrappers::default(),
             editor: Mutex::new(editor),
             upstream_tls: ArcSwap::new(upstream_tls),
             notes: CloneNotes::default(),
@@ -203,7 +207,9 @@ impl Nodes {
         let _editor = self.editor.lock().await;
         self.upstream_tls.store(upstream_tls.clone());
         let table = self.shared.table.load();
-        table.entries().iter().for_each(|entry| entry.node_state.set_tls(upstream_tls.of(&entry.node)));
+        table.entries().iter().for_each(|entry| entry.node_state.set_tls(&upstream_tls, &entry.node));
+        self.publish_permits(&table);
+        self.sequencer.nodes_changed();
     }
 
     /// Makes the change that `plan` derives from the current nodes. The change is stored and in use when this
@@ -313,9 +319,10 @@ impl Nodes {
         let upstream_tls = self.upstream_tls.load();
         for entry in &entries {
             entry.node_state.set_parked(self.sequencer.log.is_parked(&entry.node.id));
-            entry.node_state.set_tls(upstream_tls.of(&entry.node));
+            entry.node_state.set_tls(&upstream_tls, &entry.node);
         }
         let table = Arc::new(NodeTable::new(entries));
+        self.publish_permits(&table);
         self.shared.outdated.mark(&table);
         self.sequencer.driver.set_nodes(&table);
         self.shared.table.store(table.clone());
@@ -384,7 +391,7 @@ impl Nodes {
 
     /// Waits for the first result of a configured health check, so that no read goes to a node that is not ready.
     pub async fn checked(&self) {
-        if !self.shared.config.load().health.is_configured() {
+        if !self.shared.config.load().health.is_configured() && self.upstream_tls.load().keys.is_none() {
             return;
         }
 

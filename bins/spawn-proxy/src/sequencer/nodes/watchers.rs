@@ -26,6 +26,7 @@ pub fn start(nodes: &Arc<Nodes>, spawner: &Spawner, max_pending_bytes: u64) {
     tokio::spawn(watch_pressure(nodes.clone(), max_pending_bytes));
     tokio::spawn(finish_drains(nodes.clone()));
     tokio::spawn(run_clones(nodes.clone()));
+    tokio::spawn(super::wrappers::keep(nodes.clone()));
     tokio::spawn(watch_lag(nodes.shared.clone()));
     tokio::spawn(watch_twins(nodes.shared.clone()));
     let nodes = nodes.clone();

@@ -138,7 +138,10 @@ async fn await_serving_node(sequencer: &Sequencer, config: &ReloadableConfig) ->
         sequencer.shared.table.load().entries().iter().filter(is_up).any(test)
     };
     let has_serving_node = || any(|entry| entry.node_state.role.is_trusted());
-    let has_hope = || any(|entry| !entry.node_state.role.is_out_of_sync());
+    let has_hope = || {
+        any(|entry| !entry.node_state.role.is_out_of_sync())
+            || sequencer.shared.table.load().has_resting_node()
+    };
     if has_serving_node() {
         return Ok(());
     }

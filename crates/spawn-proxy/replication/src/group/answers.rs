@@ -40,7 +40,12 @@ impl Step<'_> {
             self.withdraw_dead_letters(sequence);
         }
 
-        let outcome = delivered(before, &answer);
+        let mut outcome = delivered(before, &answer);
+        // A wrapper repeats the response to the first attempt, which is therefore judged like any other.
+        if self.group.replicas[node].observed.is_wrapped && answer.is_repeatable {
+            outcome.progress.evidence.in_doubt = false;
+        }
+
         let is_harmful_repeat = before.evidence().in_doubt && !answer.is_repeatable;
         self.judge(sequence, outcome, is_harmful_repeat.then_some(proof));
 

@@ -29,6 +29,11 @@ pub(super) struct Refusal {
     pub(super) is_repeatable: bool,
 }
 
+/// Whether a wrapper gives this response to every further attempt.
+fn is_last_word(status: u16) -> bool {
+    !matches!(status, PRECONDITION_FAILED | 429 | 503)
+}
+
 impl Step<'_> {
     /// Returns `None` if the attempt has failed.
     pub(super) fn refused(&mut self, node: usize, sequence: u64, refusal: Refusal) -> Option<Decision> {
@@ -41,7 +46,9 @@ impl Step<'_> {
             self.group.replicas[node].writes.denied_since.remove(&sequence);
         }
 
+        let is_last_word = self.group.replicas[node].observed.is_wrapped && is_last_word(status);
         let decision = match self.settled_status(sequence, &outcomes) {
+            Some(_) if is_last_word => Some(Decision::Final),
             _ if status == STILL_AT_WORK => self.conflicted(node, sequence, &outcomes),
             Some(settled) if is_denial(status) => self.denied_after(settled, sequence, status, &refused),
             Some(settled) => self.refused_after(settled, node, status),
@@ -163,6 +170,11 @@ impl Step<'_> {
 
     /// A request that crashes its handler would otherwise be sent for ever, and hold up all later writes.
     fn has_dropped_too_often(&self, node: usize, sequence: u64, outcomes: &[Outcome]) -> bool {
+        // A wrapper stops a service that drops a write, and still has the response if only the network has.
+        if self.group.replicas[node].observed.is_wrapped {
+            return false;
+        }
+
         let has_any_response = outcomes.iter().any(|outcome| outcome.status().is_some());
         let limit = if has_any_response { MAX_UNANSWERED_ALONE } else { MAX_UNANSWERED };
         let failure = self.group.failure(node, sequence);

@@ -43,7 +43,16 @@ struct Repair {
     is_incomplete: bool,
     /// It was plainly empty before its last clone.
     was_empty: bool,
+    /// Wrappers make its copy.
+    is_wrapped: bool,
     obstacle: Option<Obstacle>,
+}
+
+impl Repair {
+    /// A wrapper's copy is exact. If the node differs again, the cause is not in its data.
+    fn pauses(&self) -> &'static [Duration] {
+        if self.is_wrapped { &PAUSES[..1] } else { &PAUSES }
+    }
 }
 
 /// What an audit means for one repair.
@@ -113,7 +122,9 @@ impl Step<'_> {
         // One at a time, because a source takes no writes while it is copied.
         let is_busy = self.group.healing.running.is_some()
             || self.group.replicas.iter().any(|replica| replica.observed.is_copied);
-        if !self.group.policy.heals || is_busy {
+        let heals_all = self.group.policy.heals;
+        let is_healed = |replica: &Replica| heals_all || replica.observed.is_wrapped;
+        if !heals_all && !self.group.replicas.iter().any(is_healed) || is_busy {
             for repair in self.group.healing.repairs.values_mut() {
                 repair.due = None;
                 repair.obstacle = None;
@@ -122,7 +133,9 @@ impl Step<'_> {
         }
 
         let mut repairs = std::mem::take(&mut self.group.healing.repairs);
-        for replica in self.group.replicas.iter().filter(|replica| replica.is_out_of_sync()) {
+        for replica in
+            self.group.replicas.iter().filter(|replica| replica.is_out_of_sync() && is_healed(replica))
+        {
             repairs.entry(replica.id.clone()).or_default();
         }
         repairs.retain(|id, repair| self.review_repair(id, repair));
@@ -141,6 +154,7 @@ impl Step<'_> {
         let replica = self.group.find(id).map(|node| &self.group.replicas[node]);
         repair.is_incomplete &= replica.is_none();
         if let Some(replica) = replica {
+            repair.is_wrapped = replica.observed.is_wrapped;
             repair.holdings = replica.record.holdings;
             repair.lineage.clone_from(&replica.record.lineage);
         }
@@ -156,7 +170,7 @@ impl Step<'_> {
             return self.now < repair.last_ended + FORGOTTEN_AFTER;
         }
 
-        match PAUSES.get(repair.clones) {
+        match repair.pauses().get(repair.clones) {
             Some(pause) => {
                 repair.due.get_or_insert(self.now.max(repair.last_ended + *pause));
             }
@@ -233,6 +247,7 @@ impl Step<'_> {
             let peers: Vec<usize> = heard.iter().copied().filter(|peer| *peer != source).collect();
             match grounds::find(&comparison, source, &peers, target) {
                 Ok(ground) if ground != Ground::SecondNodeAgrees && !unheard.is_empty() => {}
+                Ok(_) if repair.is_wrapped && !replicas[source].observed.is_wrapped => {}
                 Ok(ground) if self.is_ready_to_be_copied(source) => {
                     return Plan::Clone { source, ground };
                 }
@@ -290,5 +305,8 @@ fn needs_clone(replica: &Replica) -> Option<&OutOfSync> {
     // A copy would have a full table too, and would lose step at the next such response.
     let is_curable = !matches!(out_of_sync.finding.reason, Reason::TableFull | Reason::Unlearnt);
 
-    (replica.is_present() && !is_being_repaired && is_curable).then_some(out_of_sync)
+    // The rules for wrappers refill it, with no need for grounds.
+    let is_refilled = replica.observed.is_wrapped && out_of_sync.finding.reason.is_lack_of_writes();
+
+    (replica.is_present() && !is_being_repaired && is_curable && !is_refilled).then_some(out_of_sync)
 }

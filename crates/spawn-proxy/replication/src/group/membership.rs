@@ -30,6 +30,9 @@ impl Step<'_> {
             if observed.absences != before.absences || observed.in_maintenance != before.in_maintenance {
                 self.begin_probation(node);
             }
+            if observed.is_wrapped != before.is_wrapped {
+                self.leave_audit(node);
+            }
             if observed.is_copied && !before.is_copied {
                 self.note_clone_of(node);
             }

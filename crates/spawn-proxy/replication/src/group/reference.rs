@@ -76,6 +76,11 @@ impl Group {
         reference.is_some_and(|reference| reference.response.is_accepted())
     }
 
+    /// Whether an active node has yet to finish a write to which another one has responded.
+    pub fn lacks_decided_write(&self, id: &NodeId, ledger: &dyn Ledger) -> bool {
+        self.find(id).is_some_and(|node| self.references_to_match(node, ledger).next().is_some())
+    }
+
     /// The decided writes that this node has yet to finish, with their references, oldest first.
     pub(super) fn references_to_match(
         &self,

@@ -54,6 +54,10 @@ impl Step<'_> {
     }
 
     pub(super) fn add_probe(&mut self, probe: Probe) {
+        if self.group.replicas.iter().all(|replica| replica.observed.is_wrapped) {
+            return self.group.sample.remove(|_| true);
+        }
+
         let in_sync = || self.group.replicas.iter().filter(|replica| !replica.is_out_of_sync());
         let is_worth_an_audit = match probe.kind {
             ProbeKind::Missing => return self.group.audits.note_missing(probe.target),

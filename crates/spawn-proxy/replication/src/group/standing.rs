@@ -13,6 +13,9 @@ impl Step<'_> {
         if !self.group.policy.takes_out {
             return;
         }
+        if self.group.replicas[node].observed.is_wrapped {
+            return self.leave_audit(node);
+        }
 
         let left_at = self.last_write_at_risk(node);
         self.question(node, left_at);

@@ -28,7 +28,8 @@ impl Deliverer {
         self.resumed.mark_unchanged();
 
         // The proxy may have started, or the node been listed, while the service still loads its data.
-        if worker.config().health.is_configured() && !node_state.has_been_checked() {
+        let awaits_check = worker.config().health.is_configured() || node_state.may_be_wrapped();
+        if awaits_check && !node_state.has_been_checked() {
             return None;
         }
 
@@ -38,7 +39,7 @@ impl Deliverer {
             let delivery = Delivery { node: &node_state.id, sequence: write.sequence.0 };
             !may_need_unlearnt_value(write, &producers)
                 && (node_state.has_passed_check() || may_go_to_failing_node(&sequencer.log, &config, write))
-                && sequencer.driver.may_send(delivery, config.is_repeatable(&write.method, &write.target))
+                && sequencer.driver.may_send(delivery, attempt::is_repeatable(&config, &node_state, write))
         };
 
         while node_state.is_usable() {
@@ -73,7 +74,7 @@ impl Deliverer {
         let does_harm_twice = self
             .window
             .get(sequence)
-            .is_some_and(|entry| !worker.config().is_repeatable(&entry.write.method, &entry.write.target));
+            .is_some_and(|entry| !attempt::is_repeatable(&worker.config(), &self.node_state, &entry.write));
         if !does_harm_twice || !driver.inspect(|group| group.is_in_doubt(delivery)) {
             return false;
         }
@@ -129,11 +130,19 @@ impl Deliverer {
             lockstep: self.lockstep.clone(),
             baton: None.into(),
             number,
+            settled: self.settled_for(sequence),
             failures: self.schedule.failures(sequence),
             config: Arc::clone(&self.worker.config()),
         };
         self.has_records = false;
         self.attempts.push(Box::pin(attempt::run(attempt)));
+    }
+
+    /// Below which write a wrapper may forget its responses. It must keep that to a retried dead letter, so other writes
+    /// tell it nothing meanwhile.
+    fn settled_for(&self, sequence: Sequence) -> u64 {
+        let is_beside_retry = !self.retried.is_empty() && !self.retried.contains(&sequence);
+        if is_beside_retry { 0 } else { self.first().unwrap_or(self.read_from).0 }
     }
 
     /// Acts on the result of an attempt.

@@ -260,7 +260,11 @@ impl Step<'_> {
         if audit.parts[node] != Part::Due {
             return;
         }
-        if audit.asked.is_empty() {
+
+        let (asked, spared): (Vec<usize>, Vec<usize>) =
+            audit.asked.iter().partition(|index| replica.is_asked_for(&audit.rows[**index].probe));
+        spared.iter().for_each(|index| audit.rows[*index].cells[node] = Cell::Exempt);
+        if asked.is_empty() {
             audit.parts[node] = Part::Answered { applied_before };
             return;
         }
@@ -274,12 +278,12 @@ impl Step<'_> {
         };
         audit.parts[node] = Part::Asked { applied_before, deadline };
 
-        for index in &audit.asked {
+        for index in &asked {
             let row = &mut audit.rows[*index];
             row.cells[node] = if self.has_write_of(node, row) { Cell::Silent } else { Cell::Exempt };
         }
 
-        let probes = audit.asked.iter().map(|index| audit.rows[*index].probe.clone()).collect();
+        let probes = asked.iter().map(|index| audit.rows[*index].probe.clone()).collect();
         self.effects.push(Effect::Probe { node: replica.id.clone(), round: self.group.audits.round, probes });
     }
 
@@ -323,7 +327,9 @@ impl Step<'_> {
         let Some(audit) = audits.running.as_mut().filter(|_| round == audits.round) else { return };
         let Part::Asked { applied_before, .. } = audit.parts[node] else { return };
 
-        for (index, response) in audit.asked.iter().zip(responses) {
+        let mut asked = audit.asked.clone();
+        asked.retain(|index| self.group.replicas[node].is_asked_for(&audit.rows[*index].probe));
+        for (index, response) in asked.iter().zip(responses) {
             let cell = &mut audit.rows[*index].cells[node];
             if *cell != Cell::Exempt {
                 *cell = response.map_or(Cell::Silent, Cell::Response);

@@ -1,0 +1,47 @@
+//! The subcommand `beside`, which wraps one copy of a service.
+
+use daemon::settings::{Argument, Kind, Setting, Subcommand, Uses};
+
+pub(super) const SUBCOMMAND: Subcommand = Subcommand {
+    name: "beside",
+    about: "Run one copy of a service, so that it gets each write once and is refilled after a fault",
+    uses: Uses::only(&[&["drain-timeout"]]),
+    settings: &[
+        Setting::new("beside.listen", Kind::Address, "Address to listen on for proxies and other wrappers")
+            .flag("listen")
+            .default(":7117")
+            .at_start(),
+        Setting::new("beside.service", Kind::Address, "Address on which the service listens (required)")
+            .flag("service")
+            .at_start(),
+        Setting::new("beside.data", Kind::Path, "Directory with all of the service's data (required)")
+            .flag("data")
+            .value_name("DIR")
+            .at_start(),
+        Setting::new(
+            "beside.secret-file",
+            Kind::Path,
+            "File with the secret that the proxy has too (required)",
+        )
+        .flag("secret-file"),
+        Setting::new(
+            "beside.service-syncs",
+            Kind::Switch,
+            "The service syncs its files before it responds, so the wrapper need not",
+        )
+        .flag("service-syncs")
+        .at_start(),
+        Setting::new(
+            "beside.service-version",
+            Kind::Text,
+            "Version of the service. A node is refilled by itself only from one with the same version",
+        )
+        .flag("service-version")
+        .at_start(),
+        Setting::new("beside.stop-timeout", Kind::WAIT, "How long the service may take to end after SIGTERM")
+            .flag("stop-timeout")
+            .default("30s")
+            .at_start(),
+    ],
+    arguments: &[Argument::command("command", "The service and its arguments")],
+};
