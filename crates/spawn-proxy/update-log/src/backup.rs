@@ -20,6 +20,20 @@ pub struct StoppedLog {
     _lock: ReadLock,
 }
 
+impl UpdateLog {
+    /// Makes a snapshot of a log in files, which can be opened as a [`StoppedLog`] until the next one is made. Returns
+    /// the name of its folder in the log's directory. The caller removes that.
+    ///
+    /// # Errors
+    /// If the log is in Redis, or its disk fails.
+    pub async fn snapshot(&self) -> io::Result<String> {
+        self.sync_records().await.map_err(io::Error::other)?;
+
+        let disk = self.disk();
+        threads::blocking(move || disk.snapshot()).await
+    }
+}
+
 impl StoppedLog {
     /// Keeps proxies from opening the log.
     ///
@@ -63,7 +77,7 @@ impl StoppedLog {
     }
 }
 
-fn format_file() -> String {
+pub(crate) fn format_file() -> String {
     format!("{PURPOSE}.format")
 }
 

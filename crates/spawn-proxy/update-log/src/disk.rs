@@ -29,6 +29,11 @@ pub(crate) trait Disk: Send + Sync + 'static {
     /// Makes the names in a folder durable.
     fn sync_folder(&self, folder: &str) -> io::Result<()>;
 
+    /// Makes a [snapshot](crate::snapshot) in a new folder, and returns the name of that.
+    fn snapshot(&self) -> io::Result<String> {
+        Err(io::Error::other("it is not in files"))
+    }
+
     /// What is so full that the remaining space is reserved for cleanup, if anything.
     fn shortage(&self) -> Option<&'static str> {
         None

@@ -18,6 +18,7 @@ mod engine;
 mod error;
 mod format;
 mod redis;
+mod snapshot;
 mod tracker;
 mod unanswered;
 mod write;

@@ -20,8 +20,9 @@ use super::recover;
 use super::shared::Shared;
 use super::writer::{Boot, LastExit, Limits, Writer};
 use crate::LogError;
-use crate::disk::{Disk, RealDisk};
+use crate::disk::Disk;
 use crate::format::record::FileEnd;
+use crate::snapshot::SnapshotDisk;
 
 /// Base name of the directory's format file.
 pub(crate) const PURPOSE: &str = "update-log";
@@ -160,6 +161,10 @@ impl From<RecoverError> for OpenError {
 }
 
 impl UpdateLog {
+    pub(crate) fn disk(&self) -> Arc<dyn Disk> {
+        self.shared.disk.clone()
+    }
+
     /// Opens or creates the log in a directory. Reads all of it, which may take seconds.
     ///
     /// # Errors
@@ -169,7 +174,11 @@ impl UpdateLog {
         dir.raise_format(PURPOSE, frame::VERSION)?;
         dir.restrict(|name| recover::FOLDERS.contains(&name));
 
-        let disk = Arc::new(RealDisk::new(&options.dir));
+        let disk = Arc::new(SnapshotDisk::new(&options.dir));
+        if let Err(error) = disk.remove_snapshots() {
+            tracing::warn!(%error, "cannot remove what an interrupted backup has left in the log's directory");
+        }
+
         Self::open_on(disk, options, Some(dir))
     }
 

@@ -28,6 +28,9 @@ pub(crate) use answers::answers_beginning;
 /// The folders of a log.
 pub(crate) const FOLDERS: [&str; 4] = [LOG.folder, ANSWERS.folder, spool::FOLDER, dead_letters::FOLDER];
 
+/// The folders whose newest file is appended to.
+pub(crate) const JOURNAL_FOLDERS: [&str; 2] = [LOG.folder, ANSWERS.folder];
+
 /// The result of recovery.
 pub(crate) struct Recovered {
     pub(crate) state: State,
