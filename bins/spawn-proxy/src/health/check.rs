@@ -145,6 +145,9 @@ fn publish(
         Health::Failing => {
             tracing::warn!(%node, %error, "node failed a health check, and stays in use: health-check.failures allows more in a row");
         }
+        Health::Down if node_state.awaits_admission() => {
+            tracing::info!(%node, "the node has a wrapper, and gets no traffic until its service is started");
+        }
         Health::Down => tracing::warn!(%node, %error, "node failed its health check: no more traffic"),
         Health::LastResort => {
             tracing::warn!(%node, %error, "node failed its health check, and is used anyway because no other node passes");

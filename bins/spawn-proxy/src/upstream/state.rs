@@ -224,7 +224,9 @@ impl NodeState {
     pub fn unreachable(&self) {
         if self.health.replace(Health::Down) != Health::Down {
             self.role.went_away();
-            tracing::warn!(node = %self.id, "cannot reach the node, taking it out until a health check passes");
+            if !self.awaits_admission() {
+                tracing::warn!(node = %self.id, "cannot reach the node, taking it out until a health check passes");
+            }
             self.check_now.notify_one();
         }
     }
@@ -281,6 +283,14 @@ impl NodeState {
     /// Whether a wrapper may be at its address. Until the first check has shown that, a write would travel in clear.
     pub fn may_be_wrapped(&self) -> bool {
         self.wrapper_tls.load().is_some()
+    }
+
+    /// Whether its wrapper has no service running because this proxy has not admitted one, or has stopped it.
+    pub fn awaits_admission(&self) -> bool {
+        match self.wrapper.permit() {
+            Some(permit) => permit.ticket.is_none() || self.wrapper.is_resting(),
+            None => self.may_be_wrapped() && self.wrapper.has_shown_itself(),
+        }
     }
 
     /// Sets how requests reach the node through its wrapper; `None` for a bare node. Without a secret, all are bare.

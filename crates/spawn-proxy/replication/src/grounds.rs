@@ -239,6 +239,8 @@ fn is_explained_by_log(replicas: &[Replica], source: usize, target: Target<'_>) 
         Some(node) != target.node && other.is_some_and(|other| other.finding.sequence == finding.sequence)
     };
 
+    let is_wrapped = target.node.is_some_and(|node| replicas[node].observed.is_wrapped);
+
     // An outage of the source may have caused the difference, and cost the source its data too.
     if !replicas[source].has_stayed_since(finding) {
         return false;
@@ -251,6 +253,10 @@ fn is_explained_by_log(replicas: &[Replica], source: usize, target: Target<'_>) 
         Reason::Lost => finding.sequence.is_some(),
         // Two nodes that fail the same write agree with each other. Perhaps it conflicts with data that only they have.
         Reason::DeadLetter | Reason::BrokeOff => !replicas.iter().enumerate().any(has_failed_alike),
+        // A wrapped node gets no second attempt, so its server error stands for the dead letter of a bare node.
+        Reason::Status if is_wrapped && finding.status >= Some(500) => {
+            !replicas.iter().enumerate().any(has_failed_alike)
+        }
         // An operator has changed the nodes, and may have put an empty one in this one's place.
         Reason::Missed | Reason::New => false,
         Reason::Status | Reason::Ids | Reason::Body | Reason::Data | Reason::State => false,
