@@ -6,9 +6,11 @@ use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use daemon::Failure;
+use daemon::settings::Loaded;
 use terminal_text::{operand, word};
-use update_log::{RedisConnection, RedisOptions, StoppedLog};
+use update_log::{OpenError, RedisConnection, RedisOptions, StoppedLog};
 
+use crate::commands;
 use crate::config::{Config, LogLocation};
 use crate::sequencer::nodes::storage;
 use crate::upstream::dictionary;
@@ -17,15 +19,36 @@ async fn connect(options: &RedisOptions) -> anyhow::Result<RedisConnection> {
     Ok(RedisConnection::open(Arc::new(options.clone()), drop).await?)
 }
 
-pub(crate) async fn back_up(config: &Config, dir: &Path) -> anyhow::Result<()> {
+pub(crate) async fn back_up(loaded: &Loaded, config: &Config, dir: &Path) -> anyhow::Result<()> {
     let made = match &config.log_location {
-        LogLocation::Files(log) => async { Ok(StoppedLog::open(log)?.copy_to(dir).await?) }.await,
+        LogLocation::Files(log) => back_up_files(loaded, log, dir).await,
         LogLocation::Redis(options) => {
             async { anyhow::Ok(connect(options).await?.back_up(dir).await?) }.await
         }
     };
     made.with_context(|| format!("no backup was made in {}", dir.display()))?;
     Ok(writeln!(std::io::stdout(), "{} holds the log. Keep it with the data of a node.", word(dir))?)
+}
+
+async fn back_up_files(loaded: &Loaded, log: &Path, dir: &Path) -> anyhow::Result<()> {
+    match StoppedLog::open(log) {
+        Err(OpenError::Locked { .. }) => {}
+        stopped => return Ok(stopped?.copy_to(dir).await?),
+    }
+
+    let name = tokio::task::block_in_place(|| commands::snapshot::take(loaded))
+        .context("a proxy is using the log, and has made no snapshot of it")?;
+    let snapshot = log.join(name);
+    ensure!(
+        snapshot.is_dir(),
+        "the API is not that of the proxy that uses {}: check --api-port",
+        log.display()
+    );
+
+    let copied = async { StoppedLog::open(&snapshot)?.copy_to(dir).await }.await;
+    // Otherwise the proxy removes it, at its next snapshot or start.
+    let _ = std::fs::remove_dir_all(&snapshot);
+    Ok(copied?)
 }
 
 pub(crate) async fn restore(config: &Config, dir: &Path) -> anyhow::Result<()> {

@@ -10,6 +10,9 @@ use serde_json::Value;
 /// The check that fails while several proxies have no leader. What is known of the nodes is then old.
 pub(crate) const HAS_LEADER: &str = "has_leader";
 
+/// The check that fails while writes are paused.
+pub(crate) const NOT_PAUSED: &str = "not_paused";
+
 /// The check that warns unless all nodes serve clients and keep up.
 pub(crate) const NODES_IN_SERVICE: &str = "nodes_in_service";
 

@@ -48,6 +48,10 @@ pub(super) enum Call {
     ForgetNode(NodeId),
     /// Says whether a machine can be lost now.
     Status,
+    /// Begins or ends a pause of all writes.
+    Pause(bool),
+    /// Makes a snapshot of a log in files.
+    Snapshot,
     /// Lists all queues.
     Queues,
     /// Drops a node's pending writes.
@@ -132,6 +136,7 @@ impl Call {
             Self::DropDeadLetter(..) | Self::DropDeadLetters(_) | Self::Sync(..) | Self::Drain(_) => true,
             Self::BeginClone { .. } | Self::FinishClone(_) | Self::GiveUpClone(_) => true,
             Self::Vouch(_) | Self::MakePrimary(_) | Self::ForgetNode(_) => true,
+            Self::Pause(_) | Self::Snapshot => true,
             // It changes nothing, but shows the sessions and tokens of clients.
             Self::Translations(_) => true,
             // It changes nothing here, but lets the caller send requests to the nodes.
@@ -201,6 +206,8 @@ impl Call {
             (Resource::AbsentNodes, _) => Self::AbsentNodes,
             (Resource::AbsentNode, _) => Self::ForgetNode(address(":node", part(0))?),
             (Resource::Status, _) => Self::Status,
+            (Resource::Pause, method) => Self::Pause(method == "POST"),
+            (Resource::Snapshot, _) => Self::Snapshot,
             (Resource::Queues, _) => Self::Queues,
             (Resource::Queue, _) => Self::DiscardQueue(address(":node", part(0))?),
             (Resource::Writes, _) => Self::Writes(filter(&query)?),

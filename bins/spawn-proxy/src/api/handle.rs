@@ -23,7 +23,7 @@ use super::queues::{in_order, queues};
 use super::writes_json::{DivergenceView, WriteView};
 use super::{
     Api, RequestContext, absent_nodes, clones, dead_letters, events, forward, help, info, logins, patch,
-    resend, roles, status, translations, verify,
+    resend, roles, status, translations, verify, whole_log,
 };
 use crate::frontend::{Frontend, SequencerLink};
 use crate::leader_client::LeaderClient;
@@ -122,6 +122,8 @@ pub(super) async fn execute(executor: &Executor, call: Call, uri: &Uri, body: &[
         Call::AbsentNodes => absent_nodes::list(nodes).await,
         Call::ForgetNode(node) => absent_nodes::forget(nodes, node).await?,
         Call::Status => status::of_sequencer(nodes, executor.peers.as_deref()).await,
+        Call::Pause(is_paused) => whole_log::pause(nodes, is_paused).await?,
+        Call::Snapshot => whole_log::snapshot(sequencer).await?,
         Call::Queues => Reply::list(queues(sequencer)),
         Call::DiscardQueue(id) => discard_queue(nodes, id).await?,
         Call::Writes(filter) => writes(sequencer, filter).await?,

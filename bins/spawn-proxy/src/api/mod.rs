@@ -36,6 +36,7 @@ mod status;
 mod timestamps;
 mod translations;
 mod verify;
+mod whole_log;
 mod writes_json;
 
 use std::net::SocketAddr;

@@ -57,6 +57,10 @@ pub(super) enum Resource {
     AbsentNode,
     /// Whether a machine can be lost now.
     Status,
+    /// Keeps new writes out of the log.
+    Pause,
+    /// A snapshot of a log in files.
+    Snapshot,
     Queues,
     Queue,
     /// The newest writes.
@@ -299,6 +303,25 @@ pub(super) const ROUTES: &[Route] = &[
         verbs: &[Verb {
             method: "DELETE",
             does: "Drop the pending writes of HOST:PORT, and return their number",
+            query: &[],
+        }],
+    },
+    Route {
+        path: "/pause",
+        options: true,
+        resource: Resource::Pause,
+        verbs: &[
+            Verb { method: "POST", does: "Store no new writes, and begin no refill or healing", query: &[] },
+            Verb { method: "DELETE", does: "End the pause", query: &[] },
+        ],
+    },
+    Route {
+        path: "/snapshot",
+        options: true,
+        resource: Resource::Snapshot,
+        verbs: &[Verb {
+            method: "POST",
+            does: "Make a snapshot in the log's directory, for `backup`",
             query: &[],
         }],
     },

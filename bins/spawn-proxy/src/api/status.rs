@@ -51,6 +51,7 @@ async fn report(
         counts,
         ack: shared.config.load().writes.ack,
         waiting_clone: managed.and_then(clones::waiting_for_person),
+        is_paused: managed.is_some_and(|nodes| nodes.pause.is_on()),
         is_log_shared: peers.is_some(),
         missing_leader,
         proxies: &proxy_rows,

@@ -73,7 +73,7 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
         data_dir::check_no_log_is_left_behind(start.loaded.values(), &start.config)?;
         let (runtime, dir) = (threads::runtime(1)?, start.arguments.get("dir").unwrap_or_default().as_ref());
         return match command {
-            "backup" => runtime.block_on(backup::back_up(&start.config, dir)),
+            "backup" => runtime.block_on(backup::back_up(&start.loaded, &start.config, dir)),
             _ => runtime.block_on(backup::restore(&start.config, dir)),
         };
     }
@@ -115,7 +115,7 @@ fn run_wrapper(start: &Start<Config>, config: beside::wrapper::Config) -> anyhow
 /// The last word of a subcommand that acts on the nodes of a running proxy.
 fn action_on_nodes(subcommand: &str) -> Option<&str> {
     match subcommand {
-        "wait" | "switchover" => Some(subcommand),
+        "wait" | "switchover" | "pause" | "resume" => Some(subcommand),
         _ => subcommand.strip_prefix("node "),
     }
 }

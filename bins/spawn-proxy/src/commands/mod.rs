@@ -4,4 +4,5 @@ mod client;
 pub(crate) mod node;
 mod rows;
 mod shell;
+pub(crate) mod snapshot;
 pub(crate) mod status;

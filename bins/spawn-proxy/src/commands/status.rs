@@ -11,7 +11,7 @@ use terminal_text::printable;
 use super::client::Client;
 use super::rows;
 use super::shell::Shell;
-use crate::status_report::{HAS_LEADER, NODES_IN_SERVICE, Report};
+use crate::status_report::{HAS_LEADER, NODES_IN_SERVICE, NOT_PAUSED, Report};
 
 /// The one check that the proxy cannot make itself.
 const PROXY_RESPONDS: &str = "proxy_responds";
@@ -72,7 +72,8 @@ impl Verdict {
     /// Whether all nodes serve. Without a leader, their rows are old.
     fn on_nodes(report: &Report) -> Self {
         let is_obstacle = |check: &&Check| {
-            [HAS_LEADER, NODES_IN_SERVICE].contains(&check.code.as_str()) && check.result != Outcome::Passed
+            [HAS_LEADER, NOT_PAUSED, NODES_IN_SERVICE].contains(&check.code.as_str())
+                && check.result != Outcome::Passed
         };
         if let Some(check) = report.checks.iter().find(is_obstacle) {
             return Self { is_good: false, text: findings("Failed", check) };

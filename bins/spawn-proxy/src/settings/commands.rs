@@ -47,6 +47,12 @@ pub(super) const SWITCHOVER: Subcommand = Subcommand {
     ..on_node("switchover", "Make another node the primary")
 };
 
+pub(super) const PAUSE: Subcommand =
+    Subcommand { arguments: &[], ..on_node("pause", "Hold all nodes at the same write, as for a migration") };
+
+pub(super) const RESUME: Subcommand =
+    Subcommand { settings: &[], arguments: &[], ..on_node("resume", "Accept writes again after `pause`") };
+
 pub(super) const MAINTENANCE: Subcommand = Subcommand {
     settings: &[YES, WAIT],
     ..on_node("node maintenance", "Keep all requests from a node, and return when it can be stopped")

@@ -5,7 +5,7 @@
 use common::status::{Check, Outcome};
 
 use crate::config::Ack;
-use crate::status_report::{HAS_LEADER, NODES_IN_SERVICE, Part};
+use crate::status_report::{HAS_LEADER, NODES_IN_SERVICE, NOT_PAUSED, Part};
 
 /// All that the checks look at.
 pub(super) struct Facts<'a> {
@@ -14,6 +14,7 @@ pub(super) struct Facts<'a> {
     pub(super) ack: Ack,
     /// Describes the clone whose data a person has to copy.
     pub(super) waiting_clone: Option<String>,
+    pub(super) is_paused: bool,
     pub(super) is_log_shared: bool,
     /// Why several proxies have no leader.
     pub(super) missing_leader: Option<String>,
@@ -45,8 +46,9 @@ struct Rule {
 const LOG_SHARED: &str = "log_shared";
 
 /// The most urgent comes first, since its finding is the advice.
-const RULES: [Rule; 10] = [
+const RULES: [Rule; 11] = [
     Rule::new(HAS_LEADER, &[], missing_leader),
+    Rule::new(NOT_PAUSED, &[HAS_LEADER], pause),
     Rule::new("no_duplicates", &[HAS_LEADER], duplicate),
     Rule::new("no_clone_waits", &[HAS_LEADER], waiting_clone),
     Rule::new("ack_allows_loss", &[], ack_of_all_nodes),
@@ -91,6 +93,10 @@ pub(super) fn run(facts: &Facts<'_>) -> Vec<Check> {
 
 fn missing_leader(facts: &Facts<'_>) -> Option<String> {
     facts.missing_leader.as_ref().map(|why| format!("writes cannot be stored: {why}"))
+}
+
+fn pause(facts: &Facts<'_>) -> Option<String> {
+    facts.is_paused.then(|| "writes are paused: run `spawn-proxy resume` when the nodes are ready".to_owned())
 }
 
 fn duplicate(facts: &Facts<'_>) -> Option<String> {
@@ -168,6 +174,7 @@ mod tests {
             counts: Counts { good: 3, checked: 3, all: 3, counted: 3 },
             ack: Ack::First,
             waiting_clone: None,
+            is_paused: false,
             is_log_shared: true,
             missing_leader: None,
             proxies,

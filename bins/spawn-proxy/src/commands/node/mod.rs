@@ -30,6 +30,8 @@ pub(crate) fn run(action: &str, arguments: &Arguments, loaded: &Loaded) -> Resul
         },
         "wait" => planned::wait(&operation, arguments.all("node")),
         "switchover" => planned::switch_over(&operation, arguments.get("node")),
+        "pause" => planned::pause(&operation),
+        "resume" => planned::resume(&operation),
         "maintenance" => planned::begin_maintenance(&operation, node),
         "end-maintenance" => planned::end_maintenance(&operation, node),
         "resend" => repairs::resend(&operation, node),

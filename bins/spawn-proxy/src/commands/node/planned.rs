@@ -1,4 +1,4 @@
-//! Planned work on nodes that need no repair: `wait`, `switchover` and maintenance.
+//! Planned work on nodes that need no repair: `wait`, `switchover`, `pause` and maintenance.
 
 use std::time::Duration;
 
@@ -64,6 +64,33 @@ fn best_successor(snapshot: &Snapshot) -> Option<&Node> {
     candidates.min_by_key(|node| (node.queue.sync.is_some(), node.queue.pending))
 }
 
+/// Returns once all active nodes have the same writes, and get no more.
+pub(super) fn pause(operation: &Operation<'_>) -> Result<(), Failure> {
+    // A node that is away would get its pending writes after the migration.
+    let is_away =
+        |node: &&Node| node.clone.is_some() || node.is_active && (node.is_down() || node.in_maintenance);
+    if let Some(away) = operation.look()?.nodes.iter().find(is_away) {
+        return Err(operation.refusal(&format!("{} is {}", away.id, away.condition())));
+    }
+
+    operation.change("pause the writes", "POST", "/pause", "")?;
+    let have_all_finished = operation.wait("the nodes to finish their writes", |snapshot, _| {
+        let busy = snapshot.nodes.iter().find(|node| node.queue.pending > 0 || node.clone.is_some());
+        Ok(busy.map_or(Progress::Done(()), |node| Progress::Waiting(node.progress())))
+    });
+    have_all_finished
+        .map_err(|failure| Failure::running(format!("{failure}. Writes stay paused until `resume`")))?;
+
+    say("All nodes are at the same write. New writes wait, and get 503 after --timeout, until `resume`.");
+    Ok(())
+}
+
+pub(super) fn resume(operation: &Operation<'_>) -> Result<(), Failure> {
+    operation.change("resume the writes", "DELETE", "/pause", "")?;
+    say("Writes are accepted again.");
+    Ok(())
+}
+
 /// Returns once the node works on no write, so that it can be stopped.
 pub(super) fn begin_maintenance(operation: &Operation<'_>, argument: &str) -> Result<(), Failure> {
     let snapshot = operation.look()?;
@@ -72,8 +99,9 @@ pub(super) fn begin_maintenance(operation: &Operation<'_>, argument: &str) -> Re
 
     let has_substitute = snapshot.nodes.iter().any(|other| other.id != *id && other.row.ok);
     if !has_substitute && !node.in_maintenance {
-        operation
-            .confirm(&format!("No other node serves clients and keeps up, so they will miss {id}.\n"))?;
+        operation.confirm(&format!(
+            "No other node serves clients and keeps up, so clients get 503 without {id}.\n"
+        ))?;
     }
 
     // The response says whether the node is busy, so the same call also asks again.

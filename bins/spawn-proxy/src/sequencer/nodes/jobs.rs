@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use common::node::NodeId;
-use replication::{Event, Probe};
+use replication::{Event, Probe, ProbeKind};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep_until};
 
@@ -55,7 +55,15 @@ async fn probe(
     probes: Vec<Probe>,
 ) {
     let config = worker.config();
-    let responses = probes::ask_all(&worker.pool, &config, &node_state, &probes).await;
+    let mut responses = probes::ask_all(&worker.pool, &config, &node_state, &probes).await;
+
+    // In the middle of a migration, the state pages differ for good reason.
+    if nodes.pause.is_on() {
+        let state_pages =
+            probes.iter().zip(&mut responses).filter(|(probe, _)| probe.kind == ProbeKind::State);
+        state_pages.for_each(|(_, response)| *response = None);
+    }
+
     nodes.sequencer.driver.send_from(
         &node_state,
         Event::Probed { node: &node_state.id, round, responses },
@@ -64,6 +72,8 @@ async fn probe(
 }
 
 async fn heal(nodes: Arc<Nodes>, from: NodeId, to: NodeId) {
+    nodes.pause.until_off().await;
+
     // The rules for wrappers try a refill again that has failed.
     if nodes.is_wrapped(&to) {
         nodes.heal_by_refill(from, to).await;

@@ -14,6 +14,7 @@ mod idle;
 pub mod jobs;
 pub mod log_pressure;
 mod names;
+mod pause;
 pub mod plan;
 mod steps;
 pub(crate) mod storage;
@@ -66,6 +67,8 @@ pub struct Nodes {
     pub sequencer: Arc<Sequencer>,
     /// How full the log is.
     pub pressure: LogPressure,
+    /// Whether writes are paused.
+    pub pause: pause::Pause,
     /// What the wrapped nodes wait for.
     pub wrappers: wrappers::Wrappers,
     editor: Mutex<Editor>,
@@ -183,6 +186,7 @@ impl Nodes {
         upstream_tls: Arc<UpstreamTls>,
     ) -> Self {
         let (has_list, stored) = (stored.is_some(), stored.unwrap_or_default());
+        let pause = pause::Pause::new(stored.is_paused);
         let editor = Editor {
             tasks: TaskSet::new(sequencer.clone(), spawner),
             stored,
@@ -194,6 +198,7 @@ impl Nodes {
             shared: sequencer.shared.clone(),
             sequencer,
             pressure: LogPressure::default(),
+            pause,
             wrappers: wrappers::Wrappers::default(),
             editor: Mutex::new(editor),
             upstream_tls: ArcSwap::new(upstream_tls),
@@ -263,7 +268,13 @@ impl Nodes {
         };
         let nodes = change.nodes.clone();
         let draining = drain::after(&editor.stored.draining, &change);
-        let stored = StoredNodes { configured, nodes, renamed: renamed.clone(), draining };
+        let stored = StoredNodes {
+            configured,
+            nodes,
+            renamed: renamed.clone(),
+            draining,
+            is_paused: before.is_paused,
+        };
         editor.publish(stored).await.map_err(ChangeError::Store)?;
         let mut changed = ChangeSummary::default();
         for (done, step) in steps.iter().enumerate() {

@@ -88,6 +88,8 @@ pub struct StoredNodes {
     pub renamed: Vec<(NodeId, NodeId)>,
     /// Nodes that are being drained.
     pub draining: Vec<DrainingNode>,
+    /// Whether an operator has paused the writes.
+    pub is_paused: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -101,6 +103,8 @@ struct StoredDocument {
     /// The draining nodes that left the configuration.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     leaving: Vec<String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    paused: bool,
 }
 
 impl StoredNodes {
@@ -111,7 +115,8 @@ impl StoredNodes {
         let draining = self.draining.iter().map(|one| (one.id.to_string(), one.last)).collect();
         let leaving = self.draining.iter().filter(|one| one.leaves).map(|one| one.id.to_string()).collect();
         let (configured, nodes) = (records(&self.configured), records(&self.nodes));
-        let document = StoredDocument { configured, nodes, renamed, draining, leaving };
+        let document =
+            StoredDocument { configured, nodes, renamed, draining, leaving, paused: self.is_paused };
         serde_json::to_vec_pretty(&document).unwrap_or_default()
     }
 
@@ -137,6 +142,7 @@ impl StoredNodes {
             nodes: nodes(&document.nodes)?,
             renamed: renamed.collect::<Result<_, String>>()?,
             draining: draining.collect::<Result<_, String>>()?,
+            is_paused: document.paused,
         })
     }
 
@@ -280,7 +286,8 @@ mod tests {
         let draining = [(1, false), (2, true)];
         let draining =
             draining.map(|(port, leaves)| DrainingNode { id: node(port, 0).id, last: 7, leaves }).into();
-        let stored = StoredNodes { configured: vec![node(1, 0)], nodes: vec![v6], renamed, draining };
+        let stored =
+            StoredNodes { configured: vec![node(1, 0)], nodes: vec![v6], renamed, draining, is_paused: true };
         let record = r#"{"host":"::1","port":80,"priority":-2,"active":true,"maintenance":false,"tls":true}"#;
         let text: String = String::from_utf8(stored.to_json()).unwrap().split_ascii_whitespace().collect();
         assert!(text.contains(record), "{text}");

@@ -12,6 +12,7 @@ use http1::server::Request;
 use http1::{Fields, Incoming};
 use rand::RngExt;
 use sha2::{Digest as _, Sha256};
+use tokio::sync::RwLockReadGuard;
 use tokio::time::Instant;
 use update_log::{AppendError, Appended, Digest, NewWrite, Spool, WriteBody};
 
@@ -81,6 +82,11 @@ pub async fn store(
             early,
         });
     }
+    // The nodes may be restarted during a pause.
+    let end_of_patience = Instant::now() + config.timeout;
+    if nodes.pause.is_on() {
+        drop(pass_pause(nodes, end_of_patience).await?);
+    }
     if !takes_202 {
         await_serving_node(sequencer, &config).await?;
     }
@@ -98,7 +104,9 @@ pub async fn store(
     };
     let required = RequiredAcks::new(sequencer, &config);
     let size = size(&write);
+    let pass = pass_pause(nodes, end_of_patience).await?;
     let appended = append(nodes, write).await;
+    drop(pass);
     sequencer.log_health.note(!matches!(appended, Err(AppendError::Log(_))));
     let (sequence, answer, tracker, repeated) = match appended.map_err(|error| not_appended(error, size))? {
         Appended::New { sequence, tracker } => (sequence, None, Some(tracker), false),
@@ -126,6 +134,20 @@ pub async fn store(
         takes_202,
         early,
     })
+}
+
+/// Waits for the end of a pause, if there is one. No other begins while the result lives.
+async fn pass_pause(nodes: &Nodes, deadline: Instant) -> Result<RwLockReadGuard<'_, ()>, Refusal> {
+    loop {
+        if let Some(pass) = nodes.pause.pass().await {
+            return Ok(pass);
+        }
+
+        let info = "An operator has paused all writes: try again later";
+        let refusal =
+            |_| Refusal::unavailable("The write was not stored, and no node got it", info).closing();
+        Box::pin(tokio::time::timeout_at(deadline, nodes.pause.until_off())).await.map_err(refusal)?;
+    }
 }
 
 /// A write that no node can take is better refused than stored, since its client then knows that nothing was done.

@@ -229,7 +229,8 @@ impl Keeper {
                 facts.entry.as_ref().is_none_or(|own| own.ahead != Some(ticket))
             }
             Verdict::Leave | Verdict::Wait(..) | Verdict::Ask(_) => false,
-            Verdict::Refill(..) => state.refill.is_none(),
+            // An operator may be migrating the source.
+            Verdict::Refill(..) => state.refill.is_none() && !self.nodes.pause.is_on(),
             Verdict::Confirm | Verdict::Vouch | Verdict::Stop | Verdict::Start(_) => true,
         };
 
