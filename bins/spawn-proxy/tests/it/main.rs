@@ -39,4 +39,5 @@ mod tls;
 mod trace;
 mod upgrades;
 mod verify;
+mod wrapped;
 mod writes;
