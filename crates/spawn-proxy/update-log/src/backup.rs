@@ -10,8 +10,8 @@ use daemon::state_dir::ReadLock;
 use crate::disk::{self, Disk, RealDisk};
 use crate::engine::frame::VERSION;
 use crate::engine::journal::random;
-use crate::engine::open::PURPOSE;
 use crate::engine::recover::FOLDERS;
+use crate::engine::snapshot::{data_files, format_file};
 use crate::{LogOptions, OpenError, UpdateLog};
 
 /// A log in files that no process is using. It is only read, so it may be on a read-only volume.
@@ -77,25 +77,8 @@ impl StoppedLog {
     }
 }
 
-pub(crate) fn format_file() -> String {
-    format!("{PURPOSE}.format")
-}
-
 fn io_error(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> OpenError {
     move |source| OpenError::Io { doing, path: path.to_owned(), source }
-}
-
-/// The names of the files of a log, without its lock and its format.
-pub(crate) fn data_files(dir: &Path) -> io::Result<Vec<String>> {
-    let disk = RealDisk::new(dir);
-    let mut names = disk.list("")?;
-    names.retain(|name| name != "lock" && !name.ends_with(".format") && dir.join(name).is_file());
-
-    // Some archives and object stores drop empty folders. The recovery notices files that are missing.
-    for folder in FOLDERS.into_iter().filter(|folder| !matches!(dir.join(folder).try_exists(), Ok(false))) {
-        names.extend(disk.list(folder)?.iter().map(|name| format!("{folder}/{name}")));
-    }
-    Ok(names)
 }
 
 /// The copy is private and writable, whatever the mode of the original.

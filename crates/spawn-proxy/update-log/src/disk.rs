@@ -29,7 +29,7 @@ pub(crate) trait Disk: Send + Sync + 'static {
     /// Makes the names in a folder durable.
     fn sync_folder(&self, folder: &str) -> io::Result<()>;
 
-    /// Makes a [snapshot](crate::snapshot) in a new folder, and returns the name of that.
+    /// Makes a snapshot in a new folder, and returns the name of that.
     fn snapshot(&self) -> io::Result<String> {
         Err(io::Error::other("it is not in files"))
     }

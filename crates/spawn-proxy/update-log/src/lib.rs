@@ -18,7 +18,6 @@ mod engine;
 mod error;
 mod format;
 mod redis;
-mod snapshot;
 mod tracker;
 mod unanswered;
 mod write;

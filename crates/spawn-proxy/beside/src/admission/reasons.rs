@@ -30,7 +30,7 @@ impl fmt::Display for Mystery {
 impl fmt::Display for Obstacle {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(match self {
-            Self::SourceIsComing => "no source serves yet, or not all wrappers have responded",
+            Self::SourceIsComing => "no source is free yet, or not all wrappers have responded",
             Self::NoGoodNode => "no node that responds is known to have every acknowledged write",
             Self::NoFitSource => "the nodes that serve have no wrapper, or are unchecked",
             Self::OtherVersion => "the nodes that serve have another --service-version",

@@ -8,7 +8,7 @@ use http_body_util::{BodyExt, Limited};
 use http1::{AnswerHead, Incoming, Request};
 use tokio::task::spawn_local;
 
-use super::router::{Answer, with_text};
+use super::answer::{Answer, with_text};
 use super::{State, Wrapper};
 use crate::directory::Directory;
 use crate::protocol::{Command, Data, Id, Service};

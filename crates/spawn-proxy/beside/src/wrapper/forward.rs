@@ -16,8 +16,8 @@ use tokio::task::spawn_local;
 use tokio::time::{Instant, timeout_at};
 
 use super::Wrapper;
+use super::answer::{Answer, whole};
 use super::responses::Response;
-use super::router::{Answer, whole};
 use super::service::{Ending, Run};
 use super::spool::{IN_MEMORY, Spool};
 use super::upstream::{self, Connection, ReadBody};

@@ -3,6 +3,7 @@
 //! The `router` gives each request to `forward`, which passes it to the service, or to `control`, which carries out the
 //! proxy's commands. Those start and stop the `service`, and `refill` it.
 
+mod answer;
 mod control;
 mod forward;
 mod refill;

@@ -10,7 +10,7 @@ use daemon::private;
 use http1::{AnswerHead, HeadLimits};
 use tokio::sync::watch;
 
-use super::router::Answer;
+use super::answer::Answer;
 use super::spool::{IN_MEMORY, Spool};
 use super::writes::Attempt;
 use crate::directory::{Directory, RESPONSES, listing};

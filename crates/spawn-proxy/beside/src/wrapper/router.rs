@@ -2,17 +2,14 @@
 
 use std::rc::Rc;
 
-use bytes::Bytes;
 use daemon::admin::Admin;
 use daemon::http::Peer;
 use http::StatusCode;
-use http_body_util::{BodyExt, Full};
 use http1::{AnswerHead, Fields, Request, RequestHead};
 
+use super::answer::{Answer, whole, with_text};
 use super::{AnyBody, Wrapper, control, forward};
 use crate::protocol::{REFUSAL, Refusal, TICKET};
-
-pub(super) type Answer = http1::Answer<AnyBody>;
 
 /// Serves one connection.
 #[derive(Clone)]
@@ -69,14 +66,4 @@ fn refuse(refusal: Refusal) -> Answer {
     let mut answer = with_text(status, format!("spawn-proxy beside: {refusal}\n"));
     answer.head.fields.push(REFUSAL, refusal.word());
     answer
-}
-
-pub(super) fn with_text(status: StatusCode, text: String) -> Answer {
-    let mut head = AnswerHead::new(status);
-    head.fields.push("content-type", "text/plain; charset=utf-8");
-    Answer { head, body: whole(text.into()), upgrade: None }
-}
-
-pub(super) fn whole(body: Bytes) -> AnyBody {
-    Box::pin(Full::new(body).map_err(|never| match never {}))
 }

@@ -41,6 +41,7 @@ mod rewind;
 
 pub(crate) mod shared;
 mod skip;
+pub(crate) mod snapshot;
 pub(crate) mod spool;
 mod state;
 mod unanswered_writes;

@@ -18,14 +18,11 @@ use super::frame;
 use super::journal::Journal;
 use super::recover;
 use super::shared::Shared;
+use super::snapshot::{PURPOSE, SnapshotDisk};
 use super::writer::{Boot, LastExit, Limits, Writer};
 use crate::LogError;
 use crate::disk::Disk;
 use crate::format::record::FileEnd;
-use crate::snapshot::SnapshotDisk;
-
-/// Base name of the directory's format file.
-pub(crate) const PURPOSE: &str = "update-log";
 
 /// Offsets in a segment have 32 bits, and the frame that fills a segment may itself have 1 GiB.
 const MAX_SEGMENT_BYTES: u64 = 1 << 30;

@@ -11,9 +11,10 @@ use super::term::{NODES, boot};
 use super::term_disk::check_file_name;
 use super::{committer, scripts};
 use crate::LogOptions;
-use crate::backup::{NewLog, StoppedLog, check_and_close, data_files};
+use crate::backup::{NewLog, StoppedLog, check_and_close};
 use crate::disk::{self, Disk};
 use crate::engine::journal::random;
+use crate::engine::snapshot::data_files;
 
 /// How often a backup begins anew because the log has changed.
 const ATTEMPTS: usize = 5;

@@ -9,16 +9,13 @@ use beside::protocol::{Command, Report, Service};
 use common::node::NodeId;
 use futures_util::future::join_all;
 
-use super::Seen;
 use super::refill::Occasion;
+use super::{STEP_TIMEOUT, Seen};
 use crate::config::tls::upstream::UpstreamTls;
 use crate::sequencer::nodes::Nodes;
 use crate::upstream::table::NodeEntry;
 
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// A start or a stop goes on after this, and later rounds see how it has ended.
-pub(super) const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The pauses between rounds while all services run, and while one does not.
 const CALM_PAUSE: Duration = Duration::from_secs(1);

@@ -22,6 +22,9 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::keeper::keep;
 
+/// A start or a stop goes on after this, and later rounds see how it has ended.
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// The pauses between starts or refills of one node that fail.
 const RETRIES: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(60));
 

@@ -14,8 +14,7 @@ use beside::protocol::{Admission, Command, Condition, Data, Id, Pass, Report};
 use common::node::{Node, NodeId};
 use tokio::task::JoinHandle;
 
-use super::keeper::STEP_TIMEOUT;
-use super::{Claim, Refill};
+use super::{Claim, Refill, STEP_TIMEOUT};
 use crate::sequencer::nodes::Nodes;
 use crate::upstream::table::NodeEntry;
 

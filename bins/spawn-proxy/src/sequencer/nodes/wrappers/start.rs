@@ -6,7 +6,7 @@ use beside::protocol::{Admission, Command, Data, Id, Report};
 use common::node::NodeId;
 use replication::Event;
 
-use super::keeper::STEP_TIMEOUT;
+use super::STEP_TIMEOUT;
 use crate::sequencer::nodes::Nodes;
 
 impl Nodes {

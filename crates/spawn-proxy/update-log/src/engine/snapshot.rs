@@ -7,12 +7,31 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
-use crate::backup::{data_files, format_file};
+use super::journal::random;
+use super::recover::{FOLDERS, JOURNAL_FOLDERS};
 use crate::disk::{Disk, DiskFile, RealDisk};
-use crate::engine::journal::random;
-use crate::engine::recover::{FOLDERS, JOURNAL_FOLDERS};
 
 const PREFIX: &str = "snapshot-";
+
+/// Base name of the directory's format file.
+pub(crate) const PURPOSE: &str = "update-log";
+
+pub(crate) fn format_file() -> String {
+    format!("{PURPOSE}.format")
+}
+
+/// The names of the files of a log, without its lock and its format.
+pub(crate) fn data_files(dir: &Path) -> io::Result<Vec<String>> {
+    let disk = RealDisk::new(dir);
+    let mut names = disk.list("")?;
+    names.retain(|name| name != "lock" && !name.ends_with(".format") && dir.join(name).is_file());
+
+    // Some archives and object stores drop empty folders. The recovery notices files that are missing.
+    for folder in FOLDERS.into_iter().filter(|folder| !matches!(dir.join(folder).try_exists(), Ok(false))) {
+        names.extend(disk.list(folder)?.iter().map(|name| format!("{folder}/{name}")));
+    }
+    Ok(names)
+}
 
 /// Each change holds it for reading, and a snapshot for writing.
 #[derive(Clone, Default)]
