@@ -17,7 +17,10 @@ pub(super) async fn begin(nodes: &Arc<Nodes>, from: NodeId, to: NodeId) -> Resul
     if nodes.has_wrapper(&to).await {
         let refused =
             |error| Fault::new(StatusCode::CONFLICT, "The node cannot be refilled", format!("{error:#}"));
-        nodes.order_refill(&from, &to).await.map_err(refused)?;
+        let (own, target) = (nodes.clone(), to.clone());
+        finish_detached(async move { own.order_refill(&from, &target).await.map(drop) })
+            .await?
+            .map_err(refused)?;
         return Ok(node(nodes, &to));
     }
 

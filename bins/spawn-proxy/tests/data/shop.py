@@ -2,7 +2,7 @@
 
 A POST adds a line to DIR/items, and responds with its number and a random token. A GET of /items returns all lines, and one
 of /tokens/TOKEN that token's line. Beside DIR, DIR.requests lists what the service has got. While DIR.hold exists, a POST
-is stored and gets no response, and while DIR.fail exists, it gets 500.
+is stored and gets no response, and while DIR.fail exists, it gets 500. The connection of the item `poison` is dropped.
 """
 
 import http.server
@@ -58,7 +58,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
 
         while DIRECTORY.with_suffix(".hold").exists():
             time.sleep(0.02)
-        self.respond(201, {"id": len(rows()), "token": token})
+        if text != "poison":
+            self.respond(201, {"id": len(rows()), "token": token})
 
 
 http.server.ThreadingHTTPServer(("127.0.0.1", PORT), Handler).serve_forever()

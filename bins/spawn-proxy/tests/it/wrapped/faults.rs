@@ -128,6 +128,17 @@ async fn a_node_that_alone_fails_a_write_is_refilled() {
     site.all_have(&["one", "two"]).await;
 }
 
+#[tokio::test]
+async fn a_write_that_every_service_drops_is_applied_once_and_needs_no_person() {
+    let site = Site::start().await;
+
+    assert_eq!(site.add("poison").await.status, 504);
+    site.all_have(&["one", "poison"]).await;
+
+    assert_eq!(site.add("two").await.json()["id"], 3);
+    site.all_have(&["one", "poison", "two"]).await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_next_leader_gets_the_response_that_the_lost_one_was_waiting_for() {
     let dir = TempDir::new();

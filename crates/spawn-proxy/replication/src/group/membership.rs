@@ -191,7 +191,7 @@ impl Step<'_> {
         let replica = &mut self.group.replicas[node];
 
         if outcome.is_pending() {
-            if replica.writes.doubts.is_empty() {
+            if replica.writes.doubts.is_empty() && !replica.observed.is_wrapped {
                 tracing::warn!(node = %replica.id, sequence, "the node may have applied a write that got no response");
             }
             replica.writes.doubts.insert(sequence);
