@@ -23,6 +23,7 @@ pub mod health;
 pub mod leader_client;
 pub mod metrics;
 pub mod refusal;
+pub mod request_stats;
 pub mod response;
 pub mod sequencer;
 pub mod settings;

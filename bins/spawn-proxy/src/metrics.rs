@@ -3,6 +3,8 @@
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 
+use crate::request_stats::RequestStats;
+
 /// Counters of the data path.
 #[derive(Debug, Default, Clone)]
 pub struct Metrics {
@@ -32,11 +34,14 @@ pub struct Metrics {
     pub answers_cut: Counter,
     /// Cookies and validators that were dropped from a node's table.
     pub forgotten: Counter,
+    /// The latency and the status classes of clients' requests.
+    pub requests: RequestStats,
 }
 
 impl Metrics {
     /// Adds the counters to `/metrics`.
     pub fn register(&self, registry: &mut Registry) {
+        registry.register_collector(Box::new(self.requests.clone()));
         registry.register(
             "updates_answered",
             "Writes whose client got a node's response",

@@ -4,6 +4,7 @@ use std::future::Future;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use daemon::http::Peer;
@@ -23,6 +24,7 @@ use crate::config::rules::Class;
 use crate::config::trace;
 use crate::frontend::{Frontend, SequencerLink};
 use crate::refusal::Refusal;
+use crate::request_stats::Kind;
 use crate::response::body::ClientBody;
 use crate::response::reply::{self, Answer};
 use crate::sequencer::Sequencer;
@@ -52,7 +54,9 @@ impl http1::Service for Service {
     #[inline(always)] // So that the future is built in its place: it is too large to copy.
     fn answer(&self, request: Request) -> impl Future<Output = Answer> {
         let Self { worker, frontend, client } = self;
+        let began = Instant::now();
         let (work, span) = classify(frontend, client, request);
+        let kind = work.kind();
         async move {
             // Pinned first, because `instrument` would copy the whole future.
             let answering = pin!(async {
@@ -68,7 +72,9 @@ impl http1::Service for Service {
                     },
                     Work::Refuse(refusal) => Err(refusal),
                 };
-                respond(worker, answered)
+                let answer = respond(worker, answered);
+                worker.stats.count(kind, answer.head.status, began.elapsed());
+                answer
             });
             answering.instrument(span.clone()).await
         }
@@ -80,6 +86,7 @@ impl http1::Service for Service {
             StatusCode::NOT_IMPLEMENTED => "The transfer coding is not known",
             _ => "The request cannot be read",
         };
+        self.worker.stats.count(Kind::Other, why.status(), Duration::ZERO);
         Some(respond(&self.worker, Err(Refusal::new(why.status(), message, why.to_string()).closing())))
     }
 }
@@ -110,6 +117,16 @@ enum Work<W> {
     Read(Request, Option<Class>),
     Write(W),
     Refuse(Refusal),
+}
+
+impl<W> Work<W> {
+    fn kind(&self) -> Kind {
+        match self {
+            Self::Read(_, Some(_)) => Kind::Read,
+            Self::Write(_) => Kind::Write,
+            Self::Read(_, None) | Self::Refuse(_) => Kind::Other,
+        }
+    }
 }
 
 fn respond(worker: &Worker, answered: Result<Answer, Refusal>) -> Answer {

@@ -9,6 +9,7 @@ use arc_swap::ArcSwap;
 use tokio::sync::{Notify, mpsc};
 
 use crate::config::ReloadableConfig;
+use crate::request_stats::ThreadStats;
 use crate::state::Shared;
 use crate::upstream::pool::Pool;
 use crate::upstream::table::NodeTable;
@@ -23,6 +24,8 @@ pub struct Worker {
     pub shared: Arc<Shared>,
     /// Connections to nodes.
     pub pool: Pool,
+    /// The counts of the requests that this thread has served.
+    pub stats: Arc<ThreadStats>,
     config: Latest<ReloadableConfig>,
     table: Latest<NodeTable>,
     sampled: Cell<(Instant, u32)>,
@@ -34,6 +37,7 @@ impl Worker {
     fn new(shared: Arc<Shared>) -> Self {
         let (config, table) = (Latest::new(&shared.config), Latest::new(&shared.table));
         Self {
+            stats: shared.metrics.requests.add_thread(),
             shared,
             pool: Pool::default(),
             config,

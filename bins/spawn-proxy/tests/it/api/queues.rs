@@ -167,6 +167,13 @@ async fn counters_are_shown_in_three_forms() {
             format!(r#"spawn_proxy_node_requests_total{{node="{name}",kind="{kind}",result="success"}} 1"#);
         assert!(prometheus.lines().any(|have| have == line), "{line} in {prometheus}");
     }
+    for line in [
+        r#"spawn_proxy_responses_total{kind="read",class="2xx"} 1"#,
+        r#"spawn_proxy_responses_total{kind="write",class="2xx"} 2"#,
+        r#"spawn_proxy_request_duration_seconds_count{kind="write"} 2"#,
+    ] {
+        assert!(prometheus.lines().any(|have| have == line), "{line} in {prometheus}");
+    }
     assert!(
         prometheus.contains(&format!(r#"spawn_proxy_queue_pending_updates{{node="{name}"}} 0"#)),
         "{prometheus}"
