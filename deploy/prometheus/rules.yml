@@ -30,7 +30,7 @@ groups:
         for: 2m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.node }} is unhealthy: it gets no reads, and its writes are queued"
+          summary: "{{ $labels.node }} is unhealthy or missing from the list, and gets no reads: see spawn-proxy status"
       - alert: SpawnProxyNoNodes
         # Nodes that have died may be in maintenance, or deleted.
         expr: >-

@@ -192,6 +192,13 @@ static SETTINGS: &[Setting] = &[
     .flag("nodes-secret-file")
     .warn_if_removed("wrapped nodes can no longer be reached"),
     Setting::new(
+        "expected-nodes",
+        Kind::Integer { min: 0, max: 1000 },
+        "While the list has this many nodes, none that has left it counts as missing. By default, a named or \
+         wrapped node does until it returns or is forgotten",
+    )
+    .flag("expected-nodes"),
+    Setting::new(
         "moved-nodes",
         Kind::Texts,
         "The old and the new HOST:PORT of a node that has moved, so that it keeps its queue and its \

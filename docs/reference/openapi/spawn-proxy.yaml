@@ -2776,6 +2776,8 @@ components:
           type: boolean
         draining:
           type: boolean
+        missing:
+          type: boolean
         clone:
           $ref: '#/components/schemas/Clone'
         primary:
@@ -2851,6 +2853,9 @@ components:
           type: integer
           format: int64
         seconds:
+          type: integer
+          format: int64
+        percent:
           type: integer
           format: int64
         message:

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, SystemTime};
 
+use common::node::Node;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
@@ -36,10 +37,14 @@ impl Collector for Observer {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let Frontend { shared, sequencer, .. } = &*self.0;
         let table = shared.table.load();
-        let row =
-            |entry: &NodeEntry| NodeRow { entry: entry.clone(), queue: sequencer.queue(&entry.node.id) };
+        let row = |entry: &NodeEntry| NodeRow {
+            entry: entry.clone(),
+            queue: sequencer.queue(&entry.node.id),
+            is_missing: table.is_missing(&entry.node.id),
+        };
         let rows: Vec<NodeRow> = table.entries().iter().map(row).collect();
         let now_ms = unix_ms(SystemTime::now());
+        membership(&mut encoder, &rows, &Vec::from_iter(table.unlisted()))?;
         nodes(&mut encoder, &rows)?;
         queues(&mut encoder, &rows, now_ms)?;
         if let Some(peers) = self.0.leader() {
@@ -62,42 +67,65 @@ impl Collector for Observer {
 struct NodeRow {
     entry: NodeEntry,
     queue: Option<NodeQueue>,
+    is_missing: bool,
+}
+
+/// A node's address, its name if it has one, and `more`.
+fn labels<'a>(node: &'a Node, more: &[(&'a str, &'a str)]) -> Vec<(&'a str, &'a str)> {
+    let address = ("node", node.id.as_str());
+    let name = node.name.as_ref().map(|name| ("name", name.as_str()));
+
+    [address].into_iter().chain(name).chain(more.iter().copied()).collect()
 }
 
 /// Encodes a per-node gauge, skipping nodes that have no value.
 fn per_node(
     encoder: &mut DescriptorEncoder<'_>,
-    (name, help): (&str, &str),
+    description: (&str, &str),
     rows: &[NodeRow],
     value: impl Fn(&NodeRow) -> Option<f64>,
 ) -> fmt::Result {
+    gauges(encoder, description, rows.iter().filter_map(|row| Some((&row.entry.node, value(row)?))))
+}
+
+fn gauges<'a>(
+    encoder: &mut DescriptorEncoder<'_>,
+    (name, help): (&str, &str),
+    values: impl Iterator<Item = (&'a Node, f64)>,
+) -> fmt::Result {
     let mut metric = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-    for row in rows {
-        if let Some(value) = value(row) {
-            let labels = [("node", row.entry.node.id.as_str())];
-            ConstGauge::new(value).encode(metric.encode_family(&labels)?)?;
-        }
+    for (node, value) in values {
+        ConstGauge::new(value).encode(metric.encode_family(&labels(node, &[]))?)?;
     }
     Ok(())
 }
 
+/// The gauges that a missing node keeps after it has left the list, so that the alerts for a node that is down fire.
+fn membership(encoder: &mut DescriptorEncoder<'_>, rows: &[NodeRow], unlisted: &[&Node]) -> fmt::Result {
+    let mut flags = |description, of_listed: fn(&NodeRow) -> Option<bool>, of_unlisted: fn(&Node) -> bool| {
+        let listed = rows.iter().filter_map(|row| Some((&row.entry.node, of_listed(row)?)));
+        let all = listed.chain(unlisted.iter().map(|node| (*node, of_unlisted(node))));
+        gauges(encoder, description, all.map(|(node, is_on)| (node, f64::from(u8::from(is_on)))))
+    };
+
+    let help = "Whether an active node passed its last health check and responds; 0 for a missing node";
+    flags(("node_up", help), is_up, |_| false)?;
+    flags(("node_active", "Whether the node is active"), |row| Some(row.entry.node.active), |_| false)?;
+
+    let help = "Whether the node is in maintenance";
+    flags(("node_maintenance", help), |row| Some(row.entry.node.maintenance), |node| node.maintenance)?;
+
+    let help = "Whether a named or wrapped node has left the configuration, and is not forgotten";
+    flags(("node_missing", help), |row| Some(row.is_missing), |_| true)
+}
+
+/// Inactive nodes are not checked, so it is not known whether they are up.
+fn is_up(row: &NodeRow) -> Option<bool> {
+    row.entry.node.active.then(|| row.entry.node_state.is_healthy())
+}
+
 fn nodes(encoder: &mut DescriptorEncoder<'_>, rows: &[NodeRow]) -> fmt::Result {
     let flag = |on: bool| Some(f64::from(u8::from(on)));
-    // Inactive nodes are not checked, so it is not known whether they are up.
-    let up =
-        |row: &NodeRow| row.entry.node.active.then(|| f64::from(u8::from(row.entry.node_state.is_healthy())));
-    per_node(
-        encoder,
-        ("node_up", "Whether an active node passed its last health check and responds"),
-        rows,
-        up,
-    )?;
-    per_node(encoder, ("node_active", "Whether the node is active"), rows, |row| {
-        flag(row.entry.node.active)
-    })?;
-    per_node(encoder, ("node_maintenance", "Whether the node is in maintenance"), rows, |row| {
-        flag(row.entry.node.maintenance)
-    })?;
     per_node(encoder, ("node_draining", "Whether the node is being drained"), rows, |row| {
         flag(row.entry.draining)
     })?;
@@ -116,9 +144,8 @@ fn nodes(encoder: &mut DescriptorEncoder<'_>, rows: &[NodeRow]) -> fmt::Result {
     let mut metric = encoder.encode_descriptor("node_translations", help, None, MetricType::Gauge)?;
     for NodeRow { entry, .. } in rows.iter().filter(|row| row.entry.node.active) {
         for (kind, count) in entry.node_state.dictionary.table().counts() {
-            ConstGauge::new(count as u64).encode(
-                metric.encode_family(&[("node", entry.node.id.as_str()), ("kind", kind.as_str())])?,
-            )?;
+            let labels = labels(&entry.node, &[("kind", kind.as_str())]);
+            ConstGauge::new(count as u64).encode(metric.encode_family(&labels)?)?;
         }
     }
     let lag = |row: &NodeRow| {
@@ -136,7 +163,7 @@ fn nodes(encoder: &mut DescriptorEncoder<'_>, rows: &[NodeRow]) -> fmt::Result {
         let node_state = &row.entry.node_state;
         for (result, kinds) in [("success", &node_state.success), ("failure", &node_state.failure)] {
             for (kind, count) in by_kind(kinds) {
-                let labels = [("node", row.entry.node.id.as_str()), ("kind", kind), ("result", result)];
+                let labels = labels(&row.entry.node, &[("kind", kind), ("result", result)]);
                 ConstCounter::new(count).encode(metric.encode_family(&labels)?)?;
             }
         }
@@ -227,7 +254,6 @@ fn single(encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str, value: u6
 mod tests {
     use super::*;
     use crate::upstream::state::{NodeState, RequestKind};
-    use common::node::Node;
     use common::queue::{Cursor, Sequence};
     use prometheus_client::registry::Registry;
 
@@ -250,9 +276,12 @@ mod tests {
                 NodeRow {
                     entry: NodeEntry { node, node_state: Arc::new(node_state), draining: false },
                     queue: active.then_some(queue),
+                    is_missing: false,
                 }
             };
             let rows = [row(1, true), row(2, false)];
+            let missing = Node { name: r#"a"b\c"#.parse().ok(), ..Node::new("h:3".parse().unwrap()) };
+            membership(&mut encoder, &rows, &[&missing])?;
             nodes(&mut encoder, &rows)?;
             queues(&mut encoder, &rows, 2_500)?;
             log(&mut encoder, &LogUsage { commits: 3, ..LogUsage::default() }, 0)
@@ -273,6 +302,7 @@ mod tests {
             "spawn_proxy_queue_pending_bytes{node=\"h:1\"} 9.0",
             "spawn_proxy_queue_oldest_seconds{node=\"h:1\"} 1.5",
             "spawn_proxy_log_commits_total 3",
+            r#"spawn_proxy_node_up{node="h:3",name="a\"b\\c"} 0.0"#,
         ] {
             assert!(text.lines().any(|have| have == line), "{line} in {text}");
         }

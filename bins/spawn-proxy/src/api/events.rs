@@ -177,12 +177,14 @@ impl StreamState {
     fn poll_nodes(&mut self, nodes: &Nodes, text: &mut String) {
         let table = nodes.shared.table.load();
         let mut nodes_now = HashMap::new();
-        for entry in table.entries() {
-            let value = value(&NodeView::new(nodes, entry));
-            if self.nodes.get(&entry.node.id) != Some(&value) {
+        let listed = table.entries().iter().map(|entry| (&entry.node.id, NodeView::new(nodes, entry)));
+        let unlisted = table.unlisted().map(|node| (&node.id, NodeView::of_unlisted(node)));
+        for (id, view) in listed.chain(unlisted) {
+            let value = value(&view);
+            if self.nodes.get(id) != Some(&value) {
                 event(text, "node", &value);
             }
-            nodes_now.insert(entry.node.id.clone(), value);
+            nodes_now.insert(id.clone(), value);
         }
         for (id, gone) in &mut self.nodes {
             if !nodes_now.contains_key(id) {

@@ -66,7 +66,9 @@ async fn last_known(shared: &Shared, peers: &LeaderClient, call: &Call) -> Optio
         Call::Queues => Some(Reply::list(last_known_queues(shared, &peers.view.load()))),
         Call::Nodes(selector) => {
             let chosen = in_order(shared, &table).into_iter().filter(|entry| selector.takes(&entry.node.id));
-            Some(Reply::list(chosen.map(NodeView::of_entry).collect()))
+            let unlisted =
+                table.unlisted().filter(|node| selector.takes(&node.id)).map(NodeView::of_unlisted);
+            Some(Reply::list(chosen.map(NodeView::of_entry).chain(unlisted).collect()))
         }
         _ => None,
     }

@@ -22,8 +22,8 @@ use super::query::Query;
 use super::queues::{in_order, queues};
 use super::writes_json::{DivergenceView, WriteView};
 use super::{
-    Api, RequestContext, absent_nodes, clones, dead_letters, events, forward, help, info, logins, patch,
-    resend, roles, status, translations, verify, whole_log,
+    Api, RequestContext, absent_nodes, clones, dead_letters, events, forward, help, info, logins,
+    missing_nodes, patch, resend, roles, status, translations, verify, whole_log,
 };
 use crate::frontend::{Frontend, SequencerLink};
 use crate::leader_client::LeaderClient;
@@ -110,15 +110,17 @@ pub(super) async fn execute(executor: &Executor, call: Call, uri: &Uri, body: &[
         Call::Nodes(selector) => list_nodes(nodes, &selector)?,
         Call::PutNode(id) => {
             let patch = patch::one(body)?;
-            change(nodes, move |nodes| plan::put(nodes, &id, &patch, discard)).await?
+            match missing_nodes::patch(nodes, &id, &patch).await? {
+                Some(reply) => reply,
+                None => change(nodes, move |nodes| plan::put(nodes, &id, &patch, discard)).await?,
+            }
         }
         Call::PutNodes => {
             let items = patch::many(body)?;
+            items.iter().try_for_each(|(id, patch)| missing_nodes::check_patch(nodes, id, patch))?;
             change(nodes, move |nodes| plan::put_all(nodes, &items, discard)).await?
         }
-        Call::DeleteNodes(selector) => {
-            change(nodes, move |nodes| plan::delete(nodes, &selector, discard)).await?
-        }
+        Call::DeleteNodes(selector) => delete_nodes(nodes, selector, discard).await?,
         Call::AbsentNodes => absent_nodes::list(nodes).await,
         Call::ForgetNode(node) => absent_nodes::forget(nodes, node).await?,
         Call::Status => status::of_sequencer(nodes, executor.peers.as_deref()).await,
@@ -160,11 +162,29 @@ pub(super) async fn execute(executor: &Executor, call: Call, uri: &Uri, body: &[
 fn list_nodes(nodes: &Nodes, selector: &NodeSelector) -> Result<Reply, Fault> {
     let table = nodes.shared.table.load();
     let chosen = in_order(&nodes.shared, &table).into_iter().filter(|entry| selector.takes(&entry.node.id));
-    let records: Vec<NodeView> = chosen.map(|entry| NodeView::new(nodes, entry)).collect();
+    let unlisted = table.unlisted().filter(|node| selector.takes(&node.id)).map(NodeView::of_unlisted);
+    let records: Vec<NodeView> = chosen.map(|entry| NodeView::new(nodes, entry)).chain(unlisted).collect();
     if records.is_empty() && *selector != NodeSelector::All {
         return Err(Fault::no_record());
     }
     Ok(Reply::list(records))
+}
+
+async fn delete_nodes(nodes: &Arc<Nodes>, selector: NodeSelector, discard: bool) -> Result<Reply, Fault> {
+    let table = nodes.shared.table.load_full();
+    let takes_listed = table.entries().iter().any(|entry| selector.takes(&entry.node.id));
+    let takes_unlisted = table.unlisted().any(|node| selector.takes(&node.id));
+
+    // The listed nodes come first, because their removal may be refused.
+    let reply = if takes_listed || !takes_unlisted {
+        let selector = selector.clone();
+        change(nodes, move |nodes| plan::delete(nodes, &selector, discard)).await?
+    } else {
+        Reply::new(StatusCode::OK, Content::Wrapped(dropped(0)))
+    };
+
+    missing_nodes::dismiss(nodes, selector).await?;
+    Ok(reply)
 }
 
 async fn change(

@@ -22,6 +22,7 @@ mod handle;
 mod help;
 mod info;
 mod logins;
+mod missing_nodes;
 mod nodes_json;
 pub mod panel;
 mod patch;

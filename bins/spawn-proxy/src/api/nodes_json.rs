@@ -29,6 +29,8 @@ pub(super) struct NodeView {
     tls: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     draining: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    missing: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     clone: Option<CloneView>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -129,7 +131,13 @@ impl NodeView {
     pub(super) fn new(nodes: &Nodes, entry: &NodeEntry) -> Self {
         let role = &entry.node_state.role;
         let sync = role.is_out_of_sync().then(|| SyncView::of(&nodes.sequencer.driver, entry)).flatten();
-        Self { clone: CloneView::of(nodes, entry), sync, ..Self::of_entry(entry) }
+        let missing = nodes.shared.table.load().is_missing(&entry.node.id);
+        Self { clone: CloneView::of(nodes, entry), sync, missing, ..Self::of_entry(entry) }
+    }
+
+    /// A missing node that has left the list. It has no queue, so it is not active.
+    pub(super) fn of_unlisted(node: &Node) -> Self {
+        Self { active: false, missing: true, ..Self::from(node) }
     }
 
     /// The node's configuration, without what only the log and the state machine know.
@@ -154,6 +162,16 @@ pub(super) struct CloneView {
     #[serde(skip_serializing_if = "Option::is_none")]
     seconds: Option<u64>,
     message: Option<String>,
+    /// How far a refill has come. Of other clones, the proxy does not know.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    percent: Option<u64>,
+}
+
+fn percent_refilled(nodes: &Nodes, target: &NodeId) -> u64 {
+    let report = nodes.wrappers.seen(target).and_then(|seen| seen.report.ok());
+    let (received, all) = report.map_or((0, 0), |report| report.fetched);
+
+    received.min(all).saturating_mul(100).checked_div(all).unwrap_or(0)
 }
 
 impl CloneView {
@@ -166,6 +184,7 @@ impl CloneView {
                 sequence: None,
                 seconds: Some(refill.began.elapsed().as_secs()),
                 message: nodes.wrappers.progress(&entry.node.id),
+                percent: Some(percent_refilled(nodes, &entry.node.id)),
             });
         }
 
@@ -177,6 +196,7 @@ impl CloneView {
                 sequence: Some(clone.sequence.0),
                 seconds: Some(clone.elapsed.as_secs()),
                 message,
+                percent: None,
             }),
             None if entry.node.active => None,
             None => message.map(|why| Self {
@@ -185,6 +205,7 @@ impl CloneView {
                 sequence: None,
                 seconds: None,
                 message: Some(why),
+                percent: None,
             }),
         }
     }

@@ -10,7 +10,6 @@ use common::node::NodeId;
 use http::StatusCode;
 use replication::{Advice, Repair};
 use serde_json::json;
-use update_log::UpdateLog;
 
 use self::checks::Facts;
 use super::envelope::{Content, Reply};
@@ -58,13 +57,16 @@ async fn report(
         redis_obstacle: redis.obstacle,
     });
 
-    let tables = managed.map(|nodes| kept_tables(&nodes.sequencer.log)).unwrap_or_default();
+    let tables = managed.map(kept_tables).unwrap_or_default();
     let parts = [node_rows, proxy_rows, redis.rows, tables].concat();
     Reply::new(StatusCode::OK, Content::Wrapped(json!(Report::new(parts, checks))))
 }
 
-/// The tables of absent nodes. They are no obstacle, but stay until an operator removes them.
-fn kept_tables(log: &UpdateLog) -> Vec<Part> {
+/// The tables of absent nodes. They are no obstacle, but stay until an operator removes them. A missing node has a row
+/// of its own.
+fn kept_tables(nodes: &Nodes) -> Vec<Part> {
+    let log = &nodes.sequencer.log;
+    let table = nodes.shared.table.load();
     let row = |node: &NodeId| {
         let forget = Advice::choice("If it will not return", Repair::Forget(node.clone()));
         Part::new("table", node, true, "kept", "The translations of an absent node".to_owned())
@@ -72,5 +74,9 @@ fn kept_tables(log: &UpdateLog) -> Vec<Part> {
     };
 
     let absent = log.absent_nodes();
-    absent.iter().filter(|node| dictionary::has_table(log, node)).map(row).collect()
+    absent
+        .iter()
+        .filter(|node| dictionary::has_table(log, node) && !table.is_missing(node))
+        .map(row)
+        .collect()
 }

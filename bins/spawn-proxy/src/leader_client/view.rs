@@ -42,6 +42,9 @@ pub struct View {
     pub probed: Vec<u32>,
     /// All nodes, in configured order.
     pub nodes: Vec<NodeView>,
+    /// The members that have left the configuration, without any state.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub missing: Vec<NodeView>,
 }
 
 /// The settings with which the nodes may come to differ if they change at a takeover.
@@ -149,6 +152,20 @@ impl View {
             appends,
             refused,
             divergences,
+        }
+    }
+}
+
+impl From<&Node> for NodeView {
+    fn from(node: &Node) -> Self {
+        Self {
+            id: node.id.to_string(),
+            name: node.name.as_ref().map(ToString::to_string),
+            priority: node.priority.0,
+            active: node.active,
+            maintenance: node.maintenance,
+            tls: node.tls,
+            ..Self::default()
         }
     }
 }

@@ -106,7 +106,7 @@ pub(super) const FORGET: Subcommand = Subcommand {
     settings: &[YES],
     ..on_node(
         "node forget",
-        "Remove what the proxy keeps of an absent node, including its translations. Asks first",
+        "Remove what the proxy keeps of a missing or absent node, including its translations. Asks first",
     )
 };
 

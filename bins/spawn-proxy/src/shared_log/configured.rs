@@ -85,9 +85,13 @@ impl Configured {
         loop {
             tokio::time::sleep(COPY_INTERVAL).await;
             let mut lists = self.lists.lock().await;
-            let nodes = shared.table.load().nodes();
-            if let Some(copy) = lists.copy.as_mut().filter(|copy| copy.nodes != nodes) {
+            let table = shared.table.load_full();
+            let nodes = table.nodes();
+            let is_outdated =
+                |copy: &&mut StoredNodes| copy.nodes != nodes || copy.missing != table.missing();
+            if let Some(copy) = lists.copy.as_mut().filter(is_outdated) {
                 copy.nodes = nodes;
+                copy.missing = table.missing().to_vec();
                 self.save(copy).await;
             }
         }

@@ -140,7 +140,9 @@ impl Follower {
     fn new_table(&self, state: &mut State, view: &View) -> Option<NodeTable> {
         let (before, tls) = (self.shared.table.load(), state.upstream_tls.borrow_and_update());
         let nodes = || view.nodes.iter().filter_map(|node| Some((node.node()?, node.draining)));
+        let missing: Vec<Node> = view.missing.iter().filter_map(NodeView::node).collect();
         if !tls.has_changed()
+            && missing == before.missing()
             && nodes().eq(before.entries().iter().map(|entry| (entry.node.clone(), entry.draining)))
         {
             return None;
@@ -162,7 +164,7 @@ impl Follower {
             }
             entries.push(NodeEntry { node, node_state, draining });
         }
-        let table = NodeTable::new(entries);
+        let table = NodeTable::new(entries).with_missing(missing);
         self.shared.outdated.mark(&table);
         Some(table)
     }

@@ -31,6 +31,7 @@ pub(super) fn of(sequencer: &Sequencer) -> View {
         showing: floor.shown_by().and_then(|(shown, role)| Some((shown, place(role)?))),
         answers: floor.answers(),
         nodes: table.entries().iter().map(|entry| node(sequencer, entry)).collect(),
+        missing: table.missing().iter().map(NodeView::from).collect(),
         floor: floor.sequence(),
         tail: sequencer.tail().0,
         release: Some(daemon::release::own()),
@@ -55,12 +56,6 @@ fn node(sequencer: &Sequencer, NodeEntry { node, node_state, draining }: &NodeEn
         lag => (lag - lag % LAG_STEP_MS).max(1),
     };
     NodeView {
-        id: node.id.to_string(),
-        name: node.name.as_ref().map(ToString::to_string),
-        priority: node.priority.0,
-        active: node.active,
-        maintenance: node.maintenance,
-        tls: node.tls,
         draining: *draining,
         parked: node_state.is_parked(),
         permit: node_state.wrapper.permit().as_deref().cloned(),
@@ -82,5 +77,6 @@ fn node(sequencer: &Sequencer, NodeEntry { node, node_state, draining }: &NodeEn
             .queue(&node.id)
             .map(|queue| (queue.pending, queue.deletes, queue.bytes, queue.oldest_ms)),
         writes: node_state.write_counts().map(|count| count.load(SeqCst)),
+        ..NodeView::from(node)
     }
 }

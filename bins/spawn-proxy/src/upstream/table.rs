@@ -46,6 +46,7 @@ impl NodeEntry {
 pub struct NodeTable {
     entries: Vec<NodeEntry>,
     by_priority: Vec<usize>,
+    missing: Vec<Node>,
 }
 
 impl NodeTable {
@@ -54,7 +55,28 @@ impl NodeTable {
         let mut by_priority: Vec<usize> = (0..entries.len()).collect();
         // A stable sort: nodes of equal priority keep the configured order.
         by_priority.sort_by_key(|&index| entries[index].node.priority);
-        Self { entries, by_priority }
+        Self { entries, by_priority, missing: Vec::new() }
+    }
+
+    /// Adds the members of the group that have left the configuration.
+    #[must_use]
+    pub fn with_missing(self, missing: Vec<Node>) -> Self {
+        Self { missing, ..self }
+    }
+
+    /// The members that have left the configuration, also those that a drain or a clone keeps among the entries.
+    pub fn missing(&self) -> &[Node] {
+        &self.missing
+    }
+
+    /// Whether a node is among the [`missing`](Self::missing).
+    pub fn is_missing(&self, id: &NodeId) -> bool {
+        self.missing.iter().any(|node| node.id == *id)
+    }
+
+    /// The missing nodes that have no entry.
+    pub fn unlisted(&self) -> impl Iterator<Item = &Node> {
+        self.missing.iter().filter(|node| self.get(&node.id).is_none())
     }
 
     /// In configured order.
@@ -77,7 +99,7 @@ impl NodeTable {
         let mut entries = self.entries.clone();
         entries.retain(|entry| !ids.contains(&entry.node.id));
 
-        (entries.len() < self.entries.len()).then(|| Self::new(entries))
+        (entries.len() < self.entries.len()).then(|| Self::new(entries).with_missing(self.missing.clone()))
     }
 
     /// Whether a node is stopped for a moment only, so that a request which finds no other should wait.

@@ -1,6 +1,6 @@
 //! The rows of the nodes in `/status`.
 
-use common::node::{NodeId, NodeName};
+use common::node::{Node, NodeId, NodeName};
 use replication::{Advice, NodeReport, Repair, Status};
 
 use super::checks::Counts;
@@ -34,7 +34,22 @@ pub(super) async fn rows(shared: &Shared, queues: &[QueueView], managed: Option<
         };
         rows.push(Part { node_name: entry.node.name.as_ref().map(NodeName::to_string), ..row });
     }
+
+    rows.extend(table.unlisted().map(|node| missing_row(managed, node)));
     rows
+}
+
+fn missing_row(managed: Option<&Nodes>, node: &Node) -> Part {
+    let maintenance = if node.maintenance { ", and is in maintenance" } else { "" };
+    let outlook = match managed.map(|nodes| nodes.sequencer.log.would_catch_up(&node.id)) {
+        Some(true) => ". It catches up if it returns now",
+        Some(false) | None => "",
+    };
+    let summary = format!("It has left the configured list{maintenance}{outlook}");
+
+    let forget = Advice::choice("If it will not return", Repair::Forget(node.id.clone()));
+    let row = Part::new("node", &node.id, false, "missing", summary).advising(vec![forget]);
+    Part { node_name: node.name.as_ref().map(NodeName::to_string), ..row }
 }
 
 pub(super) fn count(shared: &Shared, managed: Option<&Nodes>, rows: &[Part]) -> Counts {

@@ -29,7 +29,7 @@ pub(super) fn wait_until_it_serves(operation: &Operation<'_>, id: &NodeId) -> Re
 }
 
 fn fails_health_check(node: &Node) -> bool {
-    node.is_down() || node.row.state == "unhealthy"
+    node.is_down() || node.is_missing() || node.row.state == "unhealthy"
 }
 
 /// The result is a sentence for the operator.
@@ -37,7 +37,14 @@ fn judge(node: &Node, waited: Duration, downtime: Duration) -> Progress<String> 
     let id = &node.id;
     let is_taken_out = node.is_out_of_sync() && !node.row.resending;
 
-    if !node.is_active || is_taken_out || node.row.state == "parked" {
+    if node.is_missing() {
+        // Service discovery may be a moment behind the node's start.
+        if downtime < LONGEST_DOWNTIME {
+            Progress::Waiting(node.progress())
+        } else {
+            Progress::Failed(format!("{id} is missing from the list: start it, and have it listed again"))
+        }
+    } else if !node.is_active || is_taken_out || node.row.state == "parked" {
         Progress::Failed(format!("{id} does not return to service, and is {}", node.condition()))
     } else if node.in_maintenance {
         Progress::Done(format!("{id} is in maintenance, and serves clients when you end that."))
@@ -77,6 +84,14 @@ mod tests {
 
         assert!(matches!(judge(&node, SECOND, Duration::ZERO), Progress::Waiting(_)));
         assert!(matches!(judge(&node, 3 * SECOND, Duration::ZERO), Progress::Done(_)));
+    }
+
+    #[test]
+    fn a_node_may_be_missing_for_a_while() {
+        let node = Node { is_active: false, ..Node::in_state("a:80", "missing") };
+
+        assert!(matches!(judge(&node, SECOND, SECOND), Progress::Waiting(_)));
+        assert!(matches!(judge(&node, LONGEST_DOWNTIME, LONGEST_DOWNTIME), Progress::Failed(_)));
     }
 
     #[test]

@@ -15,6 +15,7 @@ pub(super) fn resend(operation: &Operation<'_>, argument: &str) -> Result<(), Fa
     let snapshot = operation.look()?;
     let node = snapshot.node(argument)?;
     let id = &node.id;
+    refuse_if_missing(operation, node)?;
 
     match advised_resend(node) {
         Some(from) => rewind(operation, node, from)?,
@@ -108,6 +109,7 @@ pub(super) fn declare_in_sync(operation: &Operation<'_>, argument: &str) -> Resu
     let snapshot = operation.look()?;
     let node = snapshot.node(argument)?;
     let id = &node.id;
+    refuse_if_missing(operation, node)?;
     refuse_during_clone(operation, node)?;
     if node.row.state == "parked" {
         return Err(operation.refusal(&format!("{id} is parked, so it gets no writes")));
@@ -129,6 +131,7 @@ pub(super) fn activate(operation: &Operation<'_>, argument: &str) -> Result<(), 
     let snapshot = operation.look()?;
     let node = snapshot.node(argument)?;
     let id = &node.id;
+    refuse_if_missing(operation, node)?;
     refuse_during_clone(operation, node)?;
 
     if !node.is_active {
@@ -147,6 +150,14 @@ pub(super) fn activate(operation: &Operation<'_>, argument: &str) -> Result<(), 
 fn send_activation(operation: &Operation<'_>, id: &NodeId) -> Result<(), Failure> {
     say(&format!("Activating {id}."));
     operation.patch(&format!("activate {id}"), id, r#"{"active":true}"#)
+}
+
+/// An activation would list it at an address that may be another server's by now.
+fn refuse_if_missing(operation: &Operation<'_>, node: &Node) -> Result<(), Failure> {
+    if node.is_missing() {
+        return Err(operation.refusal(&format!("{} is missing from the configured list", node.id)));
+    }
+    Ok(())
 }
 
 fn refuse_during_clone(operation: &Operation<'_>, node: &Node) -> Result<(), Failure> {

@@ -177,6 +177,11 @@ impl Node {
         self.is_active && !self.is_out_of_sync()
     }
 
+    /// Whether it has left the list, and so can only be waited for or forgotten.
+    pub(super) fn is_missing(&self) -> bool {
+        self.row.state == "missing"
+    }
+
     pub(super) fn is_down(&self) -> bool {
         self.row.up == Some(false)
     }

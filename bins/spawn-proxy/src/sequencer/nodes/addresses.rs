@@ -60,7 +60,7 @@ fn is_listed(nodes: &[Node], id: &NodeId) -> bool {
 pub(super) fn after_moves(stored: &StoredNodes, moves: &[Move]) -> StoredNodes {
     let mut moved = stored.clone();
     for (old, new) in moves {
-        for nodes in [&mut moved.configured, &mut moved.nodes] {
+        for nodes in [&mut moved.configured, &mut moved.nodes, &mut moved.missing] {
             if is_listed(nodes, new) {
                 nodes.retain(|node| node.id != *old);
             }

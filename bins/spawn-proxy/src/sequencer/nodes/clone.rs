@@ -91,7 +91,9 @@ impl Nodes {
     pub async fn begin_clone<E>(&self, from: &NodeId, to: &NodeId) -> Result<(), ChangeError<E>> {
         let known = |id: &NodeId| self.shared.table.load().get(id).map(|entry| entry.node.clone());
         let copied = known(from).ok_or_else(|| CloneError::Unknown(from.clone()))?;
-        let target = known(to).unwrap_or_else(|| Node { tls: copied.tls, ..Node::new(to.clone()) });
+        let missing = || self.shared.table.load().unlisted().find(|node| node.id == *to).cloned();
+        let target =
+            known(to).or_else(missing).unwrap_or_else(|| Node { tls: copied.tls, ..Node::new(to.clone()) });
         if let Some(twin) = self.active_twin(&target, self.shared.table.load_full().nodes().iter()).await {
             return Err(CloneError::Twin(to.clone(), twin).into());
         }

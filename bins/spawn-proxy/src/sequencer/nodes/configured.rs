@@ -120,7 +120,8 @@ impl Nodes {
         }
 
         let moved_by_name = self.follow_names(editor, &merged, &renamed).await?;
-        let change = NodeChange { nodes: merged, renamed, filled: true, ..NodeChange::default() };
+        let mut change = NodeChange { nodes: merged, renamed, filled: true, ..NodeChange::default() };
+        self.keep_members(&addresses::after_moves(&editor.stored, &moves), configured, &mut change);
         let applied = self.apply_draining(editor, change, configured, &moves).await;
         if applied.is_err() {
             self.undo_moves(editor, &moved_by_name).await;

@@ -93,6 +93,23 @@ impl Nodes {
         (node, DrainingNode { id: id.clone(), last: self.last(), leaves: true })
     }
 
+    /// Takes a node out of the list that has stayed there after it left the configuration.
+    pub(super) async fn let_leave(&self, editor: &mut Editor, id: &NodeId) -> DrainResult {
+        let mut stored = editor.stored.clone();
+        if stored.nodes.iter().any(|node| node.id == *id && !node.active) {
+            stored.nodes.retain(|node| node.id != *id);
+            return self.end_drain(editor, stored.nodes).await;
+        }
+
+        stored.draining.retain(|draining| draining.id != *id);
+        stored.draining.push(DrainingNode { id: id.clone(), last: self.last(), leaves: true });
+        editor.publish(stored).await.map_err(ChangeError::Store)?;
+
+        let nodes = self.shared.table.load().nodes();
+        self.install(editor, nodes, &[]);
+        Ok(())
+    }
+
     /// Whether the node is neither down nor in maintenance.
     pub(super) fn takes_writes(&self, id: &NodeId) -> bool {
         let table = self.shared.table.load();

@@ -13,6 +13,7 @@ mod identity;
 mod idle;
 pub mod jobs;
 pub mod log_pressure;
+mod missing;
 mod names;
 mod pause;
 pub mod plan;
@@ -131,6 +132,8 @@ pub struct NodeChange {
     pub filled: bool,
     /// Nodes to remove once they have their pending writes.
     pub leaving: Vec<DrainingNode>,
+    /// All missing nodes afterwards. Only a configuration sets this.
+    pub missing: Option<Vec<Node>>,
 }
 
 /// Why a change was not made.
@@ -268,11 +271,13 @@ impl Nodes {
         };
         let nodes = change.nodes.clone();
         let draining = drain::after(&editor.stored.draining, &change);
+        let missing = missing::after(&editor.stored, &change);
         let stored = StoredNodes {
             configured,
             nodes,
             renamed: renamed.clone(),
             draining,
+            missing,
             is_paused: before.is_paused,
         };
         editor.publish(stored).await.map_err(ChangeError::Store)?;
@@ -294,6 +299,7 @@ impl Nodes {
         change.renamed.iter().for_each(|(_, new)| editor.tasks.refresh(new));
 
         plan::leaving(&steps).for_each(|id| self.log_kept_table(id));
+        missing::log_new(&before.missing, &editor.stored.missing);
         editor.finish_renames().await;
         self.forget_oldest(editor).await;
         Ok(changed)
@@ -332,7 +338,7 @@ impl Nodes {
             entry.node_state.set_parked(self.sequencer.log.is_parked(&entry.node.id));
             entry.node_state.set_tls(&upstream_tls, &entry.node);
         }
-        let table = Arc::new(NodeTable::new(entries));
+        let table = Arc::new(NodeTable::new(entries).with_missing(editor.stored.missing.clone()));
         self.publish_permits(&table);
         self.shared.outdated.mark(&table);
         self.sequencer.driver.set_nodes(&table);

@@ -90,6 +90,9 @@ pub struct StoredNodes {
     pub draining: Vec<DrainingNode>,
     /// Whether an operator has paused the writes.
     pub is_paused: bool,
+    /// Named or wrapped nodes that have left the configuration, the longest gone first. Their drain or their clone may
+    /// keep them among `nodes` too.
+    pub missing: Vec<Node>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -105,6 +108,9 @@ struct StoredDocument {
     leaving: Vec<String>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     paused: bool,
+    /// Release 0.6.0 ignores this key, and so takes these nodes for removed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    missing: Vec<NodeRecord>,
 }
 
 impl StoredNodes {
@@ -115,8 +121,9 @@ impl StoredNodes {
         let draining = self.draining.iter().map(|one| (one.id.to_string(), one.last)).collect();
         let leaving = self.draining.iter().filter(|one| one.leaves).map(|one| one.id.to_string()).collect();
         let (configured, nodes) = (records(&self.configured), records(&self.nodes));
+        let missing = records(&self.missing);
         let document =
-            StoredDocument { configured, nodes, renamed, draining, leaving, paused: self.is_paused };
+            StoredDocument { configured, nodes, renamed, draining, leaving, missing, paused: self.is_paused };
         serde_json::to_vec_pretty(&document).unwrap_or_default()
     }
 
@@ -143,6 +150,7 @@ impl StoredNodes {
             renamed: renamed.collect::<Result<_, String>>()?,
             draining: draining.collect::<Result<_, String>>()?,
             is_paused: document.paused,
+            missing: nodes(&document.missing)?,
         })
     }
 
@@ -196,6 +204,7 @@ impl StoredNodes {
     /// Gives a node another address, with all that is stored of it.
     pub(super) fn relocate(&mut self, relocation: &Relocation) {
         relocation.apply(&mut self.configured);
+        relocation.apply(&mut self.missing);
         if relocation.apply(&mut self.nodes) {
             let drains = self.draining.iter_mut().filter(|draining| draining.id == relocation.from);
             drains.for_each(|draining| draining.id = relocation.to.clone());
@@ -286,8 +295,15 @@ mod tests {
         let draining = [(1, false), (2, true)];
         let draining =
             draining.map(|(port, leaves)| DrainingNode { id: node(port, 0).id, last: 7, leaves }).into();
-        let stored =
-            StoredNodes { configured: vec![node(1, 0)], nodes: vec![v6], renamed, draining, is_paused: true };
+        let missing = nodes("a@x");
+        let stored = StoredNodes {
+            configured: vec![node(1, 0)],
+            nodes: vec![v6],
+            renamed,
+            draining,
+            missing,
+            is_paused: true,
+        };
         let record = r#"{"host":"::1","port":80,"priority":-2,"active":true,"maintenance":false,"tls":true}"#;
         let text: String = String::from_utf8(stored.to_json()).unwrap().split_ascii_whitespace().collect();
         assert!(text.contains(record), "{text}");

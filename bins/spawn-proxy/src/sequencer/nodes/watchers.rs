@@ -92,6 +92,7 @@ async fn watch_pressure(nodes: Arc<Nodes>, limit: u64) {
 async fn finish_drains(nodes: Arc<Nodes>) {
     loop {
         nodes.finish_drains().await;
+        nodes.settle_missing().await;
         tokio::time::sleep(DRAIN_INTERVAL).await;
     }
 }
@@ -123,8 +124,9 @@ pub fn watch_nodes(shared: &Shared, condition: &ConditionHandle) {
             !entry.is_in_service() || !entry.node_state.is_healthy() || !entry.node_state.role.is_trusted()
         })
         .map(|entry| entry.node.id.as_str())
+        .chain(table.unlisted().map(|node| node.id.as_str()))
         .collect();
-    match table.entries().len() {
+    match table.entries().len() + table.unlisted().count() {
         0 => condition.set(false, "no node is configured"),
         all if unusable.len() == all => {
             condition.set(false, "no node is active, out of maintenance, healthy and in sync")

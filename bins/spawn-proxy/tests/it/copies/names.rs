@@ -16,11 +16,11 @@ use crate::shared_log::{Database, flags, leader};
 /// Each node with its name, which may be empty.
 type List<'a> = [(&'a str, &'a Service)];
 
-fn named<'a>(names: [&'a str; 3], copies: &'a [Service; 3]) -> Vec<(&'a str, &'a Service)> {
+pub(crate) fn named<'a>(names: [&'a str; 3], copies: &'a [Service; 3]) -> Vec<(&'a str, &'a Service)> {
     names.into_iter().zip(copies).collect()
 }
 
-fn settings(list: &List<'_>) -> String {
+pub(super) fn settings(list: &List<'_>) -> String {
     let table = |(name, copy): &(&str, &Service)| {
         let name = if name.is_empty() { String::new() } else { format!("name = '{name}'\n") };
         format!("[[nodes]]\n{name}host = '127.0.0.1'\nport = {}\n", copy.addr.port())
@@ -28,7 +28,7 @@ fn settings(list: &List<'_>) -> String {
     format!("mode = 'primary'\n{}", list.iter().map(table).collect::<String>())
 }
 
-async fn start(flags: Flags, list: &List<'_>) -> ProxyProcess {
+pub(crate) async fn start(flags: Flags, list: &List<'_>) -> ProxyProcess {
     let dir = TempDir::new();
     flags.and(&["--drain-timeout", "1s"]).settings(&dir, &settings(list)).spawn_in(dir).await
 }
@@ -41,7 +41,8 @@ async fn create_two(proxy: &Proxy) -> Vec<String> {
 
 async fn await_list(proxy: &Proxy, list: &List<'_>) {
     eventually("the new list", SOON, async || {
-        let nodes = proxy.results("/nodes").await;
+        let mut nodes = proxy.results("/nodes").await;
+        nodes.retain(|node| node["missing"] != true);
         let has = |(name, copy): &(&str, &Service)| {
             let is_it = |node: &Value| {
                 node["port"] == copy.addr.port() && node["name"].as_str().unwrap_or("") == *name
@@ -53,7 +54,7 @@ async fn await_list(proxy: &Proxy, list: &List<'_>) {
     .await;
 }
 
-async fn reload(proxy: &ProxyProcess, list: &List<'_>) {
+pub(crate) async fn reload(proxy: &ProxyProcess, list: &List<'_>) {
     proxy.dir.write("settings.toml", settings(list));
     proxy.process.hup();
     await_list(proxy, list).await;

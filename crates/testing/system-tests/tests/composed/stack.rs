@@ -103,9 +103,10 @@ impl Stack {
     }
 
     /// Waits until there are so many instances and all serve, and then looks for the writes in each one's own file.
-    async fn assert_all_have_the_writes(&self, count: usize, writer: &Writer, after: &str) {
+    /// The proxy also counts the `missing` ones, which were scaled away and not forgotten.
+    async fn assert_all_have_the_writes(&self, count: usize, missing: usize, writer: &Writer, after: &str) {
         let api = SocketAddr::from((Ipv4Addr::LOCALHOST, self.ports[1]));
-        let all_usable = format!("{count} of {count} usable");
+        let all_usable = format!("{count} of {} usable", count + missing);
         eventually(format!("{all_usable} after {after}"), SOON, async || {
             let readiness = ask("GET", "/readyz").try_of(api).await.ok()?;
             readiness.text().contains(&all_usable).then_some(())
@@ -212,17 +213,17 @@ async fn keeps_its_data(stack: &Stack) {
     let writer = Writer::start(stack.proxy());
     stack.release_new_image();
 
-    let steps: [(&[&str], usize); 5] = [
-        (&["up -d --scale web=2"], 2),
-        (&["down", "up -d --scale web=1"], 1),
-        (&["up -d --scale web=0", "up -d"], 3),
-        (&["restart"], 3),
-        (&["up -d --force-recreate"], 3),
+    let steps: [(&[&str], usize, usize); 5] = [
+        (&["up -d --scale web=2"], 2, 0),
+        (&["down", "up -d --scale web=1"], 1, 1),
+        (&["up -d --scale web=0", "up -d"], 3, 0),
+        (&["restart"], 3, 0),
+        (&["up -d --force-recreate"], 3, 0),
     ];
-    for (commands, count) in steps {
+    for (commands, count, missing) in steps {
         for command in commands {
             stack.run(command);
         }
-        stack.assert_all_have_the_writes(count, &writer, &commands.join(", ")).await;
+        stack.assert_all_have_the_writes(count, missing, &writer, &commands.join(", ")).await;
     }
 }

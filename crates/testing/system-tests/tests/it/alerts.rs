@@ -45,7 +45,7 @@ tests:
         eval_time: 5m
         exp_alerts:
           - exp_labels: {severity: page, node: "n1:80"}
-            exp_annotations: {summary: "n1:80 is unhealthy: it gets no reads, and its writes are queued"}
+            exp_annotations: {summary: "n1:80 is unhealthy or missing from the list, and gets no reads: see spawn-proxy status"}
       - alertname: SpawnProxyNodeDownInMaintenance
         eval_time: 35m
         exp_alerts:
