@@ -3,10 +3,10 @@
 import { call, nodePath } from "./call.js";
 import { draw, reach } from "./curve.js";
 import { ask, explain, onPress, onSubmit, open, say } from "./dialogs.js";
-import { attribute, make, one, parts, show, text } from "./dom.js";
+import { attribute, one, parts, show, text } from "./dom.js";
 import { age, count, many } from "./format.js";
-import { backlog, badge, copying, reason, remove, toggle } from "./nodes.js";
-import { isCloneTarget, putNode, putSettings, refetch, state } from "./state.js";
+import { backlog, badge, copying, progress, reason, remove, toggle } from "./nodes.js";
+import { isCloneTarget, isUnlisted, nameOf, putNode, putSettings, refetch, state } from "./state.js";
 
 const dialog = one("#node");
 const { refs, curves } = parts(dialog);
@@ -38,7 +38,7 @@ export function showNode(id) {
   refs["sync-from"].value = "";
   refs.priority.value = node().priority;
   const sources = [...state.nodes.values()].filter((other) => other.active && !other.sync && other.id !== id);
-  refs["clone-from"].replaceChildren(...sources.map((other) => make("option", "", other.id)));
+  refs["clone-from"].replaceChildren(...sources.map((other) => new Option(nameOf(other.id), other.id)));
   open(dialog);
   renderNode();
 }
@@ -47,7 +47,7 @@ export function renderNode() {
   if (!dialog.open) return;
   const one = node();
   if (!one) return dialog.close();
-  text(dialog.querySelector("h2"), one.id);
+  text(dialog.querySelector("h2"), one.name ? `${one.name} (${one.id})` : one.id);
   badge(refs.badge, one);
   const why = isCloneTarget(one) ? "" : reason(one);
   text(refs.error, why);
@@ -55,12 +55,16 @@ export function renderNode() {
   attribute(refs.active, "aria-checked", one.active);
   attribute(refs.maintenance, "aria-checked", one.maintenance);
   attribute(refs.tls, "aria-checked", one.tls);
+  for (const key of ["active", "tls"]) attribute(refs[key], "aria-disabled", isUnlisted(one));
   attribute(refs.drain, "aria-disabled", !one.active || one.maintenance || one.draining);
   attribute(refs.discard, "aria-disabled", !one.queue);
   show(refs["primary-row"], one.active && !one.primary && !one.sync && [...state.nodes.values()].some((other) => other.primary));
   show(refs["vouch-row"], one.sync !== null);
-  show(refs["clone-form"], (!one.active || one.sync !== null) && !isCloneTarget(one));
+  show(refs["clone-form"], (!one.active || one.sync !== null) && !isCloneTarget(one) && !isUnlisted(one));
   show(refs.clone, isCloneTarget(one));
+  // A refill ends by itself.
+  show(refs["clone-done"], one.clone?.percent === undefined);
+  progress(refs.progress, one);
   text(refs["clone-how"], isCloneTarget(one) ? copying(one.clone) : "");
   text(refs.pending, one.queue ? count(one.queue.pending) : "–");
   text(refs.backlog, backlog(one));
@@ -124,7 +128,7 @@ async function clone() {
   const from = refs["clone-from"].value;
   const { results } = await call("POST", nodePath(node(), `/clone?from=${encodeURIComponent(from)}`));
   results.forEach(putNode);
-  say(`${node().id} is being filled with the data of ${from}.`);
+  say(`${node().id} is being filled with the data of ${nameOf(from)}.`);
 }
 
 async function filled() {

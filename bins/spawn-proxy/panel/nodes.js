@@ -5,7 +5,7 @@ import { draw } from "./curve.js";
 import { ask, complain, explain, onPress, onSubmit, open, say } from "./dialogs.js";
 import { attribute, copy, keyed, one, parts, show, text } from "./dom.js";
 import { age, bytes, count, many, plainly } from "./format.js";
-import { condition, idOf, putSettings, refetch, state } from "./state.js";
+import { condition, idOf, nameOf, putSettings, refetch, state } from "./state.js";
 
 const MOODS = ["bad", "busy", "set", "calm", "good"];
 const views = new Map();
@@ -27,7 +27,7 @@ export function renderNodes() {
   renderTiles();
   const search = one("#filter").value.trim().toLowerCase();
   let nodes = [...state.nodes.values()];
-  if (search) nodes = nodes.filter((node) => `${node.id} ${condition(node).word}`.toLowerCase().includes(search));
+  if (search) nodes = nodes.filter((node) => `${node.name ?? ""} ${node.id} ${condition(node).word}`.toLowerCase().includes(search));
   if (one("#problems-first").checked) nodes.sort(byProblem);
   keyed(one("#node-rows"), views, nodes, (node) => node.id, build, update);
   const none = one("#no-nodes");
@@ -46,7 +46,7 @@ function renderTiles() {
   const { rates, samples } = state.total;
   text(tiles.serving, `${serving.length} of ${nodes.length}`);
   const out = nodes.filter((node) => ["bad", "busy"].includes(condition(node).mood));
-  text(tiles.out, out.length === 0 ? "none with problems" : out.length === 1 ? `problem: ${out[0].id}` : `${out.length} with problems`);
+  text(tiles.out, out.length === 0 ? "none with problems" : out.length === 1 ? `problem: ${nameOf(out[0].id)}` : `${out.length} with problems`);
   tiles.out.classList.toggle("bad", out.length > 0);
   for (const key of ["reads", "updates", "errors", "pending"]) {
     text(tiles[key], count(rates[key]));
@@ -58,15 +58,17 @@ function renderTiles() {
 function build(node) {
   const view = copy("t-node");
   view.id = node.id;
-  text(view.refs.name, node.id);
   onPress(view.refs.name, () => openNode(view.id));
-  attribute(view.refs.maintenance, "aria-label", `Maintenance of ${node.id}`);
   onPress(view.refs.maintenance, () => toggle(state.nodes.get(view.id), "maintenance"));
   return view;
 }
 
 function update({ refs, curves }, node) {
+  text(refs.name, nameOf(node.id));
+  text(refs.address, node.name ? node.id : "");
   text(refs.priority, `priority ${node.priority}`);
+  attribute(refs.maintenance, "aria-label", `Maintenance of ${nameOf(node.id)}`);
+  progress(refs.progress, node);
   badge(refs.badge, node);
   const why = reason(node);
   text(refs.why, why);
@@ -87,10 +89,18 @@ export function badge(element, node) {
   attribute(element, "data-mood", mood);
 }
 
+/** Shows how far a refill has come in a bar, which is hidden otherwise. */
+export function progress(bar, node) {
+  const percent = node.clone?.percent;
+  show(bar, percent !== undefined);
+  attribute(bar, "value", percent ?? 0);
+}
+
 /** The reason for a node's status; empty if there is nothing to explain. */
 export function reason(node) {
   if (node.clone) return copying(node.clone);
-  if (node.sync) return `${node.sync.message}. Fill it from another node.`;
+  if (node.missing) return "It has left the configured list. If it will not return, forget it under Status.";
+  if (node.sync) return `${node.sync.message}. Status has the repairs.`;
   const error = node.up === false ? (node.upError ?? node.queue?.last_error) : node.queue?.pending > 0 && node.queue.last_error;
   if (error) return plainly(error, node.id);
   if (node.queue?.sync && node.queue.sync.state !== "unchecked") return node.queue.sync.message;
@@ -100,7 +110,7 @@ export function reason(node) {
 /** The progress of a clone, or why it failed. */
 export function copying({ state, from, seconds, message }) {
   if (state === "failed") return message;
-  const how = state === "waiting" ? `waiting for ${from} to finish earlier writes` : `copying from ${from}`;
+  const how = state === "waiting" ? `waiting for ${nameOf(from)} to finish earlier writes` : `copying from ${nameOf(from)}`;
   return `${how}, ${age(seconds)}${message ? `: ${message}` : ""}`;
 }
 
@@ -113,7 +123,7 @@ export function backlog({ queue }) {
 /** Toggles a setting of a node; asks first if that would drop writes. */
 export async function toggle(node, key) {
   const change = { [key]: !node[key] };
-  const done = await orDiscard(node, `Deactivate ${node.id}?`, "deactivate it", (query) => call("PUT", nodePath(node, query), change));
+  const done = await orDiscard(node, `Deactivate ${nameOf(node.id)}?`, "deactivate it", (query) => call("PUT", nodePath(node, query), change));
   if (!done) return;
   done.results.forEach(putSettings);
   const now = state.nodes.get(node.id);
@@ -122,13 +132,13 @@ export async function toggle(node, key) {
     maintenance: ["is out of maintenance and catches up", "is in maintenance: its writes wait"],
     tls: ["is now reached without TLS", "is now reached over TLS"],
   };
-  say(`${node.id} ${words[key][Number(now?.[key] ?? change[key])]}${dropped(done)}.`);
+  say(`${nameOf(node.id)} ${words[key][Number(now?.[key] ?? change[key])]}${dropped(done)}.`);
 }
 
 /** Removes a node; asks first, and again if that would drop writes. */
 export async function remove(node) {
   const sure = await ask({
-    title: `Remove ${node.id}?`,
+    title: `Remove ${nameOf(node.id)}?`,
     paragraphs: ["It gets no more reads and no more writes. Other nodes are not touched."],
     yes: "Remove",
     danger: true,

@@ -41,6 +41,9 @@ function empty() {
 
 export const idOf = (record) => (record.host.includes(":") ? `[${record.host}]:${record.port}` : `${record.host}:${record.port}`);
 
+/** What to call the node at an address: its name, if it has one. */
+export const nameOf = (id) => state.nodes.get(id)?.name ?? id;
+
 export const readKey = (read) => `${read.method} ${read.path}`;
 
 export const letterKey = (letter) => `${letter.node} ${letter.sequence}`;
@@ -48,9 +51,13 @@ export const letterKey = (letter) => `${letter.node} ${letter.sequence}`;
 /** Whether a node is being filled with another one's data. */
 export const isCloneTarget = (node) => ["waiting", "copying"].includes(node.clone?.state);
 
+/** Whether a node has left the list, and not only the configuration: a drain or a clone keeps it listed. */
+export const isUnlisted = (node) => node.missing && !node.active && !isCloneTarget(node);
+
 /** A node's status label, and its severity (`mood`): good, calm, set, busy or bad. */
 export function condition(node) {
   if (isCloneTarget(node)) return { word: "being filled", mood: "busy" };
+  if (isUnlisted(node)) return node.maintenance ? { word: "maintenance, missing", mood: "set" } : { word: "missing", mood: "bad" };
   if (node.clone) return { word: "clone failed", mood: "bad" };
   if (!node.active) return { word: "inactive", mood: "calm" };
   if (node.queue?.state === "parked") return { word: "parked", mood: "bad" };
@@ -136,6 +143,7 @@ export function putNode(record) {
   const [draining, tls, clone] = [record.draining === true, record.tls === true, record.clone ?? null];
   Object.assign(known, { host, port, priority, active, maintenance, draining, tls, clone });
   Object.assign(known, { primary: record.primary === true, sync: record.sync ?? null });
+  Object.assign(known, { name: record.name ?? null, missing: record.missing === true });
   if (!active) Object.assign(known, { queue: isCloneTarget(known) ? known.queue : null, up: null, upError: null });
   state.nodes.set(id, known);
 }
@@ -143,7 +151,7 @@ export function putNode(record) {
 /** Stores the response to a change of settings. It only echoes them, and says nothing of the node's role or sync. */
 export function putSettings(record) {
   const known = state.nodes.get(idOf(record));
-  putNode({ ...record, primary: known?.primary, sync: known?.sync });
+  putNode({ missing: known?.missing && known.active, ...record, primary: known?.primary, sync: known?.sync });
 }
 
 function sample(samples, rates) {

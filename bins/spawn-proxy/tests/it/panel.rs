@@ -5,6 +5,7 @@ mod dead_letters;
 mod nodes;
 mod page;
 mod problems;
+mod repairs;
 
 use std::net::SocketAddr;
 

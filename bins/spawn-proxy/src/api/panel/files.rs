@@ -42,6 +42,7 @@ pub(super) static FILES: &[File] = files! {
     "login.js": SCRIPT,
     "node.js": SCRIPT,
     "nodes.js": SCRIPT,
+    "repairs.js": SCRIPT,
     "state.js": SCRIPT,
     "status.js": SCRIPT,
     "stream.js": SCRIPT,

@@ -4,7 +4,8 @@ use serde_json::Value;
 use testkit::http::{ask, get};
 use testkit::{RedisServer, eventually};
 
-use super::names::{named, reload, start};
+use super::names::{named, reload, settings, start};
+use super::operator::{Ended, shell};
 use super::service::Service;
 use super::three;
 use crate::harness::{Flags, Proxy, SOON};
@@ -134,11 +135,12 @@ async fn a_node_without_a_name_is_not_missed_nor_is_one_that_is_forgotten_or_del
     await_state(&proxy, "a", "missing").await;
     await_state(&proxy, "b", "missing").await;
 
-    let forget = format!("/absent-nodes/{}", copies[0].addr);
+    let run = |words| Ended::of(shell(&format!("spawn-proxy {words} --api-port {}", proxy.api.port())));
+    run("node in-sync a").await.assert_failed(1, "is missing");
+    run("node forget a --yes").await.assert_succeeded();
+
     let delete = format!("/nodes/127.0.0.1/{}", copies[1].addr.port());
-    for target in [forget, delete] {
-        assert_eq!(ask("DELETE", &target).of(proxy.api).await.status, 200);
-    }
+    assert_eq!(ask("DELETE", &delete).of(proxy.api).await.status, 200);
     assert_eq!(proxy.results("/nodes").await.len(), 1);
 }
 
@@ -176,7 +178,7 @@ async fn every_proxy_reports_a_missing_node_and_none_ends_its_maintenance() {
     first.process.stop().await;
     await_state(&proxies[0], "c", "missing").await;
     reload(&proxies[0], &list).await;
-    first.dir.write("settings.toml", super::names::settings(&list));
+    first.dir.write("settings.toml", settings(&list));
     first.restart().await;
 
     await_state(&first, "c", "maintenance").await;
