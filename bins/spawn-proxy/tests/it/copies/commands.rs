@@ -162,7 +162,10 @@ async fn an_interrupted_replace_is_taken_up_without_a_second_clone() {
     impatient.assert_failed(1, "gave up waiting for the clone");
 
     let last_run = shell(interrupted.suggestion());
-    eventually("it to wait", SOON, async || last_run.stdout().concat().contains("runs").then_some(())).await;
+    eventually("it to wait", SOON, async || {
+        last_run.stdout().concat().contains("being copied").then_some(())
+    })
+    .await;
     site.finish(last_run).await.assert_succeeded();
 
     assert_eq!(site.counters(), [1; 3]);
