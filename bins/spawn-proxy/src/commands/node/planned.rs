@@ -67,8 +67,9 @@ fn best_successor(snapshot: &Snapshot) -> Option<&Node> {
 /// Returns once all active nodes have the same writes, and get no more.
 pub(super) fn pause(operation: &Operation<'_>) -> Result<(), Failure> {
     // A node that is away would get its pending writes after the migration.
-    let is_away =
-        |node: &&Node| node.clone.is_some() || node.is_active && (node.is_down() || node.in_maintenance);
+    let is_away = |node: &&Node| {
+        node.is_missing() || node.clone.is_some() || node.is_active && (node.is_down() || node.in_maintenance)
+    };
     if let Some(away) = operation.look()?.nodes.iter().find(is_away) {
         return Err(operation.refusal(&format!("{} is {}", away.id, away.condition())));
     }

@@ -137,6 +137,7 @@ async fn a_node_without_a_name_is_not_missed_nor_is_one_that_is_forgotten_or_del
 
     let run = |words| Ended::of(shell(&format!("spawn-proxy {words} --api-port {}", proxy.api.port())));
     run("node in-sync a").await.assert_failed(1, "is missing");
+    run("pause").await.assert_failed(1, "is missing");
     run("node forget a --yes").await.assert_succeeded();
 
     let delete = format!("/nodes/127.0.0.1/{}", copies[1].addr.port());
