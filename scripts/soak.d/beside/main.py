@@ -11,13 +11,16 @@ import time
 
 from group import Group
 from history import History, longest_pause
-from load import Load
+from load import CLIENTS, Load
 from machines import Machines
 from scene import LogTail, Scene
 from schedule import FAULTS, Fault, rounds
 from testbed import namespaces
 from testbed.soak import Run, parse
 from testbed.waiting import Stuck
+
+# After a longer pause of writes, the slowest requests are shown.
+LONG_PAUSE_SECONDS = 5
 
 
 class Soak:
@@ -46,6 +49,9 @@ class Soak:
         requests = self.load.requests
         pause = longest_pause(requests, struck)
         print(f"- writes paused for {pause:.1f} s, all copies are equal after {time.monotonic() - struck:.1f} s")
+        if pause > LONG_PAUSE_SECONDS:
+            slowest = sorted(requests, key=lambda request: request.began - request.ended)[:CLIENTS]
+            print(*(f"    waited: {request}" for request in slowest), sep="\n")
         self.run.pauses[fault.layout.name].append(pause)
         for request in requests:
             self.run.counts[f"{'writes' if request.text else 'reads'} {request.status or 'unanswered'}"] += 1
