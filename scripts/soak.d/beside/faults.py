@@ -121,6 +121,7 @@ def move_under_wrappers(scene: Scene) -> None:
 
 
 def wrap(node: Machine, scene: Scene) -> None:
+    scene.group.must("wait")
     scene.group.must("node", "maintenance", address(node))
     node.terminate("service", code=-15)
     del node.commands["service"]
