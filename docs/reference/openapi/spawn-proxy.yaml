@@ -1858,6 +1858,140 @@ paths:
             application/json:
               schema:
                 $ref: '#/components/schemas/Failure'
+  /pause:
+    post:
+      operationId: pause
+      summary: Stores no new writes, and begins no refill or healing
+      security:
+        - token: []
+        - {}
+      responses:
+        '200':
+          description: Writes are paused
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [duration, took, data]
+                properties:
+                  duration:
+                    type: integer
+                    format: int64
+                  took:
+                    type: string
+                  data:
+                    type: object
+                    required: [paused]
+                    properties:
+                      paused:
+                        type: boolean
+        '401':
+          description: The bearer token is required
+          content:
+            application/json:
+              schema:
+                type: object
+        '403':
+          description: Changes are not allowed on this address, for this local user, or from this page
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
+        '503':
+          description: The pause cannot be stored
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
+    delete:
+      operationId: resume
+      summary: Ends the pause
+      security:
+        - token: []
+        - {}
+      responses:
+        '200':
+          description: Writes are accepted again
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [duration, took, data]
+                properties:
+                  duration:
+                    type: integer
+                    format: int64
+                  took:
+                    type: string
+                  data:
+                    type: object
+                    required: [paused]
+                    properties:
+                      paused:
+                        type: boolean
+        '401':
+          description: The bearer token is required
+          content:
+            application/json:
+              schema:
+                type: object
+        '403':
+          description: Changes are not allowed on this address, for this local user, or from this page
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
+        '503':
+          description: The end of the pause cannot be stored
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
+  /snapshot:
+    post:
+      operationId: snapshot
+      summary: Makes a snapshot in the log's directory, for `spawn-proxy backup`
+      security:
+        - token: []
+        - {}
+      responses:
+        '200':
+          description: The name of the snapshot's folder
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [duration, took, data]
+                properties:
+                  duration:
+                    type: integer
+                    format: int64
+                  took:
+                    type: string
+                  data:
+                    type: object
+                    required: [folder]
+                    properties:
+                      folder:
+                        type: string
+        '401':
+          description: The bearer token is required
+          content:
+            application/json:
+              schema:
+                type: object
+        '403':
+          description: Changes are not allowed on this address, for this local user, or from this page
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
+        '409':
+          description: The log is in Redis, or its disk has failed
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Failure'
   /updates:
     get:
       operationId: updates

@@ -23,6 +23,7 @@ use crate::upstream::dictionary;
 
 /// `peers` is set if the log is in Redis. The leader then answers for all proxies.
 pub(super) async fn of_sequencer(nodes: &Nodes, peers: Option<&LeaderClient>) -> Reply {
+    wrapped::check_afresh(nodes).await;
     report(&nodes.shared, &queues(&nodes.sequencer), Some(nodes), peers).await
 }
 

@@ -1,14 +1,31 @@
 //! What `/status` says of a wrapped node whose service does not run.
 
+use std::time::Duration;
+
 use beside::admission::{Mystery, Obstacle, Verdict};
 use beside::protocol::Service;
 use common::node::NodeId;
+use futures_util::future::join_all;
 use replication::{Advice, Repair};
 
 use crate::sequencer::nodes::Nodes;
 use crate::sequencer::nodes::wrappers::Seen;
 use crate::status_report::Part;
 use crate::upstream::table::NodeEntry;
+
+/// A node that takes longer is shown as it was last known.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A wrapper may have been restarted since its last check, and a script would then go on to restart the next one.
+pub(super) async fn check_afresh(nodes: &Nodes) {
+    let table = nodes.shared.table.load_full();
+    let seems_to_serve = |entry: &&NodeEntry| entry.node_state.wrapper.has_permit() && entry.serves_reads();
+
+    join_all(
+        table.entries().iter().filter(seems_to_serve).map(|entry| entry.node_state.check(CHECK_TIMEOUT)),
+    )
+    .await;
+}
 
 /// `None` if the node's row is like that of a bare node.
 pub(super) fn row(nodes: &Nodes, entry: &NodeEntry) -> Option<Part> {
@@ -47,6 +64,9 @@ pub(super) fn row(nodes: &Nodes, entry: &NodeEntry) -> Option<Part> {
         Verdict::Wait(lack, obstacle) => {
             row("out-of-sync", format!("{lack}, and it is not refilled: {obstacle}"))
                 .advising(choices(nodes, entry, None))
+        }
+        Verdict::Refill(lack, _) if nodes.pause.is_on() => {
+            row("waiting", format!("{lack}, and its refill waits for `spawn-proxy resume`"))
         }
         Verdict::Refill(lack, _) => row("waiting", format!("{lack}, and it waits for its refill")),
         Verdict::Stop => row("waiting", "Its service is stopped for a refill".to_owned()),

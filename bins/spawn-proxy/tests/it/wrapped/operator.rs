@@ -77,7 +77,7 @@ async fn a_pause_holds_writes_and_refills_and_outlasts_a_restart() {
 
     assert_eq!(site.add("refused").await.status, 503);
     assert_eq!(site.proxy.get("/items").await.text(), r#"["one"]"#);
-    site.says(2, "waits for its refill").await;
+    site.says(2, "its refill waits for `spawn-proxy resume`").await;
     let (code, output) = site.run(&["status", "--nodes-only"]).await;
     assert!(code == 1 && output.contains("writes are paused"), "{output}");
 
@@ -99,6 +99,15 @@ async fn a_write_waits_for_the_end_of_a_pause() {
 
     site.succeeds(&["resume"]).await;
     assert_eq!(client.await.unwrap().status, 201);
+}
+
+#[tokio::test]
+async fn the_status_shows_a_stop_that_no_regular_check_has_noticed() {
+    let mut site = Site::with(&["--check-sec", "3600"]).await;
+    site.shops[2].stop().await;
+
+    let (code, output) = site.run(&["status", "--nodes-only"]).await;
+    assert!(code == 1 && output.contains(&format!("{} (down)", site.address(2))), "{output}");
 }
 
 #[tokio::test]

@@ -57,7 +57,10 @@ impl Step<'_> {
 
         let replica = &mut self.group.replicas[node];
         if replica.writes.doubts.insert(sequence) {
-            tracing::warn!(node = %replica.id, sequence, "the node may have applied a write that it did not accept");
+            // A wrapper will tell.
+            if !replica.observed.is_wrapped {
+                tracing::warn!(node = %replica.id, sequence, "the node may have applied a write that it did not accept");
+            }
             self.set_evidence(sequence, outcome, Evidence { in_doubt: true, ..outcome.evidence() });
             self.effects.push(Effect::Doubt);
             self.resumes = true;

@@ -20,11 +20,17 @@ struct PrimaryRank {
 }
 
 impl PrimaryRank {
-    fn of(replica: &Replica) -> Self {
+    /// `floor` is the newest write that is decided.
+    fn of(replica: &Replica, floor: u64) -> Self {
+        // A wrapped source is away for a moment only, so its stand-in should not keep clients waiting for a backlog.
+        let is_stand_in = replica.observed.is_wrapped
+            && replica.observed.is_behind
+            && replica.writes.newest_answered < floor;
+
         Self {
             takes_writes: replica.takes_writes(),
             accepts_writes: !replica.writes.is_failing,
-            is_primary: replica.record.primary,
+            is_primary: replica.record.primary && !is_stand_in,
             is_first_choice: !replica.is_second_choice(),
             keeps_up: !replica.observed.is_behind,
             applied_before: replica.observed.applied_before,
@@ -76,7 +82,7 @@ impl Step<'_> {
 
         // Among equals, `max_by_key` takes the last, which is the one with the best priority.
         let serving = group.nodes().rev().filter(|node| group.serves(*node));
-        if let Some(best) = serving.max_by_key(|node| PrimaryRank::of(&group.replicas[*node])) {
+        if let Some(best) = serving.max_by_key(|node| PrimaryRank::of(&group.replicas[*node], group.floor)) {
             group.make_primary(best);
         }
     }
