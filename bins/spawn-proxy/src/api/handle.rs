@@ -146,10 +146,7 @@ pub(super) async fn execute(executor: &Executor, call: Call, uri: &Uri, body: &[
             queue_of(sequencer, &node)
         }
         Call::Drain(node) => drain(nodes, node).await?,
-        Call::Vouch(node) => {
-            nodes.wrappers.declare_right(&node);
-            roles::assign(nodes, &node, Command::DeclareInSync).await?
-        }
+        Call::Vouch(node) => roles::vouch(nodes, &node).await?,
         Call::MakePrimary(node) => roles::assign(nodes, &node, Command::MakePrimary).await?,
         Call::Translations(node) => translations::export(nodes, node).await?,
         Call::BeginClone { from, to } => clones::begin(nodes, from, to).await?,

@@ -9,6 +9,15 @@ use super::fault::Fault;
 use super::nodes_json::NodeView;
 use crate::sequencer::nodes::Nodes;
 
+/// Declares that a node has the right data.
+pub(super) async fn vouch(nodes: &Nodes, id: &NodeId) -> Result<Reply, Fault> {
+    let silent =
+        |error| Fault::new(StatusCode::CONFLICT, "The node's wrapper does not respond", format!("{error:#}"));
+    nodes.declare_data_right(id).await.map_err(silent)?;
+
+    assign(nodes, id, Command::DeclareInSync).await
+}
+
 /// Gives a node a role, and answers once that is durable.
 pub(super) async fn assign(nodes: &Nodes, id: &NodeId, command: Command) -> Result<Reply, Fault> {
     let (sequencer, conflict) =

@@ -45,8 +45,8 @@ async fn a_declared_restore_becomes_the_data_of_all_nodes() {
     }
     fs::write(site.shops[1].data.join("items"), backup).unwrap();
     site.shops[1].start().await;
-    site.says(1, "If this node's data is right").await;
     site.succeeds(&["node", "in-sync", &site.address(1)]).await;
+    assert_eq!(site.proxy.get("/items").await.text(), r#"["one"]"#);
 
     site.shops[0].start().await;
     site.shops[2].start().await;

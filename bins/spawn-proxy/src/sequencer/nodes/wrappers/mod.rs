@@ -121,23 +121,13 @@ impl Wrappers {
 
     /// How far a refill has come, as a clause.
     pub fn progress(&self, target: &NodeId) -> Option<String> {
-        let (received, all) = self.seen(target)?.report.ok()?.fetched;
+        let (received, all) = Some(self.seen(target)?.report.ok()?.fetched).filter(|(_, all)| *all > 0)?;
         Some(format!("{} of {} MiB are copied", received.min(all).div_ceil(1 << 20), all.div_ceil(1 << 20)))
     }
 
     /// Why the last start or refill of a node has failed, until its service runs again.
     pub fn last_error(&self, id: &NodeId) -> Option<String> {
         self.0.lock().setbacks.get(id).map(|setback| setback.error.clone())
-    }
-
-    /// Lets a service start with the data that its wrapper has last reported. Later data needs another declaration.
-    pub fn declare_right(&self, id: &NodeId) {
-        let Some(Seen { report: Ok(report), .. }) = self.seen(id) else { return };
-
-        self.0.change(|state| {
-            state.setbacks.remove(id);
-            state.declared.insert(id.clone(), report.state);
-        });
     }
 
     /// `None` if another task is working on the node.

@@ -10,6 +10,21 @@ use super::STEP_TIMEOUT;
 use crate::sequencer::nodes::Nodes;
 
 impl Nodes {
+    /// Lets a wrapped node's service start with the data that it has now. Later data needs another declaration.
+    ///
+    /// # Errors
+    /// If its wrapper does not respond.
+    pub async fn declare_data_right(&self, id: &NodeId) -> anyhow::Result<()> {
+        let Some(remote) = self.remote().filter(|_| self.is_wrapped(id)) else { return Ok(()) };
+        let report = remote.call(id.as_str(), &Command::Report, STEP_TIMEOUT).await?;
+
+        self.wrappers.0.change(|state| {
+            state.setbacks.remove(id);
+            state.declared.insert(id.clone(), report.state);
+        });
+        Ok(())
+    }
+
     /// `is_choice` says that no node can continue, so that this one's data becomes that of the group.
     pub(super) async fn start_service(
         &self,
