@@ -2,6 +2,7 @@
 
 use daemon::settings::{Argument, Kind, Setting, Subcommand, Uses};
 
+/// Its variables have a prefix of their own, since the proxy would silently ignore one such as `SPAWN_PROXY_LISTEN`.
 pub(super) const SUBCOMMAND: Subcommand = Subcommand {
     name: "beside",
     about: "Run one copy of a service, so that it gets each write once and is refilled after a fault",
@@ -9,13 +10,16 @@ pub(super) const SUBCOMMAND: Subcommand = Subcommand {
     settings: &[
         Setting::new("beside.listen", Kind::Address, "Address to listen on for proxies and other wrappers")
             .flag("listen")
+            .env("SPAWN_PROXY_BESIDE_LISTEN")
             .default(":7117")
             .at_start(),
         Setting::new("beside.service", Kind::Address, "Address on which the service listens (required)")
             .flag("service")
+            .env("SPAWN_PROXY_BESIDE_SERVICE")
             .at_start(),
         Setting::new("beside.data", Kind::Path, "Directory with all of the service's data (required)")
             .flag("data")
+            .env("SPAWN_PROXY_BESIDE_DATA")
             .value_name("DIR")
             .at_start(),
         Setting::new(
@@ -23,13 +27,15 @@ pub(super) const SUBCOMMAND: Subcommand = Subcommand {
             Kind::Path,
             "File with the secret that the proxy has too (required)",
         )
-        .flag("secret-file"),
+        .flag("secret-file")
+        .env("SPAWN_PROXY_BESIDE_SECRET_FILE"),
         Setting::new(
             "beside.service-syncs",
             Kind::Switch,
             "The service syncs its files before it responds, so the wrapper need not",
         )
         .flag("service-syncs")
+        .env("SPAWN_PROXY_BESIDE_SERVICE_SYNCS")
         .at_start(),
         Setting::new(
             "beside.service-version",
@@ -37,9 +43,11 @@ pub(super) const SUBCOMMAND: Subcommand = Subcommand {
             "Version of the service. A node is refilled by itself only from one with the same version",
         )
         .flag("service-version")
+        .env("SPAWN_PROXY_BESIDE_SERVICE_VERSION")
         .at_start(),
         Setting::new("beside.stop-timeout", Kind::WAIT, "How long the service may take to end after SIGTERM")
             .flag("stop-timeout")
+            .env("SPAWN_PROXY_BESIDE_STOP_TIMEOUT")
             .default("30s")
             .at_start(),
     ],

@@ -65,7 +65,7 @@ fn every_command_of_ours_is_understood() {
 }
 
 /// The guides that are run, either below or by a test of their own.
-const RUN: [&str; 18] = [
+const RUN: [&str; 19] = [
     "cluster-node",
     "compose",
     "consul-template",
@@ -77,6 +77,7 @@ const RUN: [&str; 18] = [
     "reception-agent",
     "sharding",
     "spawn-proxy",
+    "spawn-proxy-beside",
     "spawn-proxy-clone",
     "spawn-proxy-copies",
     "spawn-proxy-machines",
@@ -135,6 +136,11 @@ fn the_guide_to_modes_and_repairs_is_true() {
 #[test]
 fn the_guide_of_spawn_proxy_is_true() {
     go_through("spawn-proxy", &[7117, 7118, 8081, 8082, 8083, 8084]);
+}
+
+#[test]
+fn the_guide_to_wrappers_is_true() {
+    go_through("spawn-proxy-beside", &[7117, 7118, 7201, 7202, 7203, 8081, 8082, 8083]);
 }
 
 #[test]
