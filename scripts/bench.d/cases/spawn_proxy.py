@@ -6,7 +6,7 @@ import subprocess
 import time
 
 import wrk
-from cases import spawn_proxy_cost, spawn_proxy_ids
+from cases import spawn_proxy_beside, spawn_proxy_cost, spawn_proxy_ids
 from cases.spawn_proxy_servers import POST, Nodes, SlowNodes, drained, pending, set_maintenance, wait_drained
 from contest import Contender, best, interleaved, ratio
 from tables import contenders as contenders_table
@@ -204,4 +204,6 @@ CASES = {
     "redis": redis,
     "ids": spawn_proxy_ids.ids,
     "panel": panel,
+    "wrapped": spawn_proxy_beside.requests,
+    "refill": spawn_proxy_beside.refills,
 }
