@@ -7,7 +7,7 @@ use crate::harness::SOON;
 const CHECKS: [(&str, &str); 4] = [
     ("Give clients one address", "start_writing"),
     ("Reboot the machines", "lose 10.0.0.1"),
-    ("Repair a copy", "on 10.0.0.2 <<<'echo left over >/var/lib/desk/stray'"),
+    ("Changes that do not come by HTTP", "on 10.0.0.2 <<<'echo left over >/var/lib/desk/stray'"),
     ("", "stop_writing; each_copy_has_all"),
 ];
 

@@ -187,7 +187,7 @@ async fn many_writes_in_doubt_on_every_node_are_decided_in_any_order() {
     }
 }
 
-/// The recipe of the guide, "A proxy beside each node".
+/// The manual of release 0.6.0 advises this, so it must keep working.
 #[tokio::test]
 async fn with_a_proxy_beside_each_node_no_kill_applies_a_write_twice() {
     let (copies, dir, port) = (three(false), TempDir::new(), free_port());

@@ -18,7 +18,7 @@ class Desk(BaseHTTPRequestHandler):
 
     def do_GET(self):
         note = DATA / f"{Path(self.path).name}.note"
-        if self.path in ("/", "/stats"):
+        if self.path == "/":
             self.answer(200, str(len(list(DATA.glob("*.note")))))
         elif note.exists():
             self.answer(200, note.read_text())

@@ -11,17 +11,19 @@ chmod +x /run/bin/*
 mkdir /run/credentials
 ln -s /etc/credstore /run/credentials/spawn-proxy.service
 
-# `service install` starts the real program, which calls systemctl.
 cat >/run/bin/systemctl <<'EOF'
 #!/bin/bash
-units="spawn-proxy spawn-proxy-beside desk redis-sentinel redis-server"
+units="spawn-proxy desk redis-sentinel redis-server"
 start() {
     case $1 in
-    desk) exec desk serve ;;
+    desk)
+        drop_in=/etc/systemd/system/desk.service.d/beside.conf
+        [ -e $drop_in ] || exec desk serve
+        exec env -u SPAWN_PROXY_CONFIG sh -c "$(sed -n 's#%d#/etc/credstore#; s/^ExecStart=\(.\)/exec \1/p' $drop_in)"
+        ;;
     redis-server) exec redis-server /etc/redis/redis.conf ;;
     redis-sentinel) exec redis-server /etc/redis/sentinel.conf --sentinel ;;
     spawn-proxy) exec spawn-proxy --data-dir /var/lib/spawn-proxy ;;
-    *) exec env -u SPAWN_PROXY_CONFIG sh -c "$(sed -n 's#%S#/var/lib#; s/^ExecStart=/exec /p' "/etc/systemd/system/$1.service")" ;;
     esac
 }
 verb=$1
@@ -46,7 +48,6 @@ start | restart | enable)
     done
     sleep 0.5
     ;;
-cat) exit 1 ;;
 esac
 EOF
 chmod +x /run/bin/systemctl
@@ -81,7 +82,7 @@ each_copy_has_all() {
 until spawn-proxy status; do sleep 0.5; done
 test -e /var/lib/desk/migrate -a -e /var/lib/desk/import -a ! -e /var/lib/desk/stray
 [ -z "$(awk 1 /var/lib/desk/*.note | sort | uniq -d)" ]
-curl -fs -X POST "localhost:7118/nodes/$HERE/7217/primary"
+spawn-proxy switchover "$HERE:7217"
 EOF
         # One curl for all notes, because a process for each takes minutes on a busy machine.
         awk -v host="$host" '{ print "url = " host ":7117/notes/" $1 }' acknowledged |
