@@ -49,12 +49,13 @@ class Scene:
         self.until_served()
 
     def replace_if_it_has_failed_writes(self, node: Machine) -> None:
-        """The only help that a group gets. A node that differs may be the right one, so it waits for a person (rule 8)."""
+        """The only help that a group gets. Healing refills a node once, and only with grounds (rule 8)."""
         group = self.group
         differs = re.compile(rf"{re.escape(address(node))} +out-of-sync +It responded to write \d+ with 500")
 
         def trouble() -> str | None:
-            if differs.search(group.command("status").stdout):
+            status = group.command("status").stdout
+            if differs.search(status) and "Healing waits for a person" in status:
                 group.run.counts["nodes replaced by command"] += 1
                 source = next(other for other in group.nodes if other is not node)
                 group.must("node", "replace", address(node), "--with", address(source), "--yes")
