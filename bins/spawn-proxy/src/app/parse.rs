@@ -145,6 +145,7 @@ fn reloadable(values: &Values, problems: &mut Problems) -> Option<ReloadableConf
         strong_reads: values.opt_choice(key!("reads.consistency"))? == "strong",
         takes_out: values.opt_choice(key!("updates.on-divergence"))? == "out-of-sync",
         trusts_new_nodes: values.switch(key!("trust-new-nodes")),
+        has_wrappers: values.is_set(key!("nodes-secret-file")),
         expected_nodes: values.opt_integer(key!("expected-nodes")),
         compared_bodies: compared_bodies?,
         safe_reads: safe_reads?,

@@ -108,6 +108,8 @@ pub struct ReloadableConfig {
     pub takes_out: bool,
     /// Whether a node has all data by the time that it is added.
     pub trusts_new_nodes: bool,
+    /// Whether nodes may run under wrappers.
+    pub has_wrappers: bool,
     /// While the list has this many nodes, none counts as missing.
     pub expected_nodes: Option<usize>,
     /// Which fields of answers are compared.

@@ -18,7 +18,7 @@ use tracing::{Instrument, Span};
 
 use super::client::Client;
 use super::run_to_completion::RunToCompletion;
-use super::target::normalize;
+use super::target::{check_spares_wrapper, normalize};
 use super::{forward, min_sequence, reads};
 use crate::config::rules::Class;
 use crate::config::trace;
@@ -99,7 +99,9 @@ fn classify(
 ) -> (Work<impl Future<Output = Result<Taken, Refusal>> + use<>>, Span) {
     let config = frontend.shared.config.load();
     let head = &mut request.head;
-    let class = normalize(head).map(|()| config.rules.classify(&head.method, &head.target));
+    let checked =
+        normalize(head).and_then(|()| if config.has_wrappers { check_spares_wrapper(head) } else { Ok(()) });
+    let class = checked.map(|()| config.rules.classify(&head.method, &head.target));
     trace::normalize(&mut head.fields, config.traceparent, || rand::rng().random());
     let span = trace::request_span(head);
     let work = match class {

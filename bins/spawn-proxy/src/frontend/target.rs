@@ -4,6 +4,7 @@ use http::{Method, StatusCode};
 use http1::Version;
 use http1::head::RequestHead;
 
+use crate::config::rules;
 use crate::refusal::Refusal;
 use crate::upstream::headers;
 
@@ -52,6 +53,19 @@ pub(super) fn normalize(head: &mut RequestHead) -> Result<(), Refusal> {
         return Err(bad("The target * is only allowed with OPTIONS"));
     } else if &*own != "*" {
         return Err(bad("The target must begin with a slash or be an absolute URL"));
+    }
+    Ok(())
+}
+
+/// A service that serves its directory would hand out a wrapper's files, which include replaced data, or change them.
+pub(super) fn check_spares_wrapper(head: &RequestHead) -> Result<(), Refusal> {
+    let names_its_folder = |target: &str| {
+        rules::normalized(rules::path(target)).split('/').any(|segment| segment == beside::OWN_FOLDER)
+    };
+
+    if names_its_folder(&head.target) || head.fields.text("destination").is_some_and(names_its_folder) {
+        let info = format!("The name {} is reserved for the wrappers of the nodes", beside::OWN_FOLDER);
+        return Err(Refusal::new(StatusCode::NOT_FOUND, "The path is not served", info).closing());
     }
     Ok(())
 }

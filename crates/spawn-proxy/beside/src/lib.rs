@@ -31,5 +31,6 @@ mod remote;
 mod scratch;
 pub mod wrapper;
 
+pub use directory::OWN as OWN_FOLDER;
 pub use keys::Keys;
 pub use remote::Remote;

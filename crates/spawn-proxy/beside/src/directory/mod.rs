@@ -25,7 +25,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::protocol::{Admission, Condition, Data, Progress, Recorded};
 
-const OWN: &str = ".spawn";
+/// The name under which a wrapper keeps its own files in the service's directory.
+pub const OWN: &str = ".spawn";
 const RECORD: &str = "record";
 const PROGRESS: &str = "progress";
 pub(crate) const RESPONSES: &str = "responses";
