@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use daemon::Failure;
 use daemon::settings::Loaded;
 use terminal_text::{operand, word};
@@ -33,6 +33,9 @@ pub(crate) async fn back_up(loaded: &Loaded, config: &Config, dir: &Path) -> any
 async fn back_up_files(loaded: &Loaded, log: &Path, dir: &Path) -> anyhow::Result<()> {
     match StoppedLog::open(log) {
         Err(OpenError::Locked { .. }) => {}
+        Err(error @ OpenError::Io { .. }) if !log.exists() => {
+            bail!("{error}. Give this command the proxy's --config, --data-dir or --port")
+        }
         stopped => return Ok(stopped?.copy_to(dir).await?),
     }
 

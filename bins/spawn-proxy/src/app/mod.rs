@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use arc_swap::ArcSwap;
 use daemon::drain::Drain;
 use daemon::http::{Limits, Listener, Server, bind, bind_per_core};
@@ -104,6 +104,8 @@ pub fn run(start: Start<Config>) -> anyhow::Result<()> {
 /// Runs `beside`.
 fn run_wrapper(start: &Start<Config>, config: beside::wrapper::Config) -> anyhow::Result<()> {
     let command = start.arguments.all("command").to_vec();
+    ensure!(!command.is_empty(), Failure::usage("name the service's command after --"));
+
     let keys_of = |reloaded: Config| Some(reloaded.wrapper?.keys);
     let runtime = threads::local_runtime()?;
 

@@ -18,7 +18,7 @@ pub(super) fn wrapper(values: &Values, problems: &mut Problems) -> Option<Config
     }
 
     let keys = Keys::read(&values.opt_path(key!("beside.secret-file"))?)
-        .map_err(|error| problems.report(values, key!("beside.secret-file"), format!("{error:#}")));
+        .map_err(|error| problems.report(values, key!("beside.secret-file"), error.to_string()));
 
     Some(Config {
         listen: values.opt_address(key!("beside.listen"))?,

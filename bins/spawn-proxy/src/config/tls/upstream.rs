@@ -45,7 +45,7 @@ impl UpstreamTls {
         }
         let keys = values.opt_path(key!("nodes-secret-file")).map(|file| Keys::read(&file)).transpose();
         let keys =
-            keys.map_err(|error| problems.report(values, key!("nodes-secret-file"), format!("{error:#}")));
+            keys.map_err(|error| problems.report(values, key!("nodes-secret-file"), error.to_string()));
 
         Some(Self { files, name, config, keys: keys.ok()? })
     }

@@ -5,7 +5,7 @@ use std::fs;
 use testkit::{Store, TempDir, eventually};
 
 use super::{Site, add, all_serve, items_in, three};
-use crate::harness::SOON;
+use crate::harness::{Flags, SOON};
 use crate::shared_log::{Database, kill_and_end_lease};
 
 #[tokio::test]
@@ -137,6 +137,26 @@ async fn a_write_that_every_service_drops_is_applied_once_and_needs_no_person() 
 
     assert_eq!(site.add("two").await.json()["id"], 3);
     site.all_have(&["one", "poison", "two"]).await;
+}
+
+#[tokio::test]
+async fn a_node_without_a_name_is_missing_while_it_is_not_listed_and_then_catches_up() {
+    let mut site = Site::start().await;
+    let flags = Flags::new().and(&["--nodes-secret-file", site.shops[0].secret.to_str().unwrap()]);
+    let two_nodes = flags.node(site.shops[0].addr).node(site.shops[1].addr);
+    let all_nodes = two_nodes.clone().node(site.shops[2].addr);
+
+    site.proxy.process.stop().await;
+    site.proxy.replace_with(&two_nodes.program(&site.proxy.dir)).await;
+    site.succeeds(&["wait", &site.address(0), &site.address(1)]).await;
+    assert_eq!(site.add("two").await.status, 201);
+    let (code, output) = site.run(&["status", "--nodes-only"]).await;
+    assert!(code == 1 && output.contains(&format!("{} (missing)", site.address(2))), "{output}");
+
+    site.proxy.process.stop().await;
+    site.proxy.replace_with(&all_nodes.program(&site.proxy.dir)).await;
+    site.all_have(&["one", "two"]).await;
+    assert_eq!(site.shops[2].requests(), ["POST /items"; 2]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

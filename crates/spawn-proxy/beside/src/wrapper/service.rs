@@ -262,7 +262,12 @@ fn is_orderly(exit: Exit) -> bool {
 }
 
 fn log_end(condition: Condition, exit: Exit) {
-    let status = tracing::field::debug(exit.status);
+    let status = match exit.status {
+        Status::Code(code) => format!("exit code {code}"),
+        Status::Signal(signal) => format!("signal {signal}"),
+        Status::Unknown => "unknown".to_owned(),
+    };
+
     match condition {
         Condition::Intact => tracing::info!(status, "the service has stopped in order"),
         Condition::Crashed => tracing::warn!(
