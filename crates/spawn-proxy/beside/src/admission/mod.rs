@@ -215,6 +215,17 @@ pub struct Plan {
     pub can_continue: bool,
 }
 
+impl Plan {
+    /// Whether the start of this node ends the tickets of all others. A node that differs merely continues, even alone.
+    pub fn is_choice(&self, index: usize) -> bool {
+        let replaces_others = matches!(
+            self.verdicts[index],
+            Verdict::Start(Ground::Survives | Ground::Founds | Ground::Declared)
+        );
+        replaces_others && !self.can_continue
+    }
+}
+
 /// Decides on all nodes.
 pub fn plan(group: &Group) -> Plan {
     let holdings: Vec<Option<Holding>> = group.nodes.iter().map(|node| Holding::of(node, group)).collect();

@@ -350,3 +350,15 @@ fn rule_8_a_node_that_differs_is_not_chosen_after_a_crash() {
 
     assert_eq!(verdicts(&group)[1], Verdict::Start(Ground::Survives));
 }
+
+#[test]
+fn rule_8_a_node_that_differs_and_returns_first_ends_no_other_ticket() {
+    let mut group = with_last_stopped(Condition::Intact);
+    group.nodes[2].standing = Standing::Differs;
+    group.nodes[0].sight = Sight::Silent;
+    group.nodes[1].sight = Sight::Silent;
+
+    assert_eq!(verdicts(&group)[2], Verdict::Start(Ground::Continues));
+    assert!(!plan(&group).is_choice(2));
+    assert!(plan(&all_crashed()).is_choice(0));
+}

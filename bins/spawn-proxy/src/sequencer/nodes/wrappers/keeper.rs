@@ -96,7 +96,7 @@ impl Keeper {
         // A start in progress may yet bring back a node that has lost nothing.
         let may_choose = nodes.wrappers.0.lock().claimed.is_empty();
         for (index, verdict) in plan.verdicts.iter().enumerate() {
-            let is_choice = matches!(verdict, Verdict::Start(_)) && !plan.can_continue;
+            let is_choice = plan.is_choice(index);
             if !is_choice || may_choose {
                 self.act(remote, &ids, &group.nodes[index], index, *verdict, is_choice);
             }
@@ -190,7 +190,7 @@ impl Keeper {
         if let Verdict::Refill(lack, source) = verdict {
             // What differs from the others may be the only good data.
             let keeps_old_for_good = lack.is_by_person() || facts.standing == Standing::Differs;
-            let occasion = Occasion::Lack { lack, keeps_old_for_good };
+            let occasion = Occasion::Lack { lack, state: report.state, keeps_old_for_good };
             return drop(self.nodes.begin_refill(remote, &ids[source], id, occasion));
         }
 

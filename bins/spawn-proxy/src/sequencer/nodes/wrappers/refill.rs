@@ -23,8 +23,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(5);
 /// Why a node is refilled.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Occasion {
-    /// The rules for wrappers say so.
-    Lack { lack: Lack, keeps_old_for_good: bool },
+    /// The rules for wrappers say so, of the data that the target has in this state.
+    Lack { lack: Lack, state: Id, keeps_old_for_good: bool },
     /// An operator or healing says so.
     Order,
 }
@@ -241,6 +241,8 @@ impl Copy {
         }
         self.fetch(None).await?;
 
+        ensure!(self.nodes.shared.table.load().get(target).is_some(), "{target} has been removed");
+        self.state_of_target().await?;
         let ticket = self.nodes.ticket_of_source(source)?;
         self.give_up_old_data().await?;
         self.stop(target).await?;
@@ -315,7 +317,7 @@ impl Copy {
         let offer =
             |entry: &mut Entry| *entry = Entry { offered: Some(ticket), first_write, ..Entry::new(era) };
 
-        let state = self.call(target, &Command::Report).await?.state;
+        let state = self.state_of_target().await?;
         self.nodes.change_entry(target, offer).await?;
 
         let keeps_old_for_good = !matches!(self.occasion, Occasion::Lack { keeps_old_for_good: false, .. });
@@ -323,6 +325,17 @@ impl Copy {
         self.call(target, &Command::Install { state, copy: self.id, admission, keeps_old_for_good })
             .await
             .map(drop)
+    }
+
+    /// Fails if somebody has put other data there since the verdict, which may be data that must not be overwritten.
+    async fn state_of_target(&self) -> anyhow::Result<Id> {
+        let target = &self.refill.target;
+        let now = self.call(target, &Command::Report).await?.state;
+
+        if let Occasion::Lack { state, .. } = self.occasion {
+            ensure!(now == state, "the directory of {target} has changed meanwhile");
+        }
+        Ok(now)
     }
 
     async fn fetch(&self, stopped_with: Option<Id>) -> anyhow::Result<Report> {
