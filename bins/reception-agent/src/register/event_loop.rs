@@ -29,6 +29,8 @@ pub enum End {
     Command(u8),
     /// The registration was lost for this reason, and `--on-disconnect` is `exit`.
     Lost(String),
+    /// A live instance has the id from `--id-file`.
+    IdTaken(reception::Error),
     /// The id could not be printed.
     Output(io::Error),
 }
@@ -91,6 +93,7 @@ impl EventLoop {
                         failures = OutageLog::default();
                         continue;
                     }
+                    ListingEvent::IdTaken(rival) => return End::IdTaken(rival),
                 },
                 () = self.drain.draining() => return End::Stopped,
                 exit = child::ended(self.child.as_ref()) => {

@@ -20,7 +20,7 @@ use crate::config::Config;
 use crate::shutdown;
 
 use event_loop::{End, EventLoop};
-use listing::Listing;
+use listing::{Listing, SameId};
 
 /// Keeps the instance registered until shutdown, or until the command exits.
 ///
@@ -61,7 +61,8 @@ pub fn run(start: Start<Config>, name: &str) -> anyhow::Result<()> {
         } else {
             health::watch(start.config.own_check.clone(), &service)
         };
-        let listing = Listing::new(start.config.client.clone(), service, is_healthy);
+        let same_id = if instance.id_file.is_some() { SameId::GiveWay } else { SameId::Replace };
+        let listing = Listing::new(start.config.client.clone(), service, same_id, is_healthy);
         // The drain is over when the registration is removed and the command is dead.
         lifecycle.own_end = shutdown::longest(command.as_ref(), timeout * 2 + drain_delay);
         let (drain, running) = (lifecycle.drain.clone(), lifecycle.drain.guard());
@@ -90,6 +91,10 @@ pub fn run(start: Start<Config>, name: &str) -> anyhow::Result<()> {
         End::Stopped | End::Command(0) => Ok(()),
         End::Command(code) => Err(Failure::code(code, format!("the command exited with code {code}")).into()),
         End::Lost(why) => Err(Failure::running(format!("the registration was lost: {why}")).into()),
+        End::IdTaken(rival) => Err(Failure::configuration(format!(
+            "--id-file: {rival}. If this instance's data is a copy of that one's, delete the file here to get a new id"
+        ))
+        .into()),
         End::Output(error) => Err(Failure::running(format!("standard output: {error}")).into()),
     }
 }

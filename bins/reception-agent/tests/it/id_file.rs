@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::Path;
 
-use testkit::TempDir;
+use testkit::{Process, RecorderNode, Store, TempDir, eventually};
 
-use crate::harness::{Folder, agent, done, fails, ids, json, prints};
+use crate::harness::{Folder, SOON, agent, done, fails, ids, json, prints, served_stores};
 
 fn register(file: &Path) -> [&str; 8] {
     ["register", "web", "--address", "h", "--port", "1", "--id-file", file.to_str().unwrap()]
@@ -80,4 +80,81 @@ async fn two_sources_of_the_id_are_refused() {
     let said = fails(78, &store.url(), &[&register(&file)[..], &["--id", "a"]].concat()).await;
 
     assert!(said.contains("cannot be combined with id") && !file.exists(), "{said}");
+}
+
+/// Calls `check` with the URL of each kind of store, and a service's name that no other test has.
+async fn in_every_store(check: impl AsyncFn(&str, &str)) {
+    let (folder, [consul, etcd, zookeeper]) = (Folder::new(), served_stores().await);
+    let urls = [folder.url(), consul.url(), etcd.url(), zookeeper.url()];
+    let name = consul.prefix();
+
+    tokio::join!(check(&urls[0], name), check(&urls[1], name), check(&urls[2], name), check(&urls[3], name));
+}
+
+fn at_port<'a>(name: &'a str, port: &'a str, file: &'a Path) -> [&'a str; 8] {
+    ["register", name, "--address", "h", "--port", port, "--id-file", file.to_str().unwrap()]
+}
+
+async fn registered_at(store: &str, name: &str, port: &str, file: &Path) -> Process {
+    let instance = agent(store, &at_port(name, port, file)).start();
+    prints(&instance, "its id", |lines| lines.first().cloned()).await;
+    instance
+}
+
+#[tokio::test]
+async fn a_copied_file_never_displaces_the_original_in_every_store() {
+    in_every_store(async |store, name| {
+        let data = TempDir::new();
+        let (file, copy) = (data.join("id"), data.join("copy"));
+        let original = registered_at(store, name, "1", &file).await;
+        let before = json(store, &["list", name, "--json"]).await;
+        fs::copy(&file, &copy).unwrap();
+
+        let said = fails(78, store, &at_port(name, "2", &copy)).await;
+
+        assert!(said.contains("at h, port 1") && said.contains("delete the file here"), "{store}: {said}");
+        assert_eq!(json(store, &["list", name, "--json"]).await, before, "{store}");
+        assert!(!original.log().concat().contains("was lost"), "{store}: {:?}", original.log());
+        assert_eq!(fs::read(&copy).unwrap(), fs::read(&file).unwrap());
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_killed_instance_keeps_its_id_at_another_address_in_every_store() {
+    in_every_store(async |store, name| {
+        let data = TempDir::new();
+        let file = data.join("id");
+        let mut killed = registered_at(store, name, "1", &file).await;
+        killed.kill9();
+
+        let _recreated = registered_at(store, name, "2", &file).await;
+
+        let list = json(store, &["list", name, "--json"]).await;
+        assert_eq!(ids(&list), [fs::read_to_string(&file).unwrap().trim()], "{store}");
+        assert_eq!(list["services"][0]["port"], 2, "{store}");
+    })
+    .await;
+}
+
+/// After a reboot, containers may have swapped their addresses, so that the old check passes again.
+#[tokio::test]
+async fn a_url_that_consul_still_reaches_does_not_keep_a_dead_instances_id() {
+    let (consul, data, service) = (Store::Consul.share().await, TempDir::new(), RecorderNode::start("web"));
+    let (store, name, file) = (consul.url(), consul.prefix(), data.join("id"));
+    let url = format!("http://{}/health", service.addr());
+    let listed_at = async |port: &str| {
+        let check = ["--check-http", &url, "--check-interval", "1s", "--check-timeout", "1s"];
+        let instance = agent(&store, &at_port(name, port, &file)).args(check).start();
+
+        eventually(format!("port {port} to be listed"), SOON, async || {
+            done(&store, &["list", name]).await.contains(&format!(" h:{port}")).then_some(())
+        })
+        .await;
+        instance
+    };
+
+    listed_at("1").await.kill9();
+
+    assert!(listed_at("2").await.stop().await.success());
 }

@@ -8,6 +8,7 @@ use tokio::sync::watch;
 use crate::backend::{Backend, Bounds, Leader, Names, consul, etcd, file, zookeeper};
 use crate::elector::Elector;
 use crate::error::Error;
+use crate::exclusive::ExclusiveRecord;
 use crate::lease_holder::{Lease, LeaseHolder};
 use crate::options::Options;
 use crate::outage::{Outage, Outages};
@@ -100,6 +101,19 @@ impl Client {
     pub fn register(&self, service: Service) -> Registration {
         let lease = Lease::Record(self.backend.register(&service));
         Registration::new(service, self.start_holder(lease))
+    }
+
+    /// Like [`Self::register`], but while an instance at another address is listed with the same id, this one stays
+    /// away with [`Error::IdInUse`].
+    pub fn register_exclusively(&self, service: Service) -> Registration {
+        let record = ExclusiveRecord::new(self.backend.clone(), &service);
+        Registration::new(service, self.start_holder(Lease::Record(Box::new(record))))
+    }
+
+    /// For how long [`Error::IdInUse`] can be due to an instance that has died.
+    pub fn longest_use_of_a_dead_id(&self) -> Duration {
+        // Doubled, because the bounds leave out delays in the store.
+        2 * self.bounds().instance.max(self.options.ttl)
     }
 
     /// Joins the leader election for the service's name. On ZooKeeper, use a dedicated name: as in the legacy

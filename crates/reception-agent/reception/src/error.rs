@@ -43,6 +43,16 @@ pub enum Error {
         /// The URL that the agent should request.
         url: String,
     },
+    /// An instance at another address is listed with this id, so nothing was registered. It may have died just now.
+    #[error("the id {id} is in use by the instance at {address}, port {port}")]
+    IdInUse {
+        /// The id that both have.
+        id: String,
+        /// The host of the listed instance.
+        address: String,
+        /// Its port.
+        port: u16,
+    },
     /// The connection failed or broke, or its session ended.
     #[error("{backend}: {what}")]
     Disconnected {

@@ -38,6 +38,7 @@ pub mod backend;
 pub mod client;
 pub mod elector;
 mod error;
+mod exclusive;
 mod lease_holder;
 mod options;
 mod outage;

@@ -98,6 +98,12 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     /// Prepares a record for the service; nothing is sent yet.
     fn register(&self, service: &Service) -> Box<dyn Listed>;
 
+    /// Like `register`, for a record that leaves the lists within the ttl once this process has died. Only Consul has
+    /// others, since its checks can go on passing without us.
+    fn register_while_alive(&self, service: &Service) -> Box<dyn Listed> {
+        self.register(service)
+    }
+
     /// Prepares a candidate for leader of the service's name; nothing is sent yet.
     fn candidate(&self, service: &Service) -> Box<dyn Candidacy>;
 }

@@ -251,6 +251,10 @@ impl Backend for ConsulBackend {
         Box::new(ConsulRecord::new(self.0.clone(), service))
     }
 
+    fn register_while_alive(&self, service: &Service) -> Box<dyn Listed> {
+        Box::new(ConsulRecord::new(self.0.clone(), service).with_heartbeat())
+    }
+
     fn candidate(&self, service: &Service) -> Box<dyn Candidacy> {
         Box::new(Candidate::new(self.0.clone(), service))
     }

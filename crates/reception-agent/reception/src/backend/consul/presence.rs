@@ -25,17 +25,26 @@ pub(super) struct ConsulRecord {
     owner: String,
     /// When the health server began waiting for the agent's checks.
     entered: Boottime,
+    /// The id of the check that we have to report to within each ttl, if there is one.
+    heartbeat: Option<String>,
+}
+
+/// The check id that both the legacy library and Consul itself use.
+fn main_check_id(service: &Service) -> String {
+    format!("service:{}", service.id)
 }
 
 impl ConsulRecord {
     pub(super) fn new(store: Arc<Store>, service: &Service) -> Self {
         let owner = format!("{:032x}", rand::random::<u128>());
-        Self { store, service: service.clone(), owner, entered: Boottime::now() }
+        let heartbeat = (store.options.consul.check == ConsulCheck::Ttl).then(|| main_check_id(service));
+        Self { store, service: service.clone(), owner, entered: Boottime::now(), heartbeat }
     }
 
-    /// The check id that both the legacy library and Consul itself use.
-    fn check_id(&self) -> String {
-        format!("service:{}", self.service.id)
+    /// Adds a heartbeat beside a check that polls a URL.
+    pub(super) fn with_heartbeat(mut self) -> Self {
+        self.heartbeat.get_or_insert_with(|| format!("{}:heartbeat", main_check_id(&self.service)));
+        self
     }
 
     async fn health(&self) -> Result<Option<&HealthServer>, Error> {
@@ -60,7 +69,7 @@ impl ConsulRecord {
         self.store.ask(async |consul: Consul| consul.register_service(&body).await).await?;
         let reported = Boottime::now();
         // If a service with this id was critical, it still is: the agent keeps the status.
-        if self.store.options.consul.check == ConsulCheck::Ttl && !self.pass().await? {
+        if !self.pass().await? {
             let what = format!("the agent does not know {}, which was just registered", self.service.id);
             return Err(Error::Disconnected { backend: self.store.address(), what });
         }
@@ -96,14 +105,23 @@ impl ConsulRecord {
             interval: options.consul.check_interval,
             timeout: options.consul.check_timeout,
         };
-        // We do not know whether an external URL responds. The agent keeps the status of an existing check.
-        let status =
-            if let ConsulCheck::Http(_) = &options.consul.check { Status::Critical } else { Status::Passing };
-        let probe = match (&options.consul.check, health) {
-            (_, Some(health)) => asks(health.url()),
-            (ConsulCheck::Http(url), None) => asks(url),
-            (ConsulCheck::Ttl | ConsulCheck::Own { .. }, None) => Probe::Ttl(options.ttl),
+        let check = |id, probe, status| Check {
+            id,
+            name: String::new(),
+            probe,
+            status: Some(status),
+            deregister_after: Some(options.consul.deregister_after),
         };
+
+        let polled = match (&options.consul.check, health) {
+            (_, Some(health)) => Some((health.url(), Status::Passing)),
+            // We do not know whether an external URL responds. The agent keeps the status of an existing check.
+            (ConsulCheck::Http(url), None) => Some((url.as_str(), Status::Critical)),
+            (ConsulCheck::Ttl | ConsulCheck::Own { .. }, None) => None,
+        };
+        let polled = polled.map(|(url, status)| check(main_check_id(&self.service), asks(url), status));
+        let heartbeat = self.heartbeat.clone().map(|id| check(id, Probe::Ttl(options.ttl), Status::Passing));
+
         let Service { name, id, address, port, .. } = &self.service;
         agent::Service {
             id: id.clone(),
@@ -112,30 +130,23 @@ impl ConsulRecord {
             port: *port,
             tags: record::all_tags(&self.service),
             meta: [(OWNER.to_owned(), self.owner.clone())].into(),
-            checks: vec![Check {
-                id: self.check_id(),
-                name: String::new(),
-                probe,
-                status: Some(status),
-                deregister_after: Some(options.consul.deregister_after),
-            }],
+            checks: polled.into_iter().chain(heartbeat).collect(),
         }
     }
 
-    /// Reports the instance as healthy; false when the agent does not know it.
+    /// Sends the heartbeat, if the record has one; false when the agent does not know it.
     async fn pass(&self) -> Result<bool, Error> {
-        let id = self.check_id();
-        self.store.ask(async |consul: Consul| consul.check_update(&id, Status::Passing, "").await).await
+        let Some(id) = &self.heartbeat else { return Ok(true) };
+        self.store.ask(async |consul: Consul| consul.check_update(id, Status::Passing, "").await).await
     }
 
     /// The earliest time at which the instance may be considered dead; `reported` is when it was last
     /// reported healthy. Fails if the agent does not query the health server.
     fn until(&self, reported: Boottime) -> Result<Boottime, Error> {
         let options = &self.store.options;
+        let expiry = if self.heartbeat.is_some() { reported + options.ttl } else { Boottime::NEVER };
         let health = match &options.consul.check {
-            ConsulCheck::Ttl => return Ok(reported + options.ttl),
-            // The agent checks an external URL, so there is nothing to renew.
-            ConsulCheck::Http(_) => return Ok(Boottime::NEVER),
+            ConsulCheck::Ttl | ConsulCheck::Http(_) => return Ok(expiry),
             ConsulCheck::Own { .. } => self.store.health.get(),
         };
         let Some(health) = health else { return Ok(reported) };
@@ -146,7 +157,7 @@ impl ConsulRecord {
             let (backend, url) = (self.store.address(), health.url().to_owned());
             return Err(Error::NoHealthCheck { backend, within, url });
         }
-        Ok(until)
+        Ok(until.min(expiry))
     }
 
     /// Waits until the servers list the record, or no longer do: the agent forwards changes asynchronously.
@@ -202,8 +213,7 @@ impl Presence for ConsulRecord {
             if found.as_ref().is_some_and(|found| !self.is_current(found)) {
                 self.put().await?;
             }
-            let is_ttl = self.store.options.consul.check == ConsulCheck::Ttl;
-            if found.is_none() || is_ttl && !self.pass().await? {
+            if found.is_none() || !self.pass().await? {
                 return Ok(Renewal::Lost(format!("Consul's agent does not know {id} any more")));
             }
             Ok(Renewal::Kept(self.until(reported)?))
