@@ -3,6 +3,7 @@
 use std::slice;
 
 use daemon::settings::Loaded;
+use proc_info::Process;
 use terminal_text::{operand, word};
 
 use crate::settings::API_CLIENT_FLAGS;
@@ -15,13 +16,13 @@ pub(super) struct Shell {
 }
 
 impl Shell {
-    /// What came from a variable becomes a flag too, since the variable may have been set for this call alone.
+    /// A variable may have been set for this call alone. But those of the first process are a container's own, which
+    /// every command in it gets.
     pub(super) fn new(loaded: &Loaded) -> Self {
-        let config = loaded.values().file().map(|file| flag("config", file));
-        let others =
-            API_CLIENT_FLAGS.iter().filter_map(|name| Some(flag(name, loaded.given_for_flag(name)?)));
+        let lasting = Process::Pid(1).environment();
+        let repeated = loaded.flags_to_repeat(API_CLIENT_FLAGS, &lasting);
 
-        Self { flags: config.into_iter().chain(others).collect() }
+        Self { flags: repeated.into_iter().map(|(name, value)| flag(name, value)).collect() }
     }
 
     pub(super) fn status(&self) -> String {

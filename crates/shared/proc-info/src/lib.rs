@@ -5,6 +5,7 @@
 
 #![forbid(unsafe_code)]
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::{fmt, fs, io};
 
@@ -55,6 +56,13 @@ impl Process {
     /// Its name, for a message.
     pub fn name(self) -> String {
         self.stat().map(|stat| stat.comm).unwrap_or_default()
+    }
+
+    /// The variables that it was started with, by name.
+    pub fn environment(self) -> BTreeMap<String, String> {
+        let text = self.text("environ");
+        let variables = text.split('\0').filter_map(|variable| variable.split_once('='));
+        variables.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
     }
 
     /// Its path in the hierarchy of cgroups version 2, which begins with a slash.

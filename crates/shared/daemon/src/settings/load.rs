@@ -144,14 +144,36 @@ impl Loaded {
         &self.values
     }
 
-    /// What the caller has given for the setting with this flag, on the command line or in its variable. A secret has no
-    /// flag, so it is never returned.
-    pub fn given_for_flag(&self, flag: &str) -> Option<&str> {
-        let setting = self.values.settings.iter().find(|setting| setting.flag == Some(flag))?;
-        let by_flag = self.flags.texts.get(setting.key).and_then(|texts| texts.last());
-        let by_variable = self.environment.get(&setting.env_name(self.program.name));
+    /// The flags, out of `config` and `names`, with which a later call gets the values that this one was given. A
+    /// variable becomes a flag too, unless it is among the `lasting` ones, which that call will also have. A secret has
+    /// no flag, so it is never returned.
+    pub fn flags_to_repeat<'a>(
+        &'a self,
+        names: &[&'a str],
+        lasting: &Environment,
+    ) -> Vec<(&'a str, &'a str)> {
+        let config = self.flag_to_repeat(self.flags.config.as_ref(), &self.program.config_env(), lasting);
 
-        by_flag.or(by_variable.filter(|text| !text.is_empty())).map(String::as_str)
+        let others = names.iter().filter_map(|name| {
+            let setting = self.values.settings.iter().find(|setting| setting.flag == Some(name))?;
+            let by_flag = self.flags.texts.get(setting.key).and_then(|texts| texts.last());
+            let value = self.flag_to_repeat(by_flag, &setting.env_name(self.program.name), lasting)?;
+            Some((*name, value))
+        });
+
+        config.map(|file| ("config", file)).into_iter().chain(others).collect()
+    }
+
+    fn flag_to_repeat<'a>(
+        &'a self,
+        by_flag: Option<&'a String>,
+        variable: &str,
+        lasting: &Environment,
+    ) -> Option<&'a str> {
+        let by_variable = self.environment.get(variable).filter(|text| !text.is_empty());
+        let for_this_call = by_variable.filter(|text| lasting.get(variable) != Some(text));
+
+        by_flag.or(for_this_call).map(String::as_str)
     }
 
     /// Warnings for the user.
