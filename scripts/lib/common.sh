@@ -6,7 +6,13 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 # shellcheck disable=SC2034  # used by those who source this
 target=${CARGO_TARGET_DIR:-target}
 [[ $target == /* ]] || target=$root/$target
+
+# The scripts work in $root, but a path that the user gives is relative to where they were called.
+called_in=$PWD
+as_given() { if [[ $1 == /* ]]; then echo "$1"; else echo "$called_in/$1"; fi; }
+[ -z "${MUSTER_BIN:-}" ] || MUSTER_BIN=$(as_given "$MUSTER_BIN")
 cd "$root" || exit 1
+
 # Daemons are installed in sbin, which is not in every user's PATH.
 PATH=$PATH:/usr/sbin:/sbin
 # No caches of the measuring programs inside the tree.

@@ -31,6 +31,23 @@ fn secrets_are_not_complete_without_gone_runner() {
 }
 
 #[test]
+fn secrets_for_another_project_go_into_that_project() {
+    let project = TempDir::new();
+    let env_file = project.write(".env", "OWN=setting");
+    symlink(binary("gone-runner", "gone-runner").parent().unwrap(), project.join("programs")).unwrap();
+
+    let mut secrets = Command::new(root().join("scripts/secrets"));
+    secrets.arg("./own-secrets").current_dir(&*project);
+    secrets.env("MUSTER_BIN", "programs").env("CARGO_TARGET_DIR", &*project);
+    let made = secrets.output().unwrap();
+
+    assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
+    assert!(project.join("own-secrets/gone-key").is_file() && !root().join("own-secrets").exists());
+    let settings = std::fs::read_to_string(env_file).unwrap();
+    assert!(settings.starts_with("OWN=setting\nMUSTER_USER="), "{settings}");
+}
+
+#[test]
 fn the_log_of_several_proxies_fits_into_redis() {
     let proxies: Value = serde_yaml_ng::from_str(&read("deploy/docker-compose.proxies.yml")).unwrap();
     let mebibytes = |value: &Value| -> u32 {
