@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::backend::{Backend, BackendFuture, Listed, Presence, Renewal, StoredRecord};
 use crate::error::Error;
-use crate::service::{Scope, Service};
+use crate::service::Service;
 
 pub(crate) struct ExclusiveRecord {
     backend: Arc<dyn Backend>,
@@ -16,18 +16,9 @@ pub(crate) struct ExclusiveRecord {
 
 impl ExclusiveRecord {
     pub(crate) fn new(backend: Arc<dyn Backend>, service: &Service) -> Self {
-        // A record that outlived its process would keep that one's successor out for ever.
-        let record = backend.register_while_alive(service);
+        let record = backend.register_with_heartbeat(service);
         Self { backend, service: service.clone(), record }
     }
-}
-
-/// At the same address, a record with our id is one that we have left behind, also in an earlier process.
-fn is_rival(listed: &Service, own: &Service) -> bool {
-    // Consul lists an instance without an address under that of its node.
-    let has_own_host = listed.address == own.address || own.address.is_empty();
-
-    listed.id == own.id && !(has_own_host && listed.port == own.port)
 }
 
 impl Presence for ExclusiveRecord {
@@ -35,11 +26,13 @@ impl Presence for ExclusiveRecord {
     /// finds the other.
     fn enter(&mut self) -> BackendFuture<'_, Result<StoredRecord, Error>> {
         Box::pin(async move {
-            let list = self.backend.list(&self.service.name, Scope::Passing).await?;
-            let mut listed = list.instances.into_iter().map(|instance| instance.service);
+            let holder = self.backend.holder_of_id(&self.service).await?;
+            // At our own address, it is a record that we have left behind, perhaps in an earlier process.
+            let rival = holder
+                .filter(|(address, port)| (address, port) != (&self.service.address, &self.service.port));
 
-            match listed.find(|listed| is_rival(listed, &self.service)) {
-                Some(Service { id, address, port, .. }) => Err(Error::IdInUse { id, address, port }),
+            match rival {
+                Some((address, port)) => Err(Error::IdInUse { id: self.service.id.clone(), address, port }),
                 None => self.record.enter().await,
             }
         })

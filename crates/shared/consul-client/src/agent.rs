@@ -97,6 +97,16 @@ pub struct Registered {
     pub meta: BTreeMap<String, String>,
 }
 
+#[derive(Deserialize)]
+struct CheckState {
+    #[serde(rename = "ServiceID")]
+    service_id: String,
+    #[serde(rename = "Type", default)]
+    kind: String,
+    #[serde(rename = "Status")]
+    status: Status,
+}
+
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct ServiceBody<'a> {
@@ -193,6 +203,20 @@ impl Consul {
         } else {
             self.json(doing, &response).map(Some)
         }
+    }
+
+    /// Whether one of the agent's services has a TTL check that has not run out. The catalog may lag behind this.
+    ///
+    /// # Errors
+    /// [`ConsulError`].
+    pub async fn has_recent_report(&self, service_id: &str) -> Result<bool, ConsulError> {
+        let doing = "reading the agent's checks";
+        let response = self.send_found(self.call(Method::GET, doing, "/v1/agent/checks")).await?;
+        let checks: BTreeMap<String, CheckState> = self.json(doing, &response)?;
+
+        Ok(checks.values().any(|check| {
+            check.service_id == service_id && check.kind == "ttl" && check.status != Status::Critical
+        }))
     }
 
     /// Reports the status of a TTL check, with a human-readable note. Returns false if the agent does not

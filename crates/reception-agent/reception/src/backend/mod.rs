@@ -98,10 +98,23 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     /// Prepares a record for the service; nothing is sent yet.
     fn register(&self, service: &Service) -> Box<dyn Listed>;
 
-    /// Like `register`, for a record that leaves the lists within the ttl once this process has died. Only Consul has
-    /// others, since its checks can go on passing without us.
-    fn register_while_alive(&self, service: &Service) -> Box<dyn Listed> {
+    /// Like `register`, for a record that `holder_of_id` reports while this process lives. Only Consul has others, whose
+    /// checks say nothing about the process.
+    fn register_with_heartbeat(&self, service: &Service) -> Box<dyn Listed> {
         self.register(service)
+    }
+
+    /// The address and port in the record that registering `service` would replace, unless its process is known to
+    /// have died.
+    fn holder_of_id<'a>(
+        &'a self,
+        service: &'a Service,
+    ) -> BackendFuture<'a, Result<Option<(String, u16)>, Error>> {
+        Box::pin(async move {
+            let list = self.list(&service.name, Scope::Passing).await?;
+            let holder = list.instances.into_iter().find(|listed| listed.service.id == service.id);
+            Ok(holder.map(|holder| (holder.service.address, holder.service.port)))
+        })
     }
 
     /// Prepares a candidate for leader of the service's name; nothing is sent yet.

@@ -251,8 +251,24 @@ impl Backend for ConsulBackend {
         Box::new(ConsulRecord::new(self.0.clone(), service))
     }
 
-    fn register_while_alive(&self, service: &Service) -> Box<dyn Listed> {
+    fn register_with_heartbeat(&self, service: &Service) -> Box<dyn Listed> {
         Box::new(ConsulRecord::new(self.0.clone(), service).with_heartbeat())
+    }
+
+    /// Asks the agent, whose ids are its own. The catalog can show a dead instance as passing for ever, once the token
+    /// that it has registered with is no longer valid.
+    fn holder_of_id<'a>(
+        &'a self,
+        service: &'a Service,
+    ) -> BackendFuture<'a, Result<Option<(String, u16)>, Error>> {
+        Box::pin(async move {
+            let id = service.id.as_str();
+            let found = self.0.ask(async |consul: Consul| consul.agent_service(id).await).await?;
+            let Some(found) = found else { return Ok(None) };
+
+            let is_alive = self.0.ask(async |consul: Consul| consul.has_recent_report(id).await).await?;
+            Ok(is_alive.then_some((found.address, found.port)))
+        })
     }
 
     fn candidate(&self, service: &Service) -> Box<dyn Candidacy> {
