@@ -87,11 +87,13 @@ services:
     <<: *container
     image: ${CONSUL_IMAGE:-consul:1.8.7}
     user: "100:1000"
-    entrypoint: [consul]
+    init: true
+    entrypoint: [/start.sh]
     command: [agent, -config-file=/etc/consul/server.json, -config-file=/run/secrets/consul-acl.json]
     volumes:
       - consul-data:/consul/data
       - ./consul/server.json:/etc/consul/server.json:ro
+      - ./consul/start.sh:/start.sh:ro
     secrets: [consul-acl.json]
     healthcheck:
       <<: *often

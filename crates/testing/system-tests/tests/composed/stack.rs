@@ -35,6 +35,10 @@ fn compose_program(binaries: &Path) -> String {
     binaries.with_file_name("tools/docker-compose-2").display().to_string()
 }
 
+fn make_secrets(folder: &Path) {
+    run(Command::new(root().join("scripts/secrets")).arg(folder).env("ENV_FILE", folder.join("env")));
+}
+
 /// The project. Dropping this removes its containers, volumes and images.
 struct Stack {
     project: String,
@@ -56,9 +60,8 @@ impl Stack {
         }
         let binaries = stand_in.parent().unwrap();
 
-        let env_file = secrets.join("env");
-        run(Command::new(root().join("scripts/secrets")).arg(&*secrets).env("ENV_FILE", &env_file));
-        let written = std::fs::read_to_string(env_file).unwrap();
+        make_secrets(&secrets);
+        let written = std::fs::read_to_string(secrets.join("env")).unwrap();
         let user = written.trim().strip_prefix("MUSTER_USER=").unwrap();
 
         let env = [
@@ -185,6 +188,40 @@ async fn one_command_starts_the_stack_its_guide_is_true_and_it_keeps_its_data() 
     assert!(stack.reloads(keyrouter).await >= 2);
 
     keeps_its_data(&stack).await;
+    revokes_a_replaced_token(&stack).await;
+}
+
+/// The container has all that the advised commands need in its environment.
+fn assert_advice_has_no_flags(stack: &Stack) {
+    let status = stack.command("exec -T spawn-proxy spawn-proxy status").output().unwrap();
+    let said = String::from_utf8_lossy(&status.stdout);
+
+    let advice = said.lines().find(|line| line.contains("spawn-proxy node forget"));
+    assert!(advice.is_some_and(|advice| !advice.contains(" --")), "{said}");
+}
+
+async fn revokes_a_replaced_token(stack: &Stack) {
+    let writer = Writer::start(stack.proxy());
+    let token = || std::fs::read_to_string(stack.secrets.join("consul-token")).unwrap().trim().to_owned();
+    let is_valid = |token: &str| {
+        let mut read = stack.command(&format!("exec -T consul consul acl token read -self -token {token}"));
+        tokio::task::block_in_place(|| try_run(&mut read)).is_ok()
+    };
+    let old_token = token();
+    assert!(is_valid(&old_token));
+
+    for name in ["consul-token", "consul-acl.json"] {
+        std::fs::remove_file(stack.secrets.join(name)).unwrap();
+    }
+    make_secrets(&stack.secrets);
+    // They stay registered with the old token, and one of them does not return.
+    stack.run("kill web");
+    stack.run("up -d --force-recreate --scale web=2");
+
+    stack.assert_all_have_the_writes(2, 1, &writer, "a new token").await;
+    eventually("the old token to be revoked", SOON, async || (!is_valid(&old_token)).then_some(())).await;
+    assert!(is_valid(&token()));
+    assert_eq!(stack.run("exec -T reception-agent reception-agent list web").lines().count(), 2);
 }
 
 fn assert_only_what_it_uses_is_built(stack: &Stack) {
@@ -225,5 +262,8 @@ async fn keeps_its_data(stack: &Stack) {
             stack.run(command);
         }
         stack.assert_all_have_the_writes(count, missing, &writer, &commands.join(", ")).await;
+        if missing > 0 {
+            assert_advice_has_no_flags(stack);
+        }
     }
 }
