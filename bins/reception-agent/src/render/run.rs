@@ -166,8 +166,8 @@ impl FileTask {
             Ok(text) => text.into_bytes(),
             Err(error) => {
                 // The error may quote the template or an attribute, and `/readyz` is open to all.
-                self.log_failure(format!("cannot render the template: {error}"));
                 self.metrics.set_problem(Some("cannot render the template; the log says why"));
+                self.log_failure(format!("cannot render the template: {error}"));
                 return if error.may_pass { RenderOutcome::Failed } else { RenderOutcome::Refused };
             }
         };
