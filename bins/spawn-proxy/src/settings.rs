@@ -41,6 +41,7 @@ pub static PROGRAM: Program = Program {
     ],
     subcommands: &[
         beside::SUBCOMMAND,
+        beside::CLAIM,
         commands::STATUS,
         commands::WAIT_FOR_NODES,
         commands::SWITCHOVER,

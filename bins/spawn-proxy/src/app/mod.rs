@@ -25,7 +25,7 @@ use update_log::{RedisOptions, UpdateLog};
 use crate::api::{self, Api, panel};
 use crate::auth::{Auth, passwd};
 use crate::backup;
-use crate::commands::{node, status};
+use crate::commands::{claim, node, status};
 use crate::config::tls::ActiveTls;
 use crate::config::{Config, LogLocation, ReloadableConfig};
 use crate::frontend::service::Service;
@@ -50,6 +50,9 @@ const API_DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 pub fn run(start: Start<Config>) -> anyhow::Result<()> {
     if let Some(config) = &start.config.wrapper {
         return run_wrapper(&start, config.clone());
+    }
+    if start.subcommand == Some("claim") {
+        return claim::run(&start);
     }
     if start.subcommand == Some("passwd") {
         start.one_shot();

@@ -1,5 +1,7 @@
 //! The subcommands that operate a running proxy through its API: [`status`], and those that act on a [`node`].
+//! Only [`claim`] needs no proxy.
 
+pub(crate) mod claim;
 mod client;
 pub(crate) mod node;
 mod rows;

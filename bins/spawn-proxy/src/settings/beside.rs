@@ -1,4 +1,4 @@
-//! The subcommand `beside`, which wraps one copy of a service.
+//! The subcommands for one copy of a service: `beside` wraps it, and `claim` gives it a directory.
 
 use daemon::settings::{Argument, Kind, Setting, Subcommand, Uses};
 
@@ -52,4 +52,21 @@ pub(super) const SUBCOMMAND: Subcommand = Subcommand {
             .at_start(),
     ],
     arguments: &[Argument::command("command", "The service and its arguments")],
+};
+
+pub(super) const CLAIM: Subcommand = Subcommand {
+    name: "claim",
+    about: "Take a directory on a volume that several replicas share, and run a command with it",
+    uses: Uses::NONE,
+    settings: &[
+        Setting::new("claim.volume", Kind::Path, "Directory that all replicas share (required)")
+            .flag("volume")
+            .env("SPAWN_PROXY_CLAIM_VOLUME")
+            .value_name("DIR"),
+        Setting::new("claim.data", Kind::Path, "Path that becomes a link to this replica's data (required)")
+            .flag("data")
+            .env("SPAWN_PROXY_CLAIM_DATA")
+            .value_name("LINK"),
+    ],
+    arguments: &[Argument::command("command", "The command and its arguments")],
 };

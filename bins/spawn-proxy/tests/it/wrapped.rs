@@ -1,5 +1,6 @@
 //! Copies of an ordinary service under `spawn-proxy beside`.
 
+mod claim;
 mod faults;
 mod operator;
 mod wrapper;

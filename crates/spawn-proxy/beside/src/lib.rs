@@ -4,6 +4,7 @@
 //! - It can `copy` the files of another wrapper.
 //! - The proxy decides by the rules of [`admission`] what each wrapper may do, and tells it through a [`Remote`].
 //! - The two speak the [`protocol`], over TLS from their shared [`Keys`].
+//! - Where replicas share one volume, each takes a [`Claim`] on a directory before its wrapper starts.
 //!
 //! # Rules
 //!
@@ -22,6 +23,7 @@
 #![forbid(unsafe_code)]
 
 pub mod admission;
+mod claim;
 mod copy;
 mod directory;
 mod keys;
@@ -31,6 +33,7 @@ mod remote;
 mod scratch;
 pub mod wrapper;
 
+pub use claim::Claim;
 pub use directory::OWN as OWN_FOLDER;
 pub use keys::Keys;
 pub use remote::Remote;

@@ -25,7 +25,7 @@ pub(super) fn is_data(name: &OsStr) -> bool {
 }
 
 /// The service's entries at the top of its directory.
-pub(super) fn top(root: &Path) -> io::Result<impl Iterator<Item = io::Result<fs::DirEntry>>> {
+pub(crate) fn top(root: &Path) -> io::Result<impl Iterator<Item = io::Result<fs::DirEntry>>> {
     let is_wanted =
         |entry: &io::Result<fs::DirEntry>| entry.as_ref().map_or(true, |entry| is_data(&entry.file_name()));
     Ok(fs::read_dir(root)?.filter(is_wanted))

@@ -27,8 +27,8 @@ use crate::protocol::{Admission, Condition, Data, Progress, Recorded};
 
 /// The name under which a wrapper keeps its own files in the service's directory.
 pub const OWN: &str = ".spawn";
-const RECORD: &str = "record";
-const PROGRESS: &str = "progress";
+pub(crate) const RECORD: &str = "record";
+pub(crate) const PROGRESS: &str = "progress";
 pub(crate) const RESPONSES: &str = "responses";
 const FORMAT: u32 = 1;
 const MAX_WITNESSES: usize = 16;
