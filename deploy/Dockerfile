@@ -6,7 +6,7 @@ ARG BASE=debian:bookworm-slim
 FROM ${BASE} AS base
 # State directories: writable by any user, since compose runs them as the owner of the secrets.
 RUN install -d -m 1777 /var/lib/cluster-node /var/lib/demo /var/lib/job /var/lib/reception-agent /var/lib/services \
-    /var/lib/spawn-proxy /var/lib/web
+    /var/lib/spawn-proxy
 STOPSIGNAL SIGTERM
 
 FROM base AS zmq
@@ -48,8 +48,8 @@ VOLUME /var/lib/demo
 HEALTHCHECK --interval=10s --timeout=6s --start-period=10s --retries=3 CMD ["demo", "healthcheck"]
 ENTRYPOINT ["demo"]
 USER 10001:10001
-# Includes reception-agent, which can register the demo and run it as its command.
-COPY demo reception-agent /
+# Includes reception-agent and spawn-proxy, which can register the demo and wrap it.
+COPY demo reception-agent spawn-proxy /
 
 # It mounts, so it stays root. standby/Dockerfile copies the program from here into the image of a service.
 FROM base AS standby-runner

@@ -1,4 +1,4 @@
-# Five daemons beside consul-template, around a demo service that you can scale. See docs/guide/stack.md.
+# Five daemons beside consul-template, around a service that you can scale. See docs/guide/stack.md.
 #
 #   scripts/stack up -d
 #
@@ -107,13 +107,24 @@ services:
     <<: [*daemon, *after-consul]
     image: muster/demo:${MUSTER_TAG:-latest}
     scale: 3
-    entrypoint: [/web.sh]
-    volumes:
-      - web-data:/var/lib/web
-      - ./examples/web.sh:/web.sh:ro
+    # Each instance takes a directory on the shared volume, registers in Consul, and runs the service under its wrapper.
+    # Its address is the host name, because an IP address may pass to another container. The drain delay lets
+    # consul-template take it out of both daemons' files before it stops.
+    entrypoint:
+      - sh
+      - -c
+      - >-
+        exec spawn-proxy claim --volume /var/lib/demo --data /tmp/data --
+        reception-agent register web --address "$$HOSTNAME" --port 8080 --tag keyrouter --tag keyrouter-names
+        --drain-delay 2s --grace 25s --
+        spawn-proxy beside --listen :8080 --service 127.0.0.1:8081 --data /tmp/data --secret-file /run/secrets/nodes-secret --
+        demo --name "$$HOSTNAME"
+    volumes: ["web-data:/var/lib/demo"]
     environment:
+      DEMO_ADDRESS: 127.0.0.1:8081
+      DEMO_DATA: /tmp/data/values
       RECEPTION_AGENT_BACKEND: consul://consul:8500?token-file=/run/secrets/consul-token
-    secrets: [consul-token]
+    secrets: [consul-token, nodes-secret]
 
   keyrouter:
     <<: *templated
@@ -138,22 +149,14 @@ services:
       - -exec=trap '' HUP; exec spawn-proxy
     environment:
       SPAWN_PROXY_CONFIG: /tmp/spawn-proxy.toml
-      SPAWN_PROXY_CHECK_URL: /info
-      SPAWN_PROXY_HEALTH_CHECK_TIMEOUT: 2s
-      # With this, the proxy can tell that an instance has kept its data through a restart.
-      SPAWN_PROXY_HEALTH_CHECK_STATE_URL: /dump
+      SPAWN_PROXY_NODES_SECRET_FILE: /run/secrets/nodes-secret
       SPAWN_PROXY_TIMEOUT: 5s
-      # A new instance is empty. The proxy fills it from one that has every write.
-      SPAWN_PROXY_HEAL: "true"
-      SPAWN_PROXY_CLONE_COMMAND: >-
-        curl -fsS -o /tmp/dump.$$$$ "http://$$SPAWN_CLONE_FROM/dump" &&
-        curl -fsS -T /tmp/dump.$$$$ "http://$$SPAWN_CLONE_TO/dump" && rm /tmp/dump.$$$$
       SPAWN_PROXY_UPDATES_STATUS_URL: http://127.0.0.1:${SPAWN_PROXY_API_PORT:-7118}
       SPAWN_PROXY_API_TOKEN_FILE: /run/secrets/spawn-proxy-token
     volumes:
       - spawn-proxy-data:/var/lib/spawn-proxy
       - ./spawn-proxy.toml.tmpl:/etc/muster/spawn-proxy.toml.tmpl:ro
-    secrets: [consul-token, spawn-proxy-token]
+    secrets: [consul-token, nodes-secret, spawn-proxy-token]
     ports:
       - "127.0.0.1:${SPAWN_PROXY_PORT:-7117}:7117"
       - "127.0.0.1:${SPAWN_PROXY_API_PORT:-7118}:7118"
@@ -223,6 +226,7 @@ volumes:
 secrets:
   consul-acl.json: { file: "${MUSTER_SECRETS:-./secrets}/consul-acl.json" }
   consul-token: { file: "${MUSTER_SECRETS:-./secrets}/consul-token" }
+  nodes-secret: { file: "${MUSTER_SECRETS:-./secrets}/nodes-secret" }
   spawn-proxy-token: { file: "${MUSTER_SECRETS:-./secrets}/spawn-proxy-token" }
   keyrouter-token: { file: "${MUSTER_SECRETS:-./secrets}/keyrouter-token" }
   reception-agent-token: { file: "${MUSTER_SECRETS:-./secrets}/reception-agent-token" }

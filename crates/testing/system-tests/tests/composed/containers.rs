@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use serde_yaml_ng::Value;
 use system_tests::{DAEMONS, read, root};
-use testkit::{TempDir, eventually, free_port};
+use testkit::{TempDir, binary, eventually, free_port};
 
 use crate::guide;
 use crate::stage::{Places, SOON, Stage};
@@ -29,6 +29,14 @@ const PORTS: [&str; 12] = [
 
 pub(crate) fn compose() -> Command {
     Command::new(root().join("scripts/compose"))
+}
+
+/// The Compose that `scripts/test --all` fetches, unless Docker has version 2 or later itself.
+pub(crate) fn compose_2() -> Option<PathBuf> {
+    let is_built_in = quiet(Command::new("docker").args(["compose", "version"]));
+    let program = binary("spawn-proxy", "spawn-proxy");
+
+    (!is_built_in).then(|| program.parent().unwrap().with_file_name("tools/docker-compose-2"))
 }
 
 fn quiet(command: &mut Command) -> bool {
@@ -291,9 +299,7 @@ impl Drop for Containers {
         if let Err(failure) = try_run(compose().args(down).envs(self.env.iter().cloned())) {
             eprintln!("not everything was removed: {failure}");
         }
-        for name in DAEMONS.iter().chain(&["demo"]) {
-            docker(&["image", "rm", &format!("muster/{name}:{}", self.project)]);
-        }
+        remove_images(&self.project);
     }
 }
 
@@ -309,6 +315,14 @@ pub(crate) fn clear_stale() {
             docker(&["rm", "--force", "--volumes", id]);
         }
     }
+}
+
+/// Removes all images that have this tag, as far as it can.
+pub(crate) fn remove_images(tag: &str) {
+    let all = docker(&["images", "--format", "{{.Repository}}:{{.Tag}}"]);
+    let images = all.lines().filter(|image| image.ends_with(&format!(":{tag}")));
+
+    let _ = try_run(Command::new("docker").args(["image", "rm"]).args(images));
 }
 
 pub(crate) fn open_to_all(folder: &Path) {

@@ -9,7 +9,7 @@ use system_tests::{DAEMONS, build_image, root};
 use testkit::http::{ask, get};
 use testkit::{TempDir, binary, eventually, free_port, needs};
 
-use crate::containers::{clear_stale, docker, run, try_run};
+use crate::containers::{clear_stale, compose_2, docker, remove_images, run, try_run};
 use crate::guide;
 use crate::stage::SOON;
 use crate::writer::Writer;
@@ -23,16 +23,9 @@ const PORTS: [(&str, u16); 4] = [
 ];
 
 /// The value of `MUSTER_COMPOSE` for Compose 2 or later, unless the caller has chosen one.
-fn compose_program(binaries: &Path) -> String {
-    if let Ok(chosen) = std::env::var("MUSTER_COMPOSE") {
-        return chosen;
-    }
-    if try_run(Command::new("docker").args(["compose", "version"])).is_ok() {
-        return String::new();
-    }
-
-    // `scripts/test --all` fetches it.
-    binaries.with_file_name("tools/docker-compose-2").display().to_string()
+fn compose_program() -> String {
+    let fetched = || compose_2().map(|program| program.display().to_string());
+    std::env::var("MUSTER_COMPOSE").ok().or_else(fetched).unwrap_or_default()
 }
 
 fn make_secrets(folder: &Path) {
@@ -71,7 +64,7 @@ impl Stack {
             ("MUSTER_SECRETS", secrets.display().to_string()),
             ("MUSTER_HEALTH_INTERVAL", "10s".to_owned()),
             ("MUSTER_BIN", binaries.display().to_string()),
-            ("MUSTER_COMPOSE", compose_program(binaries)),
+            ("MUSTER_COMPOSE", compose_program()),
         ];
         let port_variables = PORTS.iter().zip(ports).map(|((name, _), port)| (*name, port.to_string()));
         let env =
@@ -125,7 +118,7 @@ impl Stack {
                 format!("{instance} to have all acknowledged writes after {after}"),
                 SOON,
                 async || {
-                    let read = || docker(&["exec", instance, "cat", "/var/lib/demo/values"]);
+                    let read = || docker(&["exec", instance, "cat", "/tmp/data/values"]);
                     let values = tokio::task::block_in_place(read);
                     acknowledged.iter().all(|key| values.contains(&format!("\"{key}\""))).then_some(())
                 },
@@ -162,9 +155,7 @@ impl Drop for Stack {
             eprintln!("not everything was removed: {failure}");
         }
 
-        let names = DAEMONS.iter().chain(&["demo", "keyrouter-templated", "spawn-proxy-templated"]);
-        let images = names.map(|name| self.image(name));
-        let _ = try_run(Command::new("docker").args(["image", "rm"]).args(images));
+        remove_images(&self.project);
     }
 }
 
@@ -179,6 +170,7 @@ async fn one_command_starts_the_stack_its_guide_is_true_and_it_keeps_its_data() 
     assert_eq!(ask("PUT", "/kv/first").body("write").of(stack.proxy()).await.status, 201);
     assert_only_what_it_uses_is_built(&stack);
     assert_stand_ins_are_named(&stack);
+    assert_no_volume_is_anonymous(&stack);
 
     let tried = stack.follow_guide().await;
     assert!(tried >= 15, "only {tried} blocks of the guide are marked");
@@ -229,6 +221,16 @@ fn assert_only_what_it_uses_is_built(stack: &Stack) {
 
     assert!(built.contains(&stack.image("demo")), "{built}");
     assert!(!built.contains(&stack.image("standby-runner")), "{built}");
+}
+
+/// Scaling down and `down` would abandon it.
+fn assert_no_volume_is_anonymous(stack: &Stack) {
+    let containers = stack.run("ps -q");
+    let mut inspect = vec!["inspect", "--format", "{{range .Mounts}}{{.Name}} {{end}}"];
+    inspect.extend(containers.lines());
+
+    let volumes = docker(&inspect);
+    assert!(volumes.split_whitespace().all(|name| name.starts_with(&stack.project)), "{volumes}");
 }
 
 /// Whether there are any depends on whether this machine reaches a registry.

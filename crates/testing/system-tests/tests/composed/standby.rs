@@ -10,7 +10,7 @@ use system_tests::root;
 use testkit::http::{ask, get};
 use testkit::{TempDir, binary, eventually, free_port, needs};
 
-use crate::containers::{clear_stale, compose, docker, run, try_run};
+use crate::containers::{clear_stale, compose, docker, remove_images, run, try_run};
 use crate::stage::SOON;
 
 /// The project. Dropping this removes its containers, volumes and images.
@@ -75,15 +75,10 @@ impl Drop for Group {
         if std::thread::panicking() {
             eprintln!("{}", run(&mut self.compose("logs --no-color --tail 30")));
         }
-        let mut images = Command::new("docker");
-        images
-            .arg("rmi")
-            .args(["files", "runner"].map(|name| format!("muster/standby-{name}:{}", self.project)));
-        for mut command in [self.compose("down --volumes --timeout 1"), images] {
-            if let Err(failure) = try_run(&mut command) {
-                eprintln!("not everything was removed: {failure}");
-            }
+        if let Err(failure) = try_run(&mut self.compose("down --volumes --timeout 1")) {
+            eprintln!("not everything was removed: {failure}");
         }
+        remove_images(&self.project);
     }
 }
 
