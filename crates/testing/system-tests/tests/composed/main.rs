@@ -16,6 +16,7 @@ mod stage;
 mod standby;
 mod watchers;
 mod writer;
+mod your_service;
 
 use containers::Containers;
 use processes::Processes;

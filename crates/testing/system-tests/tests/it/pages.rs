@@ -78,13 +78,13 @@ const RUN: [&str; 19] = [
     "sharding",
     "spawn-proxy",
     "spawn-proxy-beside",
-    "spawn-proxy-clone",
     "spawn-proxy-copies",
     "spawn-proxy-machines",
     "stack",
     "standby-runner",
     "standby-runner-backup",
     "standby-runner-manual",
+    "your-service",
 ];
 
 #[test]
@@ -141,11 +141,6 @@ fn the_guide_of_spawn_proxy_is_true() {
 #[test]
 fn the_guide_to_wrappers_is_true() {
     go_through("spawn-proxy-beside", &[7117, 7118, 7201, 7202, 7203, 8081, 8082, 8083]);
-}
-
-#[test]
-fn the_guide_to_filling_a_node_is_true() {
-    go_through("spawn-proxy-clone", &[7117, 7118, 8081, 8082, 8083]);
 }
 
 #[test]

@@ -20,9 +20,10 @@ const MANAGEMENT_TOKEN: &str = "7d0f3f0c-4c1e-4f3b-9a55-2f6f5d1c8e01";
 const AWKWARD: &str = "a\"b\\c\n[[nodes]] {{ env \"HOME\" }} <é>";
 
 /// Each template, and the arguments with which its daemon reads the rendered file.
-const TEMPLATES: [(&str, &str, &[&str]); 6] = [
+const TEMPLATES: [(&str, &str, &[&str]); 7] = [
     ("services.toml", "keyrouter", &["--services"]),
     ("spawn-proxy.toml", "spawn-proxy", &["--config"]),
+    ("notes/nodes.toml", "spawn-proxy", &["--config"]),
     ("gone-runner.toml", "gone-runner", &["run", "--config"]),
     ("reception-agent.toml", "reception-agent", &["serve", "--config"]),
     ("cluster-node.toml", "cluster-node", &["--config"]),
@@ -41,6 +42,7 @@ impl Site {
         let acl = format!("acl {{ enabled = true default_policy = \"deny\" {tokens} }}");
         let site = Self { consul: ConsulServer::with(&acl).await, folder: TempDir::new() };
 
+        std::fs::create_dir(site.folder.join("notes")).unwrap();
         for (name, ..) in TEMPLATES {
             let template = read(format!("deploy/{name}.tmpl"));
             let template = localized(&template, &site.folder, &site.consul.addr().to_string());
@@ -74,6 +76,7 @@ impl Site {
             ("web", "a \"name\"", "127.0.0.1", 8006, &json!(["keyrouter", "keyrouter-names"]), "passing"),
             ("web", AWKWARD, AWKWARD, 8007, &tagged, "passing"),
             ("web", "portless", "127.0.0.1", 0, &tagged, "passing"),
+            ("app", "app-5f0c41d2a97e", "127.0.0.1", 8001, &json!([]), "critical"),
             ("a.b c", "unaskable", "127.0.0.1", 8008, &tagged, "passing"),
             ("spawn-proxy", "proxy", "127.0.0.1", 8009, &json!([]), "warning"),
             ("cluster-node", "peer", "::1", 8010, &json!([]), "critical"),
@@ -187,6 +190,7 @@ async fn each_daemon_accepts_its_file_and_the_stand_in_writes_the_same() {
     assert_eq!(listed_ports(&real["services.toml"]), [8001, 8002, 8003, 8006]);
     assert_eq!(listed_ports(&real["spawn-proxy.toml"]), [8001, 8002, 8003, 8004, 8005, 8006]);
     assert!(real["spawn-proxy.toml"].contains("name = \"n2/plain\""));
+    assert!(real["notes/nodes.toml"].contains("name = \"app-5f0c41d2a97e\""));
     assert!(real["reception-agent.toml"].contains("api = \"http://127.0.0.1:8009\""));
     assert!(real["cluster-node.toml"].contains("addr = \"tcp://[::1]:8010\""));
     assert!(real["standby-runner.toml"].contains("verify-rate = \"20MiB\""));
