@@ -6,7 +6,7 @@ ARG BASE=debian:bookworm-slim
 FROM ${BASE} AS base
 # State directories: writable by any user, since compose runs them as the owner of the secrets.
 RUN install -d -m 1777 /var/lib/cluster-node /var/lib/demo /var/lib/job /var/lib/reception-agent /var/lib/services \
-    /var/lib/spawn-proxy
+    /var/lib/spawn-proxy /var/lib/web
 STOPSIGNAL SIGTERM
 
 FROM base AS zmq
@@ -44,7 +44,6 @@ COPY reception-agent /
 FROM base AS demo
 ENV DEMO_ADDRESS=:8080 DEMO_DATA=/var/lib/demo/values
 EXPOSE 8080
-VOLUME /var/lib/demo
 HEALTHCHECK --interval=10s --timeout=6s --start-period=10s --retries=3 CMD ["demo", "healthcheck"]
 ENTRYPOINT ["demo"]
 USER 10001:10001

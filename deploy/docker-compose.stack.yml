@@ -114,12 +114,12 @@ services:
       - sh
       - -c
       - >-
-        exec spawn-proxy claim --volume /var/lib/demo --data /tmp/data --
+        exec spawn-proxy claim --volume /var/lib/web --data /tmp/data --
         reception-agent register web --address "$$HOSTNAME" --port 8080 --tag keyrouter --tag keyrouter-names
         --drain-delay 2s --grace 25s --
         spawn-proxy beside --listen :8080 --service 127.0.0.1:8081 --data /tmp/data --secret-file /run/secrets/nodes-secret --
         demo --name "$$HOSTNAME"
-    volumes: ["web-data:/var/lib/demo"]
+    volumes: ["web-data:/var/lib/web"]
     environment:
       DEMO_ADDRESS: 127.0.0.1:8081
       DEMO_DATA: /tmp/data/values
