@@ -20,7 +20,7 @@ jobs:
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v5
-      # scripts/test --all fetches Kubernetes' API server with it.
+      # scripts/test --ci fetches Kubernetes' API server with it.
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
@@ -28,7 +28,7 @@ jobs:
       # The tests take their servers from Debian, so they run in a container. They start more containers beside it,
       # which mount their files. So it shares the runner's engine, network and processes, and has the sources and Rust
       # at paths that the engine sees too.
-      - name: The checks and scripts/test --all
+      - name: The checks and scripts/test --ci
         run: |
           docker run --rm --privileged --network host --pid host --workdir "$PWD" \
             --volume "$PWD:$PWD" --volume /tmp:/tmp --volume /dev:/dev \

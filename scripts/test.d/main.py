@@ -82,7 +82,7 @@ class Run:
             if not self.junit_of(stage).exists():
                 return
 
-        if self.is_whole and self.level == "all":
+        if self.is_whole and self.level in ("ci", "all"):
             for name, options in SHORT_SOAKS.items():
                 self.step(name, ["scripts/soak", *options, "--bin", str(self.programs)])
 

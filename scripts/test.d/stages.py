@@ -105,6 +105,28 @@ NOT_QUICK = "kind(test) & " + any_of(
     "test(/(^|::)kills_/)",
 )
 
+# What --ci leaves out of --all, to end within an hour on two cores. Each feature keeps its shorter tests.
+NOT_IN_CI = any_of(
+    LONG_SIMULATIONS,
+    tests_of(
+        "standby-runner",
+        "backup_history::every_restored_second",
+        "catch_up::(after_a_|what_the_trail)",
+        "commands::a_backup_under_load",
+        "damage::a_different_rotten_file",
+        "drill::a_(failed_start|switchover_that_comes_back)",
+        "faults::a_store_that_forgets",
+        "following::(old_changes_expire|without_room)",
+        "protect::(a_directory_is_|a_file_that_differs|a_port_that|a_primary_that_is_lost|an_attempt_that_fails)",
+        "setbacks::what_a_promotion_gives_up",
+        "signed::a_port_that_is_forged",
+        "two_copies::the_outdated_standby",
+    ),
+    tests_of("spawn-proxy", "copies::equal::times_in_answers"),
+    tests_of("gone-runner", "psql::the_same_addresses"),
+    tests_of("system-tests", "demo::each_part", "clients_notice_no_fault_of_any_part", "stack::", "setup::a_project_goes"),
+)
+
 
 @dataclass(frozen=True)
 class Stage:
@@ -123,7 +145,7 @@ FOR_EVERYONE = [
     Stage("daemons", f"not {COMPUTES}", offers="nothing"),
     Stage("fuse", FUSE, offers="fuse"),
 ]
-FOR_CI = [
+FOR_ROOT = [
     Stage("mounts-and-builds", any_of(NEEDS_MORE, SLOW), offers="everything", computes=True),
     Stage("stores-and-services", f"{any_of(NEEDS_MORE, SLOW)} - {COMPUTES}", offers="everything"),
     Stage("upgrades", UPGRADES, offers="everything"),
@@ -137,16 +159,19 @@ FOR_SOAKS = [
 LEVELS = {
     "quick": [stage for stage in FOR_EVERYONE if stage.offers == "nothing"],
     "default": FOR_EVERYONE,
-    "all": FOR_EVERYONE + FOR_CI,
+    "ci": FOR_EVERYONE + FOR_ROOT,
+    "all": FOR_EVERYONE + FOR_ROOT,
     "machines": FOR_SOAKS,
 }
 
 
 def filter_of(stage: Stage, level: str) -> str:
     """A test belongs to the last stage that names it. The first names them all, so each test is in exactly one."""
-    stages = FOR_EVERYONE + FOR_CI + FOR_SOAKS
+    stages = FOR_EVERYONE + FOR_ROOT + FOR_SOAKS
     excluded = [later.tests for later in stages[stages.index(stage) + 1 :]]
     if level == "quick":
         excluded.append(NOT_QUICK)
+    if level == "ci":
+        excluded.append(NOT_IN_CI)
 
     return f"({stage.tests}) - {any_of('none()', *excluded)}"
