@@ -21,6 +21,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anyhow::{Context, bail, ensure};
 use daemon::{durable, private};
+use rustix::fs::Access;
 use serde::{Deserialize, Serialize};
 
 use crate::protocol::{Admission, Condition, Data, Progress, Recorded};
@@ -280,6 +281,9 @@ fn open_locked(root: &Path) -> anyhow::Result<File> {
     let cannot_open = || format!("cannot open {}", root.display());
     fs::create_dir_all(root).with_context(cannot_open)?;
     let handle = File::open(root).with_context(cannot_open)?;
+    rustix::fs::access(root, Access::WRITE_OK).with_context(|| {
+        format!("cannot write to {}: give it to the user who runs the wrapper", root.display())
+    })?;
 
     match handle.try_lock() {
         Err(TryLockError::WouldBlock) => {

@@ -143,7 +143,7 @@ impl Wrapper {
         }
 
         let child = self.spec()?.spawn(Boottime::NEVER).await?;
-        tracing::info!(pid = child.pid(), "the service has been started");
+        tracing::info!(pid = child.pid(), expected_at = self.config.service, "the service has been started");
         let started = self.until_listening(run, &child).await;
 
         if started.is_ok() && run.ending().is_none() {
