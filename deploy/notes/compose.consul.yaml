@@ -5,7 +5,11 @@ services:
     scale: 3
     restart: unless-stopped
     stop_grace_period: 1m
-    environment: { RECEPTION_AGENT_BACKEND: "consul://consul:8500" }
+    environment:
+      SPAWN_PROXY_BESIDE_SERVICE: 127.0.0.1:${APP_PORT:?}
+      SPAWN_PROXY_BESIDE_DATA: ${APP_DATA:?}
+      SPAWN_PROXY_BESIDE_SECRET_FILE: /run/secrets/nodes
+      RECEPTION_AGENT_BACKEND: consul://consul:8500
     volumes: ["copies:/copies"]
     secrets: [nodes]
 

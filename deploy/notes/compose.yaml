@@ -3,12 +3,16 @@ x-app: &app
   build: .
   restart: unless-stopped
   stop_grace_period: 1m
+  environment:
+    SPAWN_PROXY_BESIDE_SERVICE: 127.0.0.1:${APP_PORT:?}
+    SPAWN_PROXY_BESIDE_DATA: ${APP_DATA:?}
+    SPAWN_PROXY_BESIDE_SECRET_FILE: /run/secrets/nodes
   secrets: [nodes]
 
 services:
-  app-1: { <<: *app, volumes: ["app-1:/data"] }
-  app-2: { <<: *app, volumes: ["app-2:/data"] }
-  app-3: { <<: *app, volumes: ["app-3:/data"] }
+  app-1: { <<: *app, volumes: ["app-1:${APP_DATA}"] }
+  app-2: { <<: *app, volumes: ["app-2:${APP_DATA}"] }
+  app-3: { <<: *app, volumes: ["app-3:${APP_DATA}"] }
 
   proxy:
     image: localhost/muster/spawn-proxy

@@ -41,7 +41,7 @@ gather_documents() {
     cp -r deploy/{Dockerfile,*.toml,*.tmpl,*.yml,consul,consul-template,etc,etcd,examples,grafana,haproxy,kubernetes} \
         deploy/{prometheus,redis,standby} bins/cluster-node/examples/app.* "$doc/examples/"
     mkdir "$doc/examples/notes"
-    cp deploy/notes/{.dockerignore,*Dockerfile,*.py,*.sh,*.tmpl,*.yaml} "$doc/examples/notes/"
+    cp deploy/notes/{.dockerignore,.env,*Dockerfile,*.py,*.sh,*.tmpl,*.yaml} "$doc/examples/notes/"
     # Rewrites links to files that the package installs elsewhere or not at all.
     find "$doc" -name '*.md' -exec sed -i -e 's/CHANGELOG\.md)/changelog.gz)/' -e 's|bins/cluster-node/examples/|examples/|' \
         -e 's|\[\([^]]*\)\]([./]*crates/[^)]*)|\1|g' {} +

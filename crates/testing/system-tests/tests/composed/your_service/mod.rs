@@ -10,13 +10,13 @@ use system_tests::read;
 use testkit::{eventually, needs};
 
 use self::author::{Author, Notes};
-use self::project::Project;
+use self::project::{DATA, Project};
 use crate::containers::clear_stale;
 use crate::stage::SOON;
 
 /// Prints each note of one copy, with all of its columns.
-const PRINT_NOTES: &str = r#"python3 -c 'import sqlite3
-for note in sqlite3.connect("/data/notes.db").execute("SELECT * FROM notes"): print(*note)'"#;
+const PRINT_NOTES: &str = r#"python3 -c 'import sqlite3, sys
+for note in sqlite3.connect(sys.argv[1]).execute("SELECT * FROM notes"): print(*note)'"#;
 
 /// A reader of the guide, who takes its sections in order.
 struct Reader {
@@ -80,7 +80,7 @@ impl Reader {
     }
 
     fn rows_up_to(&self, last_id: u64, copy: &str) -> Vec<String> {
-        let rows = self.project.run(&format!("docker exec {copy} {PRINT_NOTES}"));
+        let rows = self.project.run(&format!("docker exec {copy} {PRINT_NOTES} {DATA}/notes.db"));
         let id_of = |row: &str| row.split(' ').next().unwrap().parse::<u64>().unwrap();
         rows.lines().filter(|row| id_of(row) <= last_id).map(str::to_owned).collect()
     }
@@ -128,7 +128,7 @@ async fn operate_three_named_copies(reader: &mut Reader) {
 
     reader.follow_without_a_failure("A nightly job", 4, &author).await;
     eventually("the job to run", SOON, async || {
-        let logs = reader.project.run("docker compose -f compose.yaml -f compose.nightly.yaml logs nightly");
+        let logs = reader.project.run("docker compose logs nightly");
         logs.contains(r#"{"removed": 0}"#).then_some(())
     })
     .await;

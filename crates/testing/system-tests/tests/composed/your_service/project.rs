@@ -12,6 +12,7 @@ use crate::containers::{compose_2, docker, remove_images, run, try_run};
 use crate::guide::{replaced, run_block};
 
 const IMAGES: [&str; 4] = ["spawn-proxy-templated", "spawn-proxy", "reception-agent", "gone-runner"];
+pub(super) const DATA: &str = "/var/lib/notes";
 
 /// Dropping this removes its containers, volumes and images.
 pub(super) struct Project {
@@ -56,6 +57,10 @@ impl Project {
                 replace(&format!("muster/{image}{end}"), &format!("muster/{image}:{}{end}", self.name));
             }
         }
+        // As for a service of one's own, whose data is elsewhere.
+        replace("=/data\n", &format!("={DATA}\n"));
+        replace("\"/data/", &format!("\"{DATA}/"));
+
         replace("python:3-slim", "muster/stand-in-python");
         if docker(&["images", "--quiet", "consul:1.8.7"]).is_empty() {
             replace("consul:1.8.7", "muster/stand-in-consul:1.8.7");
