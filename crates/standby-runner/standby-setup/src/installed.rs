@@ -8,14 +8,14 @@ use anyhow::{bail, ensure};
 use standby_backup::{Content, Description};
 
 use crate::accounts::Account;
-use crate::description;
+use crate::backup::description;
+use crate::data::state_dir::StateDir;
+use crate::group_files::phase::{Phase, Role, unfinished};
+use crate::group_files::store::Member;
 use crate::group_files::{GroupFiles, ROLE};
 use crate::host::Host;
 use crate::linux::AccountChanges;
-use crate::phase::{Phase, Role, unfinished};
 use crate::settings::Settings;
-use crate::state_dir::StateDir;
-use crate::store::Member;
 
 const AWAITS_MACHINES: &str = "the service still runs on the first machine alone: run `standby-runner join` until \
                                the group has three machines; `standby-runner token` on the first prints the line";

@@ -17,8 +17,8 @@ use super::foreign_ids::ForeignIds;
 use super::owned_files::{OwnedFiles, SpecialMode};
 use super::running_as;
 use crate::accounts::{Account, Change, Kind, Renumbering, Table};
-use crate::disk::Disk;
-use crate::requirements::Usage;
+use crate::host::disk::Disk;
+use crate::offer::requirements::Usage;
 use crate::settings::Settings;
 
 const NOTE: &str = "/var/lib/standby-runner/renumbering.json";

@@ -7,9 +7,9 @@ use managed_service::{ImagePlan, Service, Tool, sockets};
 
 use super::accounts::Corrections;
 use super::firewall;
-use crate::compatibility::{Candidate, Comparison, Compatibility};
-use crate::offered_files::{self, OfferedFile};
-use crate::requirements::Requirements;
+use crate::offer::compatibility::{Candidate, Comparison, Compatibility};
+use crate::offer::offered_files::{self, OfferedFile};
+use crate::offer::requirements::Requirements;
 use crate::settings::Settings;
 use crate::single_file::{REPLACED_FILES, SingleFile};
 

@@ -17,8 +17,8 @@ use terminal_text::word;
 
 use super::compare::difference;
 use super::uncovered::{UncoveredView, is_covered};
-use crate::disk::{Disk, Kind, Measure, Volume};
-use crate::requirements::{MOST_FILES, size_of, walk};
+use crate::host::disk::{Disk, Kind, Measure, Volume};
+use crate::offer::requirements::{MOST_FILES, size_of, walk};
 
 /// How far the clock of the machine that wrote a file may have been ahead.
 const CLOCK_SKEW: Duration = Duration::from_secs(60);

@@ -22,8 +22,9 @@ use std::time::{Duration, Instant, SystemTime};
 use managed_service::Tool;
 use tokio::runtime::Handle;
 
+use crate::group_files;
+use crate::host::terminal;
 use crate::host::{Clock, Host, Operator, Runner, Systemd};
-use crate::{group_files, terminal};
 pub use accounts::AccountChanges;
 pub(crate) use disk::LocalDisk;
 pub use uncovered::MOUNT_PREFIX;

@@ -19,10 +19,10 @@ use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
 use crate::host::{JoinServer, MOMENT, Network};
-use crate::protocol::{NoResponse, OTHER_VERSION, Request};
+use crate::offer::protocol::{NoResponse, OTHER_VERSION, Request};
+use crate::offer::token::Token;
 use crate::settings::Settings;
 use crate::single_file::LARGEST_SINGLE_FILE;
-use crate::token::Token;
 
 /// An address for documentation, which only the default route covers.
 const ANYWHERE: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));

@@ -10,11 +10,11 @@ use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use super::files::MOUNTS;
 use super::trial::{Mishap, Process, Trial, run_process};
 use super::world::{GROUP, Machine, SERVICE, SETTINGS_FILE, World, ip};
+use crate::commands::join::{JoinOptions, join};
+use crate::commands::setup::{SetupOptions, setup};
+use crate::commands::{invite, leave, recover};
 use crate::host::{Clock, Host, Runner};
-use crate::join::{JoinOptions, join};
 use crate::settings::Choices;
-use crate::setup::{SetupOptions, setup};
-use crate::{invite, leave, recover};
 
 pub(super) const MISHAPS: [Mishap; 3] = [Mishap::Kill, Mishap::PowerCut(&MOUNTS), Mishap::DiskError];
 const SHOWN_LINES: usize = 150;

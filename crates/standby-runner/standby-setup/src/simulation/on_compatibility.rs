@@ -6,8 +6,8 @@ use anyhow::bail;
 use managed_service::ImagePlan;
 
 use super::trial::Process;
-use crate::compatibility::{Candidate, Comparison, Compatibility};
-use crate::requirements::Requirements;
+use crate::offer::compatibility::{Candidate, Comparison, Compatibility};
+use crate::offer::requirements::Requirements;
 use crate::settings::Settings;
 use crate::single_file::SingleFile;
 

@@ -10,7 +10,7 @@ use anyhow::ensure;
 use super::files::{MOUNTS, Node, mount_of};
 use super::trial::Process;
 use super::world::DIRECTORIES;
-use crate::disk::{Disk, Kind, Measure, Volume};
+use crate::host::disk::{Disk, Kind, Measure, Volume};
 
 pub(super) const BYTES_OF_A_FILE: u64 = 1 << 20;
 

@@ -10,8 +10,8 @@ use standby::{Amendments, Supply};
 use super::files::Node;
 use super::trial::{Process, run_process};
 use super::world::{STATE_DIR, World};
+use crate::commands::protect::{Examination, FileCopy, Machines, OwnFiles, RunningGroup, copy_out_of_mirror};
 use crate::host::Clock;
-use crate::protect::{Examination, FileCopy, Machines, OwnFiles, RunningGroup, copy_out_of_mirror};
 
 const STAGE: &str = "/var/lib/standby-runner/wiki/data/.standby-runner-stage";
 

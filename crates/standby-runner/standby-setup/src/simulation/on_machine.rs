@@ -14,13 +14,13 @@ use serde_json::Value;
 use super::files::Node;
 use super::trial::{Process, run_process};
 use super::world::{DIRECTORIES, DISMISS, ENABLED, FENCE, GROUP, INVITE, RUNNER, SERVICE, World};
-use crate::dismiss;
+use crate::commands::dismiss;
+use crate::commands::invite::Invitations;
 use crate::host::{Clock, Host, Installation, JoinServer, Network, Operator, Systemd};
-use crate::invite::Invitations;
-use crate::protocol::{NoResponse, Request};
+use crate::offer::protocol::{NoResponse, Request};
+use crate::offer::token::Token;
 use crate::settings::Settings;
 use crate::survey::{Subject, Survey};
-use crate::token::Token;
 
 /// Nothing happens faster, and shorter pauses would only take more rounds.
 const SHORTEST_SLEEP: Duration = Duration::from_secs(1);

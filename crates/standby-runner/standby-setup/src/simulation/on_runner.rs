@@ -10,10 +10,10 @@ use standby::status::{Activity, Row, Status, StoreMember};
 
 use super::trial::Process;
 use super::world::{DIRECTORIES, GROUP, Record, World};
+use crate::group_files::store::ip_in;
 use crate::host::{CopyState, Network, Runner};
 use crate::installed::InstalledGroup;
 use crate::settings::Settings;
-use crate::store::ip_in;
 
 impl Process {
     fn settings(&self) -> anyhow::Result<Settings> {

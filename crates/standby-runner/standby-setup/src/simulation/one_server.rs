@@ -9,12 +9,13 @@ use super::lab::{Lab, MISHAPS, setup_options};
 use super::world::{BACKUP, DIRECTORIES, GROUP, SETTINGS_FILE, STATE_DIR, World};
 use crate::group_files::JOIN_KEY;
 use crate::host::Host;
+use crate::offer::token::Token;
 use crate::settings::Choices;
-use crate::token::Token;
 use crate::{
-    Backup, InstalledGroup, JoinOptions, SetupOptions, join, join_as_backup, leave_as_backup, revoke_token,
-    setup, setup_from,
+    Backup, InstalledGroup, JoinOptions, SetupOptions, join_as_backup, leave_as_backup, revoke_token,
+    setup_from,
 };
+use crate::{join, setup};
 
 const BACKUP_DIR: &str = "/var/backups/wiki";
 

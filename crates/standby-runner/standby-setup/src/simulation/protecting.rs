@@ -9,7 +9,7 @@ use super::files::{MOUNTS, Node};
 use super::lab::Lab;
 use super::trial::{Mishap, run_process};
 use super::world::STATE_DIR;
-use crate::protect::{protect, unprotect};
+use crate::commands::protect::{protect, unprotect};
 
 const MISHAPS: [Mishap; 4] = [Mishap::Kill, Mishap::PowerCut(&MOUNTS), Mishap::Failover, Mishap::DiskError];
 /// The commands run on a machine that is never the primary, so that they can outlive one.

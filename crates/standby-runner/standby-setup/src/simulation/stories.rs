@@ -7,11 +7,11 @@ use super::lab::{Lab, MISHAPS, setup_options};
 use super::on_disk::BYTES_OF_A_FILE;
 use super::trial::Mishap;
 use super::world::{DATA, DISMISS, GROUP, HOME, RUNNER, SETTINGS_FILE, STATE_DIR, STORE_DATA, World, ip};
-use crate::join::{JoinOptions, join};
-use crate::leave::leave;
-use crate::recover::recover;
+use crate::commands::join::{JoinOptions, join};
+use crate::commands::leave::leave;
+use crate::commands::recover::recover;
+use crate::commands::setup::setup;
 use crate::settings::Choices;
-use crate::setup::setup;
 
 /// What this machine's copy has now.
 fn copy_of(lab: &Lab, machine: usize) -> [String; 3] {

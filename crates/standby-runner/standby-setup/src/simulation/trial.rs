@@ -8,7 +8,7 @@ use anyhow::ensure;
 use parking_lot::Mutex;
 
 use super::world::{Machine, World};
-use crate::invite::Invitations;
+use crate::commands::invite::Invitations;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mishap {

@@ -8,9 +8,9 @@ use super::world::{
     DATA, DIRECTORIES, ENABLED, GROUP, HOME, RUNNER, SETTINGS_FILE, STATE_DIR, STORE, World, content,
 };
 use crate::group_files::GroupFiles;
-use crate::phase::INVITATION;
-use crate::requirements::walk;
-use crate::token::Invitation;
+use crate::group_files::phase::INVITATION;
+use crate::offer::requirements::walk;
+use crate::offer::token::Invitation;
 
 /// Machine 0 has the samples, with the directories and the data of the simulated service. Its runner is off.
 fn machine_of_0_4_0() -> Lab {

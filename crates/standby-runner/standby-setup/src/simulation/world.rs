@@ -9,8 +9,8 @@ use etcd_gateway::Seat;
 use standby::{Amendments, Id};
 
 use super::files::{Files, MOUNTS, Node};
+use crate::group_files::store::ip_in;
 use crate::settings::Settings;
-use crate::store::ip_in;
 
 pub(super) const GROUP: &str = "wiki";
 pub(super) const DIRECTORIES: [&str; 2] = ["/srv/wiki", "/var/lib/wiki"];

@@ -111,8 +111,8 @@ impl Summary {
 
     /// The accounts that this machine needs for the file, and for the directories that it lacks.
     pub(crate) fn owners(&self) -> Vec<(Kind, String)> {
-        let missing =
-            missing_directories(crate::aside::parent(&self.path), &self.parents).map(|(_, access)| access);
+        let missing = missing_directories(crate::data::aside::parent(&self.path), &self.parents)
+            .map(|(_, access)| access);
         missing.chain([&self.access]).flat_map(Access::names).collect()
     }
 }
@@ -214,7 +214,7 @@ impl SingleFile {
         }
 
         let kept = Self::read(&self.path)?.map(|own| own.keep_below(replaced)).transpose()?;
-        let written = create_directories(crate::aside::parent(&self.path), &self.parents)
+        let written = create_directories(crate::data::aside::parent(&self.path), &self.parents)
             .and_then(|()| self.write_to(&self.path));
         written.with_context(|| format!("cannot write {}", self.path.display()))?;
         Ok(kept)
@@ -262,7 +262,7 @@ impl SingleFile {
         let keep = || {
             // The directories above the original may have been what kept other users out.
             Handle::create_directories(replaced, 0o755)?.set_mode(0o700)?;
-            Handle::create_directories(crate::aside::parent(&place), 0o755)?;
+            Handle::create_directories(crate::data::aside::parent(&place), 0o755)?;
             self.write_to(&place)
         };
         keep().with_context(|| format!("cannot keep {} as {}", self.path.display(), place.display()))?;
@@ -272,7 +272,7 @@ impl SingleFile {
     fn write_to(&self, place: &Path) -> anyhow::Result<()> {
         let place = Entry::at(place)?;
         let directory = place.directory();
-        let unfinished = directory.entry(crate::aside::UNFINISHED);
+        let unfinished = directory.entry(crate::data::aside::UNFINISHED);
         // It may be left from an attempt that was interrupted.
         unfinished.remove()?;
 
@@ -303,7 +303,7 @@ fn read_parts<T>(
     };
 
     let read = |file: Handle| {
-        let parents = accesses_from(crate::aside::parent(path), owner)?;
+        let parents = accesses_from(crate::data::aside::parent(path), owner)?;
         Ok((read(&file)?, Access::of(&file.metadata()?, owner), parents))
     };
     file.and_then(read).map(Some).with_context(|| format!("cannot read {}", path.display()))

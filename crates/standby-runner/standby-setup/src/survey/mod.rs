@@ -41,7 +41,7 @@ use managed_service::places::is_volatile;
 use managed_service::{Description, OtherService, Service};
 
 use crate::hazards::Hazard;
-use crate::requirements::size_of;
+use crate::offer::requirements::size_of;
 use connections::Connections;
 use files::{Files, Kind, LocalFiles};
 use greeting::Server;

@@ -1,0 +1,311 @@
+//! What a machine needs to run a service as the inviting machine does, and the check of that. It changes nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::bail;
+use firewall::Admission;
+use managed_service::{Description, EngineNeeds, Service, Tool};
+use proc_info::Process;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use terminal_text::word;
+
+use crate::accounts::{Account, Kind};
+use crate::offer::offered_files::{self, OfferedFile};
+use crate::settings::Settings;
+
+/// Beyond these, the size of the data and its owners are only an estimate.
+pub(crate) const MOST_FILES: usize = 2_000_000;
+const MOST_SETTINGS_FILES: usize = 2000;
+const LARGEST_SETTINGS_FILE: u64 = 1 << 20;
+const MOST_NAMED_FILES: usize = 8;
+/// Besides these, all whose names end in `.d`.
+const SHARED_IN_ETC: [&str; 12] = [
+    "NetworkManager",
+    "apt",
+    "dbus-1",
+    "init",
+    "logcheck",
+    "network",
+    "ppp",
+    "resolvconf",
+    "security",
+    "sv",
+    "systemd",
+    "ufw",
+];
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Requirements {
+    pub(crate) data_bytes: u64,
+    pub(crate) accounts: Vec<Account>,
+    /// The version of each package that has one of the units.
+    packages: BTreeMap<String, String>,
+    /// The id of each image. Nothing reads it, but version 0.6 needs the field.
+    #[serde(default)]
+    images: BTreeMap<String, Option<String>>,
+    /// A checksum for each file of settings that is not mirrored.
+    settings: BTreeMap<PathBuf, String>,
+    #[serde(default)]
+    pub(crate) files: Vec<OfferedFile>,
+    #[serde(default)]
+    pub(crate) engine: Option<EngineNeeds>,
+    /// Which clients the firewall lets reach the ports. `None` in a backup of version 0.5, or if the rules cannot be read.
+    #[serde(default)]
+    pub(crate) admission: Option<Admission>,
+}
+
+/// The size and the owners of some directories.
+#[derive(Default)]
+pub(crate) struct Usage {
+    bytes: u64,
+    pub(crate) owners: BTreeSet<(Kind, u32)>,
+}
+
+impl Usage {
+    pub(crate) fn of(directories: &[PathBuf]) -> Self {
+        let mut usage = Self::default();
+        let mut linked = BTreeSet::new();
+        for (_, file) in walk(directories).take(MOST_FILES) {
+            let is_counted = file.is_file() && file.nlink() > 1 && !linked.insert((file.dev(), file.ino()));
+            if is_counted {
+                continue;
+            }
+
+            usage.bytes += file.blocks() * 512;
+            usage.owners.extend([(Kind::User, file.uid()), (Kind::Group, file.gid())]);
+        }
+        usage
+    }
+}
+
+/// The space that these directories take on disk. It blocks.
+pub fn size_of(directories: &[PathBuf]) -> u64 {
+    Usage::of(directories).bytes
+}
+
+/// Everything in and below these paths, without following links.
+pub(crate) fn walk(tops: &[PathBuf]) -> impl Iterator<Item = (PathBuf, fs::Metadata)> {
+    let mut pending = tops.to_vec();
+    std::iter::from_fn(move || {
+        loop {
+            let path = pending.pop()?;
+            let Ok(file) = path.symlink_metadata() else { continue };
+            if file.is_dir() {
+                pending.extend(path.read_dir().into_iter().flatten().flatten().map(|entry| entry.path()));
+            }
+            return Some((path, file));
+        }
+    })
+}
+
+impl Requirements {
+    /// This machine has the service's directories below `top`. It blocks.
+    pub(crate) fn of_this_machine(
+        settings: &Settings,
+        top: &Path,
+        admission: Option<Admission>,
+    ) -> anyhow::Result<Self> {
+        let plan = settings.plan()?;
+        let description = plan.describe()?;
+        let below_top = |directory: &PathBuf| top.join(directory.strip_prefix("/").unwrap_or(directory));
+        let usage = Usage::of(&settings.directories().iter().map(below_top).collect::<Vec<_>>());
+
+        Ok(Self {
+            data_bytes: usage.bytes,
+            // The users in a container are those of its image.
+            accounts: if matches!(settings.service(), Service::Units(_)) {
+                accounts(&usage, &description)
+            } else {
+                Vec::new()
+            },
+            packages: packages(&description),
+            settings: checksums(&description, settings.directories()),
+            images: description.images,
+            files: offered_files::list(settings)?,
+            engine: plan.engine_needs()?,
+            admission,
+        })
+    }
+
+    /// Fails if this machine could not run the service. Otherwise it returns the differences that may be intended.
+    /// With `awaits_files`, the service may be incomplete here until those are copied.
+    pub(crate) fn check(
+        &self,
+        settings: &Settings,
+        inviter: &str,
+        awaits_files: bool,
+    ) -> anyhow::Result<Vec<String>> {
+        let missing: Vec<&str> =
+            self.packages.keys().filter(|name| version_of(name).is_none()).map(String::as_str).collect();
+        let awaits_copy = self.engine.is_some() && has_mirrored_project(settings);
+
+        let description = match settings.plan().and_then(|plan| plan.describe()) {
+            Err(error) if !missing.is_empty() => {
+                let packages: Vec<String> = missing.iter().map(word).collect();
+                bail!("{error:#}; on {inviter} it comes with `apt install {}`", packages.join(" "))
+            }
+            Err(_) if awaits_files || awaits_copy => return Ok(self.other_versions(inviter)),
+            description => description?,
+        };
+
+        Ok([self.other_versions(inviter), self.other_settings(&description, settings, inviter)].concat())
+    }
+
+    fn other_versions(&self, inviter: &str) -> Vec<String> {
+        let mut differences = Vec::new();
+        for (name, version) in &self.packages {
+            if let Some(own) = version_of(name).filter(|own| own != version) {
+                differences.push(format!("{name} has version {own} here, and {version} on {inviter}"));
+            }
+        }
+        differences
+    }
+
+    fn other_settings(&self, description: &Description, settings: &Settings, inviter: &str) -> Vec<String> {
+        let mut differences = Vec::new();
+        let own = checksums(description, settings.directories());
+        let is_copied = |path: &&PathBuf| self.files.iter().any(|file| file.summary.path == **path);
+        let paths: BTreeSet<&PathBuf> =
+            own.keys().chain(self.settings.keys()).filter(|path| !is_copied(path)).collect();
+        let differing: Vec<_> =
+            paths.into_iter().filter(|path| own.get(*path) != self.settings.get(*path)).collect();
+        differences.extend(
+            differing
+                .iter()
+                .take(MOST_NAMED_FILES)
+                .map(|path| format!("{} is not as on {inviter}", path.display())),
+        );
+        if differing.len() > MOST_NAMED_FILES {
+            differences.push(format!("and {} more files", differing.len() - MOST_NAMED_FILES));
+        }
+        differences
+    }
+}
+
+fn has_mirrored_project(settings: &Settings) -> bool {
+    let Service::Compose(project) = settings.service() else { return false };
+    settings.directories().iter().any(|directory| project.file.starts_with(directory))
+}
+
+/// Those that own the service's files, or will own the files that it creates.
+fn accounts(usage: &Usage, description: &Description) -> Vec<Account> {
+    let mut ids = usage.owners.clone();
+    ids.extend(description.users.iter().filter_map(|name| Some((Kind::User, Kind::User.id_of(name)?))));
+    ids.extend(description.pids.iter().flat_map(|pid| ids_of_process(*pid)));
+    Account::with_ids(&ids)
+}
+
+/// The users and groups that a process acts as. It has none once it has ended. It blocks.
+pub fn ids_of_process(pid: i32) -> BTreeSet<(Kind, u32)> {
+    let Some(status) = Process::Pid(pid).status() else { return BTreeSet::new() };
+    let users = [status.ruid, status.euid, status.suid, status.fuid].map(|id| (Kind::User, id));
+    let groups = [status.rgid, status.egid, status.sgid, status.fgid].map(|id| (Kind::Group, id));
+    users.into_iter().chain(groups).collect()
+}
+
+/// Empty where there is no dpkg.
+fn packages(description: &Description) -> BTreeMap<String, String> {
+    let package_of = |file: &PathBuf| {
+        // dpkg may know the file by its path from before /usr was merged.
+        let pattern = format!("*{}", file.display().to_string().trim_start_matches("/usr"));
+        let found = Tool::new("dpkg-query").with(["--search", &pattern]).output().ok()?;
+        let name = found.split([':', ',']).next()?.to_owned();
+        version_of(&name).map(|version| (name, version))
+    };
+    description.unit_files.iter().filter(|file| file.is_file()).filter_map(package_of).collect()
+}
+
+fn version_of(package: &str) -> Option<String> {
+    let shown = Tool::new("dpkg-query")
+        .with(["--show", "--showformat=${db:Status-Status} ${Version}", "--", package])
+        .output()
+        .ok()?;
+    shown.strip_prefix("installed ").map(str::to_owned)
+}
+
+/// The directories and files in which the service has settings that are not mirrored.
+pub(crate) fn places_of_settings(description: &Description, mirrored: &[PathBuf]) -> Vec<PathBuf> {
+    let of_packages = packages(description).into_keys().flat_map(|package| settings_files_of(&package));
+    let mut places: BTreeSet<PathBuf> = of_packages.filter_map(|file| own_place_in_etc(&file)).collect();
+    places.extend(description.settings.iter().cloned());
+
+    let is_covered = |place: &PathBuf| {
+        place.ancestors().skip(1).any(|outer| places.contains(outer))
+            || mirrored.iter().any(|directory| place.starts_with(directory))
+    };
+    places.iter().filter(|place| place.exists() && !is_covered(place)).cloned().collect()
+}
+
+fn settings_files_of(package: &str) -> Vec<PathBuf> {
+    let listed =
+        Tool::new("dpkg-query").with(["--show", "--showformat=${Conffiles}", "--", package]).output();
+    listed
+        .unwrap_or_default()
+        .lines()
+        .filter_map(|line| line.split_whitespace().next())
+        .map(PathBuf::from)
+        .collect()
+}
+
+/// `/etc/mysql` for `/etc/mysql/conf.d/server.cnf`. `None` for a file that a package has put there for another program.
+fn own_place_in_etc(file: &Path) -> Option<PathBuf> {
+    let name = file.strip_prefix("/etc").ok()?.iter().next()?.to_str()?;
+    let is_shared = name.ends_with(".d") || name.starts_with("cron.") || SHARED_IN_ETC.contains(&name);
+
+    match name {
+        "default" => Some(file.to_owned()),
+        _ => (!is_shared).then(|| Path::new("/etc").join(name)),
+    }
+}
+
+fn checksums(description: &Description, mirrored: &[PathBuf]) -> BTreeMap<PathBuf, String> {
+    let checksum = |(path, file): (PathBuf, fs::Metadata)| {
+        let content = if file.is_symlink() {
+            path.read_link().ok()?.into_os_string().into_encoded_bytes()
+        } else if file.is_file() && file.len() <= LARGEST_SETTINGS_FILE {
+            crate::regular_file::read(&path, LARGEST_SETTINGS_FILE).ok()?
+        } else {
+            return None;
+        };
+        Some((path, Sha256::digest(content).iter().map(|byte| format!("{byte:02x}")).collect()))
+    };
+
+    let tops = places_of_settings(description, mirrored);
+    let files = walk(&tops).filter(|(path, _)| !mirrored.iter().any(|directory| path.starts_with(directory)));
+    files.take(MOST_SETTINGS_FILES).filter_map(checksum).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_requirements_of_version_0_4_can_be_read() {
+        let sent = r#"{"data_bytes": 1, "accounts": [{"kind": "User", "name": "wiki", "id": 101}], "packages": {},
+                       "images": {}, "settings": {}}"#;
+        let read: Requirements = serde_json::from_str(sent).unwrap();
+
+        assert_eq!(
+            read.accounts,
+            [Account { kind: Kind::User, name: "wiki".into(), id: 101, profile: None }]
+        );
+        assert!(read.files.is_empty() && read.engine.is_none());
+    }
+
+    #[test]
+    fn a_file_of_a_package_leads_to_the_settings_of_its_service() {
+        let place = |file: &str| own_place_in_etc(Path::new(file));
+
+        assert_eq!(place("/etc/mysql/mariadb.conf.d/50-server.cnf"), Some("/etc/mysql".into()));
+        assert_eq!(place("/etc/memcached.conf"), Some("/etc/memcached.conf".into()));
+        assert_eq!(place("/etc/default/slapd"), Some("/etc/default/slapd".into()));
+        for file in ["/etc/init.d/mariadb", "/etc/cron.daily/apache2", "/etc/ufw/applications.d/a", "/opt/a"]
+        {
+            assert_eq!(place(file), None, "{file}");
+        }
+    }
+}
