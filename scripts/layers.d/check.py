@@ -48,9 +48,10 @@ LAYERS = {
     "update-log": 2,
     "runner": 3,
     "standby-backup": 3,
-    "standby-setup": 4,
+    "service-needs": 4,
+    "standby-setup": 5,
 }
-BINS = 5
+BINS = 6
 # `common` is pure: none of these may be below it, however far.
 IO_CRATES = {
     "async-std", "hyper", "hyper-util", "mio", "redis", "reqwest", "rustix", "rustls", "smol",

@@ -13,12 +13,11 @@ use managed_service::Service;
 use runner::api::ApiConfig;
 use runner::health::HealthConfig;
 use runner::will::LockUrl;
+use service_needs::{Declared, Overrides, Subject};
 use standby::{Amendments, Keeps};
-use standby_setup::Overrides;
 use supervise::User;
 use transparent_relay::ClientAddress;
 
-use crate::coverage::{Declared, Subject};
 use crate::layout::{Directory, Layout};
 use crate::peer::Keys;
 use crate::port::{Port, is_wildcard, loopback_addresses};
@@ -287,6 +286,7 @@ impl Reader<'_> {
             ignored: ignored?,
             undecided: undecided?,
             overrides: overrides(self.values),
+            ..Declared::default()
         })
     }
 

@@ -10,11 +10,11 @@ use floating_address::FloatingAddress;
 use managed_service::Service;
 use runner::api::ApiConfig;
 use safe_path::real_path;
+use service_needs::Subject;
 use standby_setup::{Backup, Choices, JoinOptions, Reachability, SetupOptions};
 
 use crate::backup::restore::Chosen;
 use crate::config::overrides;
-use crate::coverage::Subject;
 use crate::join_token;
 use crate::own_program::this_machine;
 use crate::peer::Keys;

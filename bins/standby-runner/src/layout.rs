@@ -165,6 +165,11 @@ impl Layout {
         }
     }
 
+    /// Further paths at which the service's files show.
+    pub(crate) fn aliases(&self) -> Vec<PathBuf> {
+        self.directories.iter().map(Directory::name).chain([self.mount.clone()]).collect()
+    }
+
     /// Where a copy has this path of the service, if it is mirrored.
     pub(crate) fn in_copy(&self, path: &Path) -> Option<PathBuf> {
         let in_directory = |directory: &Directory| {

@@ -1,13 +1,12 @@
 //! standby-runner: runs one copy of any service, and keeps its files on several machines.
 //!
-//! The crate `standby` decides who leads, and `mirror` handles the files. This one connects them to the store,
-//! the other machines, the service and its clients.
+//! The crate `standby` decides who leads, `mirror` handles the files, and `service-needs` knows what else the service
+//! uses. This one connects them to the store, the other machines, the service and its clients.
 //!
 //! | module | what it does |
 //! | --- | --- |
 //! | [`settings`], `config` | the table of settings; the typed, validated configuration |
-//! | `layout`, `port`, `coverage` | the service's directories and ports; what else its owner has settled |
-//! | `needs` | what the service needs of each machine besides the mirror |
+//! | `layout`, `port` | the service's directories and ports |
 //! | [`app`] | chooses the subcommand |
 //! | `run` | the daemon |
 //! | [`installer`], `own_program` | passes `setup`, `join` and their like to the crate `standby-setup`; what that needs of this one |
@@ -25,7 +24,6 @@ pub mod backup;
 mod commands;
 mod config;
 mod copy;
-mod coverage;
 mod dismissed;
 mod group_file;
 mod helper;
@@ -37,7 +35,6 @@ mod lookout;
 mod marks_file;
 mod mount_name;
 pub mod mount_watchdog;
-mod needs;
 mod own_program;
 mod peer;
 mod port;

@@ -14,13 +14,13 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use mirror::{Checksum, Doubt, History, Milestone, Point, Region, RelativePath, Scope};
 use serde::{Deserialize, Serialize};
+pub use service_needs::{Concern, Daemon, FileCopy, Finding, Fingerprint, Inventory, Question, Remedy};
 pub use standby::status::{Backup, Comparison, Progress};
 use standby::{Amendments, Hello, Id, Position, Report, Room, Supply};
 use standby_backup::{Content, Mark};
-pub use standby_setup::{Examination, FileCopy, Remedy};
+pub use standby_setup::Examination;
 
-pub use crate::needs::{Daemon, FileState, Fingerprint, Inventory, Needs, Question};
-pub use crate::service_details::{Concern, FailedStart, Finding, ServiceDetails, ServiceState, Starts, Stop};
+pub use crate::service_details::{FailedStart, ServiceDetails, ServiceState, Starts, Stop};
 pub use crate::setup::Setup;
 
 /// The path of every call, with the version of this protocol.
@@ -91,7 +91,7 @@ pub enum Call {
     /// Such a file follows as JSON, without frames. That is `null` if there is none.
     ReadFile(PathBuf),
     /// Answered with the steps by which this machine would get these accounts.
-    PlanAccounts(Vec<standby_setup::Account>),
+    PlanAccounts(Vec<service_needs::Account>),
     /// Has a machine take these supplies of the record's amendments. Answered with remarks for the operator.
     TakeSupplies(BTreeSet<Supply>),
     /// Such a supply follows without frames: an image as `docker save` writes it, and anything else as JSON.

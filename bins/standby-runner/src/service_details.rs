@@ -4,10 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
+use service_needs::images::Images;
+use service_needs::{Finding, Needs, Owners};
 use standby::Accepted;
-use standby_setup::Remedy;
-
-use crate::needs::Needs;
 
 /// The service on one machine.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -44,16 +43,12 @@ pub struct ServiceDetails {
     pub amendments_failure: Option<String>,
     /// The runner is going to restart by itself, for the ports and units that `protect` has changed.
     pub awaits_restart: bool,
-    /// The user id that a command runs as.
-    pub uid: Option<u32>,
-    /// The ids of the users that its units run as.
-    pub users: BTreeMap<String, u32>,
-    /// For a compose project: a checksum of each image.
-    pub images: BTreeMap<String, String>,
-    /// When each of those images was built, in seconds since 1970.
-    pub image_times: BTreeMap<String, i64>,
-    /// For units: the ids that own the service's files, each with its name on this machine if it has one.
-    pub owners: BTreeMap<String, Option<String>>,
+    /// The ids that it runs as, and those of its files.
+    #[serde(flatten)]
+    pub owners: Owners,
+    /// Those of a compose project.
+    #[serde(flatten)]
+    pub images: Images,
 }
 
 impl ServiceDetails {
@@ -106,56 +101,6 @@ pub struct FailedStart {
     /// The directories, ports and units that `protect` had added to the service by then.
     #[serde(default)]
     pub added: BTreeSet<String>,
-}
-
-/// Something that a runner has seen on its machine.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Finding {
-    /// Selects the check.
-    pub concern: Concern,
-    /// What it is, and the command that settles it.
-    pub text: String,
-    /// The steps with which `protect` settles it. There are none if that takes a person.
-    #[serde(default)]
-    pub remedies: Vec<Remedy>,
-}
-
-impl Finding {
-    /// One that takes a person.
-    pub(crate) fn new(concern: Concern, text: String) -> Self {
-        Self { concern, text, remedies: Vec::new() }
-    }
-}
-
-/// What a finding is about.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Concern {
-    /// Clients can pass the runner by.
-    Port,
-    /// `setup` has left it to the owner.
-    Undecided,
-    /// The service leaves its clients' input unread.
-    Hang,
-    /// The service calls a daemon whose data stays on its machine.
-    Daemon,
-    /// The service runs a program that has been replaced.
-    OldProgram,
-    /// The runner does not apply what the record has of `protect` and `ignore`.
-    Amendment,
-    /// Other users can get at this machine's copy.
-    Privacy,
-    /// The runner cannot see all that the service uses.
-    BlindSpot,
-    /// The service starts something that would outlive the lease.
-    Fence,
-    /// The service acknowledges writes that are only in memory.
-    Memory,
-    /// Clients from the network look local to the service.
-    ClientAddress,
-    /// Data can be left behind. A concern of a later version counts as this one.
-    #[serde(other)]
-    Write,
 }
 
 /// What the service does on one machine.

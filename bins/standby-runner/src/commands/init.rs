@@ -9,9 +9,9 @@ use daemon::settings::{Values, key};
 use managed_service::{Options, Plan};
 use mirror::{LiveCopy, Tree};
 use safe_path::real_path;
+use service_needs::Hazard;
 use standby::{Id, Position, Record};
 use standby_backup::{Archive, LIST_OF_SINGLE_FILES};
-use standby_setup::Hazard;
 use terminal_text::word;
 
 use super::group::say;
@@ -187,7 +187,7 @@ async fn fill(
     }
 
     let sources: Vec<PathBuf> = pairs.iter().map(|(source, _)| source.clone()).collect();
-    let progress = standby_setup::byte_bar("copying", standby_setup::size_of(&sources));
+    let progress = standby_setup::byte_bar("copying", service_needs::trees::size_of(&sources));
     let mut copies = Vec::new();
     for (source, target) in &pairs {
         let begin =

@@ -1,73 +1,62 @@
 //! Asks each machine what it has of the things that the service needs besides the mirror.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use standby_setup::Account;
+use service_needs::{Group, Member, Question};
 
 use super::group::{Survey, call_machine};
 use crate::peer::{Keys, within};
-use crate::protocol::{Answer, Call, Details, Inventory, Question};
+use crate::protocol::{Call, Details, Starts};
 
 /// A machine reads each file once, and knows it from then on.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct Inventories {
-    pub(super) question: Question,
-    /// By address.
-    pub(super) machines: BTreeMap<String, Answer<Inventory>>,
+    pub(super) group: Group,
+    /// The address of each machine that has not answered, with the reason.
+    pub(super) failures: Vec<(String, String)>,
 }
 
 impl Inventories {
     pub(super) async fn ask(keys: &Keys, survey: &Survey) -> Self {
-        let question = question(survey);
-        if question.is_empty() {
-            return Self::default();
-        }
+        let mut members: Vec<Member> = survey.primary_first().map(member).collect();
+        let question = Question::of(&Vec::from_iter(members.iter().map(|member| &member.needs)));
 
         let call = Call::Inventory(question.clone());
         let ask = async |machine: &Details| {
-            let answer = within(TIMEOUT, call_machine(keys, &machine.address, &call)).await;
-            (machine.address.clone(), answer.map_err(|error| error.to_string()))
+            let is_asked = question != Question::default() && !machine.report.disk_stalls;
+            if is_asked {
+                Some(within(TIMEOUT, call_machine(keys, &machine.address, &call)).await)
+            } else {
+                None
+            }
         };
-        let able = survey.answering().filter(|machine| !machine.report.disk_stalls);
-        let machines = join_all(able.map(ask)).await.into_iter().collect();
-        Self { question, machines }
-    }
+        let answers = join_all(survey.primary_first().map(ask)).await;
 
-    pub(super) fn of(&self, machine: &Details) -> Option<&Inventory> {
-        self.machines.get(&machine.address)?.as_ref().ok()
+        let mut failures = Vec::new();
+        for (member, answer) in members.iter_mut().zip(answers) {
+            match answer.transpose() {
+                Ok(inventory) => member.inventory = inventory,
+                Err(error) => failures.push((member.address.clone(), error.to_string())),
+            }
+        }
+
+        let addresses = survey.record.copies.values().cloned().collect();
+        Self { group: Group { question, members, addresses }, failures }
     }
 }
 
-/// A standby's needs count too, since it may have been the primary of a service that the present one lacks a part of.
-fn question(survey: &Survey) -> Question {
-    let mut question = Question::default();
-    let mut files: BTreeSet<&PathBuf> = BTreeSet::new();
-    let mut listed_directories: BTreeSet<&PathBuf> = BTreeSet::new();
+fn member(machine: &Details) -> Member {
+    let mut needs = machine.service.needs.clone();
+    needs.files.compared.clone_from(&machine.service.compared_files);
 
-    for service in survey.primary_first().map(|machine| &machine.service) {
-        files.extend(&service.compared_files);
-        let needs = &service.needs;
+    Member { address: machine.address.clone(), last_term: last_term(machine), needs, inventory: None }
+}
 
-        listed_directories.extend(&needs.listed_directories);
-        question.packages.extend(needs.packages.iter().cloned());
-        question.volatile_directories.extend(needs.volatile_directories.iter().cloned());
-        question.host_names |= needs.reads_host_names;
-        question.endpoints.extend(needs.daemons.iter().map(|daemon| daemon.endpoint.clone()));
-
-        for account in &needs.accounts {
-            let is_same = |known: &Account| known.kind == account.kind && known.name == account.name;
-            if !question.accounts.iter().any(is_same) {
-                question.accounts.push(account.clone());
-            }
-        }
-    }
-
-    question.files = files.into_iter().cloned().collect();
-    question.listed_directories = listed_directories.into_iter().cloned().collect();
-    question
+fn last_term(machine: &Details) -> Option<RangeInclusive<u64>> {
+    let Starts { ran_since, last_ran, .. } = machine.service.starts;
+    Some(ran_since?..=if machine.report.leads { u64::MAX } else { last_ran? })
 }

@@ -7,7 +7,6 @@ pub(crate) mod drill;
 pub(crate) mod exec;
 mod group;
 mod handover;
-mod images;
 pub(crate) mod init;
 mod inventories;
 pub(crate) mod pause;

@@ -4,7 +4,8 @@ use std::convert::Infallible;
 use std::io::{IsTerminal, stderr};
 use std::time::Duration;
 
-use standby_setup::{ProgressBar, byte_bar, byte_counter, size_of};
+use service_needs::trees::size_of;
+use standby_setup::{ProgressBar, byte_bar, byte_counter};
 
 use super::group::Group;
 use crate::config::Config;

@@ -8,6 +8,7 @@ use anyhow::{Context, ensure};
 use common::status::Check;
 use daemon::Failure;
 use daemon::settings::{Key, Values, key, read_as};
+use service_needs::{Subject, without_dots};
 use standby::Amendments;
 use standby_setup::{Host, RunningGroup, Wish, unprotect};
 use tokio::time::{Instant, sleep};
@@ -17,7 +18,6 @@ use super::group::{Group, LONG_INSPECTION, say};
 use super::running_group::Runners;
 use super::{checks, status};
 use crate::config::Config;
-use crate::coverage::{Subject, without_dots};
 
 /// The runners look every second at what is settled, and a standby needs a moment after a restart.
 const LONGEST_SETTLING: Duration = Duration::from_secs(5);

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use serde::de::DeserializeOwned;
+use service_needs::{Account, AccountKind, FileCopy};
 use standby::{Accepted, Amendments, Item, Supply};
-use standby_setup::{Account, AccountKind, Examination, FileCopy, Machines, RunningGroup, spinner};
+use standby_setup::{Examination, Machines, RunningGroup, spinner};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -162,7 +163,7 @@ fn account_of<'a>(survey: &'a Survey, supply: &Supply) -> Option<&'a Account> {
     };
 
     let source = survey.answering().find(|machine| machine.address == supply.source)?;
-    source.service.needs.accounts.iter().find(|account| (account.kind, &account.name) == wanted)
+    source.service.needs.accounts.all.iter().find(|account| (account.kind, &account.name) == wanted)
 }
 
 fn works(primary: &Details) -> bool {

@@ -1,9 +1,8 @@
 //! Judges from what a standby reports whether it could start the service.
 
-use terminal_text::operand;
+use service_needs::images;
 
 use super::group::{Survey, share_host};
-use super::images;
 use crate::protocol::Details;
 
 /// Why a standby could not start the service, and what to do.
@@ -14,10 +13,10 @@ pub(super) fn obstacle(survey: &Survey, standby: &Details) -> Option<String> {
     let own_finding = standby.service.obstacle.clone();
     own_finding
         .or_else(|| taken_address(survey, standby))
-        .or_else(|| other_user(survey.primary()?, standby))
-        .or_else(|| other_user_of_unit(survey.primary()?, standby))
-        .or_else(|| other_owner(survey.primary()?, standby))
-        .or_else(|| images::outdated(survey.primary()?, standby))
+        .or_else(|| standby.service.owners.obstacle(&survey.primary()?.service.owners))
+        .or_else(|| {
+            images::outdated(&survey.primary()?.service.images, &standby.service.images, &standby.address)
+        })
 }
 
 /// The machine to name in a switchover, or why the service should stay. `None` leaves the choice to the primary.
@@ -59,30 +58,4 @@ fn taken_address(survey: &Survey, standby: &Details) -> Option<String> {
 
     let address = standby.service.taken_addresses.iter().find(|address| !is_the_service(address))?;
     Some(format!("another program listens on {address} there: stop and disable it"))
-}
-
-/// Files keep their numeric owners, so under another id the service could not use its own.
-fn other_user(primary: &Details, standby: &Details) -> Option<String> {
-    let owner = primary.service.uid?;
-    let user = standby.service.uid?;
-    (user != owner && user != 0).then(|| {
-        format!("it would run as user {user} there, and runs as {owner} on the primary: give it the same id on all")
-    })
-}
-
-fn other_user_of_unit(primary: &Details, standby: &Details) -> Option<String> {
-    let owners = &primary.service.users;
-    standby.service.users.iter().find_map(|(name, id)| {
-        let owner = owners.get(name).filter(|owner| *owner != id)?;
-        Some(format!("the user {name} has the id {id} there, and {owner} on the primary: run `usermod -u {owner} {}` there", operand(name)))
-    })
-}
-
-fn other_owner(primary: &Details, standby: &Details) -> Option<String> {
-    let names_there = &standby.service.owners;
-    primary.service.owners.iter().find_map(|(id, name)| {
-        let differs = names_there.get(id)? != name;
-        let name = name.as_ref().filter(|_| differs)?;
-        Some(format!("the service's files belong to {name} with the id {id}, which is not {name} there: run `usermod -u {id} {}` there", operand(name)))
-    })
 }

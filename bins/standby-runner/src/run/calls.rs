@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use daemon::release::TooOld;
+use service_needs::Stocktaker;
 use standby::{Id, Machine};
 use tokio::net::TcpListener;
 use tokio::sync::{Mutex, Semaphore, oneshot};
@@ -11,7 +12,6 @@ use tokio::task::JoinSet;
 
 use super::checks::probe;
 use super::clients::gate;
-use super::host::inventory::{Circumstances, Stocktaker};
 use super::primary::{adoption, backup_feed, backups, description, feed, jobs};
 use super::state::node::Node;
 use super::state::term::Term;
@@ -170,9 +170,7 @@ async fn answer_call(
 /// It blocks.
 fn take_stock(node: &Node, stocktaker: &mut Stocktaker, question: &Question) -> io::Result<Inventory> {
     let touched = node.board.read().touched.unwrap_or_default();
-    let own =
-        Circumstances { coverage: &node.coverage(), removed: &touched.removed, joined: node.copy.created()? };
-    stocktaker.answer(question, &own)
+    stocktaker.answer(question, &touched, &node.coverage(), node.copy.created()?)
 }
 
 fn in_words<T>(result: anyhow::Result<T>) -> Answer<T> {

@@ -8,13 +8,14 @@ use std::sync::Arc;
 
 use anyhow::{Context, bail, ensure};
 use managed_service::{OpenFiles, Options, Plan, Service, places, sockets};
+use service_needs::{Hazard, SingleFile, gaps};
 use standby::{Amendments, OWN_HOST};
-use standby_setup::{Hazard, HumanBytes, SingleFile};
+use standby_setup::HumanBytes;
 use terminal_text::{operand, word};
 
 use super::host::processes::MOST_DESCRIPTORS;
 use super::host::users::check_has_no_user;
-use super::host::{bare, gaps, mount_point};
+use super::host::{bare, mount_point};
 use super::own_files;
 use super::state::node::Node;
 use crate::layout::{self, Directory};
@@ -46,7 +47,7 @@ fn examine_here(
     resolved.directories.retain(|directory| !layout.contains(directory));
 
     let new = Vec::from_iter(resolved.directories.iter().cloned());
-    let bytes = if is_primary { standby_setup::size_of(&new) } else { bytes };
+    let bytes = if is_primary { service_needs::trees::size_of(&new) } else { bytes };
     check_directories(node, &new, bytes)?;
     check_ports(node, &resolved, is_primary)?;
     check_units(node, &resolved)?;

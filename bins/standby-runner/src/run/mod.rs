@@ -68,7 +68,7 @@ pub(crate) async fn run(start: &Start<Config>) -> anyhow::Result<()> {
     });
     let (node, uses) =
         Node::new(config.clone(), run, startup, installation, keys, copy, lifecycle.drain.clone());
-    let recorder = usage::Recorder::load(node.clone());
+    let recorder = usage::Usage::load(node.clone());
     let checks = metrics::register(&node, &lifecycle.metrics);
     let api = api.map(|api| api.serve(node.clone(), lifecycle.admin.clone(), Drain::new()));
     let (mut tasks, clients) = (JoinSet::new(), Drain::new());

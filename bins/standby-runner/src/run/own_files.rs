@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use safe_path::Handle;
+use service_needs::{FINGERPRINTED_BYTES, Fingerprints};
 use standby_setup::OwnFiles;
 
-use super::host::fingerprints::{Fingerprints, MOST_BYTES};
 use super::state::node::Node;
 use crate::peer::{Peer, Purpose};
 use crate::protocol::{Call, Fingerprint};
@@ -72,7 +72,8 @@ impl Files {
 
         let paths = self.pending.split_off(self.pending.len().saturating_sub(FILES_AT_ONCE));
         let fingerprints = Fingerprints::default().of(&paths);
-        let is_whole = |path: &Path| path.symlink_metadata().is_ok_and(|file| file.len() <= MOST_BYTES);
+        let is_whole =
+            |path: &Path| path.symlink_metadata().is_ok_and(|file| file.len() <= FINGERPRINTED_BYTES);
 
         let with_fingerprint = |(path, fingerprint): (PathBuf, Fingerprint)| {
             let fingerprint = is_whole(&path).then_some(fingerprint);

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use managed_service::{Tool, places};
-use standby_setup::{AccountChanges, LARGEST_SINGLE_FILE, REPLACED_FILES, SingleFile};
+use service_needs::{LARGEST_SINGLE_FILE, REPLACED_FILES, SingleFile};
+use standby_setup::AccountChanges;
 
 use super::state::node::Node;
 use crate::peer::{Peer, Purpose, Sender, Stream, within};

@@ -10,8 +10,9 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use bytes::{Buf, Bytes};
 use serde::de::DeserializeOwned;
+use service_needs::{Account, AccountKind, EmptyDirectory};
 use standby::{Item, Supply};
-use standby_setup::{Account, AccountChanges, AccountKind, EmptyDirectory, InstalledGroup};
+use standby_setup::{AccountChanges, InstalledGroup};
 use tokio::runtime::Handle;
 
 use super::single_files::call_member;

@@ -82,9 +82,12 @@ impl Managed {
         }
     }
 
-    /// Whether this is one of its units, or of their parts.
-    pub fn has_unit(&self, name: &str) -> bool {
-        matches!(&self.parts, Parts::Units(_, units) if units.names().iter().any(|own| own == name))
+    /// Its units, with their parts.
+    pub fn units(&self) -> Vec<String> {
+        match &self.parts {
+            Parts::Units(_, units) => units.names().to_vec(),
+            _ => Vec::new(),
+        }
     }
 
     /// Has Docker create the volumes whose files are in these directories, if it lacks them. Call it before they are

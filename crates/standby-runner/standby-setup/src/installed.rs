@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use anyhow::{bail, ensure};
+use service_needs::Account;
 use standby_backup::{Content, Description};
 
-use crate::accounts::Account;
 use crate::backup::description;
 use crate::data::state_dir::StateDir;
 use crate::group_files::phase::{Phase, Role, unfinished};

@@ -19,26 +19,20 @@
 
 #![forbid(unsafe_code)]
 
-mod accounts;
 mod backup;
 mod commands;
-mod container_files;
 mod data;
 mod fit;
 mod group_files;
-mod hazards;
 mod host;
 mod installed;
 mod linux;
 mod offer;
-mod regular_file;
 mod settings;
 #[cfg(test)]
 mod simulation;
-mod single_file;
 mod survey;
 
-pub use accounts::{Account, Kind as AccountKind};
 pub use backup::kept::Locate;
 pub use backup::stored_description::open_description;
 pub use commands::backup_machine::{join_as_backup, leave_as_backup};
@@ -48,14 +42,11 @@ pub use commands::invite::{invite, print_token, revoke_token};
 pub use commands::join::{JoinOptions, join};
 pub use commands::leave::leave;
 pub use commands::protect::{
-    Examination, FileCopy, Machines, OwnFiles, Remedy, RunningGroup, Wish, copy_out_of_mirror, protect,
-    settle, unprotect,
+    Examination, Machines, OwnFiles, RunningGroup, Wish, copy_out_of_mirror, protect, settle, unprotect,
 };
 pub use commands::recover::recover;
 pub use commands::setup::{SetupOptions, check_platform, setup};
-pub use container_files::ContainerFiles;
 pub use fit::reachability::Reachability;
-pub use hazards::{Hazard, Overrides};
 pub use host::terminal::{ask, byte_bar, byte_counter, spinner};
 pub use host::{CopyState, Host, Runner};
 pub use indicatif::{HumanBytes, ProgressBar};
@@ -63,7 +54,5 @@ pub use installed::InstalledGroup;
 pub use linux::{
     AccountChanges, MOUNT_PREFIX, backups_on_this_machine, groups_on_this_machine, this_machine,
 };
-pub use offer::requirements::{ids_of_process, size_of};
 pub use offer::token::is_token;
 pub use settings::Choices;
-pub use single_file::{EmptyDirectory, LARGEST_SINGLE_FILE, REPLACED_FILES, SingleFile};

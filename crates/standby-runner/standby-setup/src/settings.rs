@@ -10,9 +10,8 @@ use anyhow::{anyhow, bail, ensure};
 use floating_address::FloatingAddress;
 use managed_service::{ComposeProject, Options, Plan, STANDBY, Service};
 use serde::Deserialize;
+use service_needs::Overrides;
 use toml_edit::{Array, DocumentMut, Value, table, value};
-
-use crate::hazards::Overrides;
 
 /// The entry of a state directory that has the service's files.
 pub(crate) const DATA: &str = "data";

@@ -6,28 +6,22 @@
 mod agreement;
 mod backups;
 pub(super) mod copies;
-mod files;
-mod flaw;
-mod host_names;
 pub(super) mod leadership;
-mod needs;
 mod service;
 mod store;
 #[cfg(test)]
 mod tests;
-mod versions;
 
 use std::collections::BTreeSet;
 
 use common::status::{Check, Outcome};
+use service_needs::{Flaw, images};
 use standby::status::CHECKS_OF_COVERAGE;
 
 use super::group::Survey;
-use super::images;
 use super::inventories::Inventories;
 use super::store_members::StoreMembers;
-use crate::protocol::{Details, Inventory, Remedy, ServiceDetails};
-use flaw::Flaw;
+use crate::protocol::{Details, Remedy, ServiceDetails};
 
 /// The check that all others depend on.
 const HAS_PRIMARY: &str = "has_primary";
@@ -46,9 +40,9 @@ pub(super) struct Facts<'a> {
 }
 
 impl Facts<'_> {
-    /// The machines that have said what they have, beginning with the primary.
-    fn answers(&self) -> impl Iterator<Item = (&Details, &Inventory)> {
-        self.survey.primary_first().filter_map(|machine| Some((machine, self.inventories.of(machine)?)))
+    /// Those that the check's own function finds, and those in what the service needs of each machine.
+    fn flaws(&self, &(code, _, function): &Row) -> Vec<Flaw> {
+        [function(self), self.inventories.group.flaws(code)].concat()
     }
 }
 
@@ -73,8 +67,8 @@ const CHECKS: [Row; 40] = [
     ("service_works", Outcome::Failed, service::works),
     ("service_reads", Outcome::Failed, service::reads_its_clients),
     ("address_follows", Outcome::Failed, service::has_its_address),
-    ("packages_present", Outcome::Failed, needs::packages_are_present),
-    ("accounts_equal", Outcome::Failed, needs::accounts_are_equal),
+    ("packages_present", Outcome::Failed, only_needs),
+    ("accounts_equal", Outcome::Failed, only_needs),
     (IMAGES_CURRENT, Outcome::Failed, service::runs_its_newest_images),
     (STANDBYS_CAN_START, Outcome::Failed, service::could_start_elsewhere),
     ("spare_copy", Outcome::Failed, copies::have_a_spare),
@@ -86,20 +80,20 @@ const CHECKS: [Row; 40] = [
     ("clients_seen", Outcome::Failed, service::sees_its_clients),
     ("writes_in_files", Outcome::Failed, service::writes_reach_files),
     ("writes_mirrored", Outcome::Failed, service::writes_are_mirrored),
-    ("files_equal", Outcome::Failed, files::are_equal),
-    ("directories_present", Outcome::Failed, needs::directories_are_present),
+    ("files_equal", Outcome::Failed, service::could_be_compared),
+    ("directories_present", Outcome::Failed, only_needs),
     ("ports_covered", Outcome::Failed, service::ports_are_covered),
-    ("daemons_follow", Outcome::Failed, needs::daemons_follow),
+    ("daemons_follow", Outcome::Failed, service::daemons_follow),
     ("nothing_undecided", Outcome::Failed, service::nothing_is_undecided),
-    ("own_packages_current", Outcome::Failed, needs::own_packages_are_current),
-    ("needs_known", Outcome::Failed, needs::are_all_known),
+    ("own_packages_current", Outcome::Failed, only_needs),
+    ("needs_known", Outcome::Failed, service::needs_are_known),
     ("programs_current", Outcome::Failed, service::runs_its_installed_programs),
     ("starts_succeed", Outcome::Failed, service::has_started_everywhere),
     ("data_private", Outcome::Failed, service::data_is_private),
     ("backups_current", Outcome::Failed, backups::are_current),
     ("backups_sound", Outcome::Failed, backups::are_sound),
     ("service_inspected", Outcome::Failed, service::has_been_inspected),
-    (VERSIONS_EQUAL, Outcome::Warning, needs::versions_are_equal),
+    (VERSIONS_EQUAL, Outcome::Warning, only_needs),
     ("backups_well", Outcome::Warning, backups::are_well),
     ("store_healthy", Outcome::Warning, store::has_healthy_members),
     ("machines_ready", Outcome::Warning, copies::are_all_ready),
@@ -118,10 +112,14 @@ pub(super) fn run(survey: &Survey, store: &StoreMembers, inventories: &Inventori
 
     let facts = Facts { survey, primary, store, inventories };
     let mut checks = vec![check(HAS_PRIMARY, Outcome::Passed, Vec::new())];
-    for (code, with_findings, function) in CHECKS {
+    for row @ (code, with_findings, _) in &CHECKS {
         let is_first = checks.iter().all(|earlier| earlier.result != Outcome::Failed);
-        let findings: Vec<String> = function(&facts).iter().map(|flaw| flaw.sentence(is_first)).collect();
-        checks.push(check(code, if findings.is_empty() { Outcome::Passed } else { with_findings }, findings));
+        let findings: Vec<String> = facts.flaws(row).iter().map(|flaw| flaw.sentence(is_first)).collect();
+        checks.push(check(
+            code,
+            if findings.is_empty() { Outcome::Passed } else { *with_findings },
+            findings,
+        ));
     }
     checks
 }
@@ -133,25 +131,17 @@ pub(super) fn work(survey: &Survey, store: &StoreMembers, inventories: &Inventor
 
     let of_coverage =
         CHECKS.iter().filter(|(code, ..)| CHECKS_OF_COVERAGE.contains(code) || *code == VERSIONS_EQUAL);
-    for flaw in of_coverage.flat_map(|(.., function)| function(&facts)) {
+    for flaw in of_coverage.flat_map(|row| facts.flaws(row)) {
         if flaw.remedies.is_empty() {
             work.manual.push(flaw.sentence(true));
         }
         work.remedies.extend(flaw.remedies);
     }
 
-    let images = images::remedies(survey, definer(&facts, &work.remedies));
-    work.remedies.extend(images);
+    let definer = inventories.group.definer(work.remedies.iter()).unwrap_or(&facts.primary.address);
+    let machines = survey.primary_first().map(|machine| (machine.address.as_str(), &machine.service.images));
+    work.remedies.extend(images::remedies(&Vec::from_iter(machines), definer));
     Some(work)
-}
-
-/// The machine whose definition of the service all are going to have.
-fn definer<'a>(facts: &Facts<'a>, remedies: &BTreeSet<Remedy>) -> &'a Details {
-    let gives_definition = |machine: &&Details| {
-        let defines = |file| machine.service.needs.single_files.contains(file);
-        remedies.iter().any(|remedy| matches!(remedy, Remedy::Copy { file, copy } if copy.source == machine.address && defines(file)))
-    };
-    facts.survey.primary_first().find(gives_definition).unwrap_or(facts.primary)
 }
 
 /// `Ok` if the service works, and would work as it does now after the loss of any one machine. For a group that
@@ -177,6 +167,11 @@ pub(super) fn leave_work(checks: &[Check]) -> bool {
     let is_open = |check: &Check| matches!(check.result, Outcome::Failed | Outcome::Unknown);
 
     checks.iter().any(|check| is_for_protect(&check.code) && is_open(check))
+}
+
+/// For a check whose flaws all come from `service_needs`.
+fn only_needs(_: &Facts<'_>) -> Vec<Flaw> {
+    Vec::new()
 }
 
 fn no_problems(facts: &Facts<'_>) -> Vec<Flaw> {

@@ -2,9 +2,11 @@
 
 use std::cmp::Ordering;
 
+use service_needs::images;
+
 use super::{Facts, Flaw};
 use crate::backup::listing::age_in_words;
-use crate::commands::{images, takeover};
+use crate::commands::takeover;
 use crate::protocol::{Concern, Details, FailedStart, ServiceState, unix_time};
 
 pub(super) fn is_not_paused(&Facts { survey, primary, .. }: &Facts<'_>) -> Vec<Flaw> {
@@ -72,7 +74,7 @@ pub(super) fn could_start_elsewhere(&Facts { survey, .. }: &Facts<'_>) -> Vec<Fl
 /// The service may have moved from a machine on which it had been updated.
 pub(super) fn runs_its_newest_images(&Facts { survey, primary, .. }: &Facts<'_>) -> Vec<Flaw> {
     let flaw = |standby: &Details| {
-        let names = images::names_where(standby, Ordering::Greater, primary)?;
+        let names = images::names_where(&standby.service.images, Ordering::Greater, &primary.service.images)?;
         Some(Flaw::not_protected(format!(
             "{} has newer images than the primary ({names}): give them to all machines with `standby-runner protect`, or \
              pull the same on all.",
@@ -114,6 +116,24 @@ pub(super) fn sees_its_clients(facts: &Facts<'_>) -> Vec<Flaw> {
 
 pub(super) fn ports_are_covered(facts: &Facts<'_>) -> Vec<Flaw> {
     reported(facts, Concern::Port)
+}
+
+pub(super) fn daemons_follow(facts: &Facts<'_>) -> Vec<Flaw> {
+    reported(facts, Concern::Daemon)
+}
+
+/// What a machine cannot find out, it cannot vouch for.
+pub(super) fn needs_are_known(facts: &Facts<'_>) -> Vec<Flaw> {
+    reported(facts, Concern::BlindSpot)
+}
+
+pub(super) fn could_be_compared(facts: &Facts<'_>) -> Vec<Flaw> {
+    let text = |(address, why): &(String, String)| {
+        format!(
+            "The files that the service reads could not be compared on {address} ({why}): check its disk."
+        )
+    };
+    facts.inventories.failures.iter().map(text).map(Flaw::stated).collect()
 }
 
 pub(super) fn nothing_is_undecided(facts: &Facts<'_>) -> Vec<Flaw> {

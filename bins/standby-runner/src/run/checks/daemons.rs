@@ -12,16 +12,15 @@ use std::time::Duration;
 use managed_service::OpenFiles;
 use managed_service::sockets::{self, Endpoint};
 use proc_info::Process;
+use service_needs::gaps::Gap;
+use service_needs::{BlindSpot, Use};
 use tokio::time::{Instant, sleep};
 
 use super::usage::tell;
-use crate::coverage::BlindSpot;
 use crate::protocol::Daemon;
 use crate::run::examination::data_left_behind;
-use crate::run::host::gaps::Gap;
 use crate::run::host::processes::{MOST_DESCRIPTORS, Processes};
 use crate::run::host::processor_time;
-use crate::run::host::touched::Use;
 use crate::run::state::board::Observations;
 use crate::run::state::node::Node;
 use crate::run::state::term::Service;

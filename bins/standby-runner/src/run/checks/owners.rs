@@ -6,11 +6,10 @@ use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use standby_setup::AccountKind;
+use service_needs::{AccountKind, DYNAMIC_IDS, Use};
 
 use super::usage::tell;
 use crate::copy::DATA;
-use crate::run::host::touched::Use;
 use crate::run::state::board::Observations;
 use crate::run::state::node::Node;
 
@@ -18,8 +17,6 @@ const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// The owners of a service's files show near the top of its directories.
 const MOST_ENTRIES: usize = 100;
 const MOST_OWNERS: usize = 32;
-/// systemd gives these ids to dynamic users, and changes the owner of their files at each start.
-const DYNAMIC_IDS: std::ops::RangeInclusive<u32> = 61184..=65519;
 
 pub(crate) async fn keep_looking(node: Arc<Node>) {
     if !matches!(node.run.service, managed_service::Service::Units(_)) {

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::privacy;
+use crate::protocol::{Concern, Finding};
 use crate::run::state::board::Observations;
 use crate::run::state::node::Node;
-use crate::service_details::{Concern, Finding};
 
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 

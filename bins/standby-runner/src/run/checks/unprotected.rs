@@ -9,18 +9,15 @@ use std::time::Duration;
 
 use managed_service::sockets::{self, Endpoint, Socket};
 use managed_service::{OpenFiles, places};
-use standby_setup::{AccountKind, ContainerFiles, Hazard, ids_of_process};
+use service_needs::gaps::Gap;
+use service_needs::{AccountKind, BootDirectory, ContainerFiles, Hazard, Use, ids_of_process, without_dots};
 use tokio::time::sleep;
 
 use super::usage::{tell, until_recorded};
 use super::used_files::{note_log_if_written, note_written};
 use crate::copy::DATA;
-use crate::coverage::without_dots;
-use crate::run::host::gaps::Gap;
 use crate::run::host::processes::{Location, MOST_DESCRIPTORS, Processes, View};
 use crate::run::host::processor_time;
-use crate::run::host::tmpfiles::BootDirectory;
-use crate::run::host::touched::Use;
 use crate::run::state::board::{Observations, Section};
 use crate::run::state::node::Node;
 use crate::run::state::starts::STEADY;
@@ -189,7 +186,8 @@ fn search_containers(node: &Node, processes: &Processes) {
         found.extend(files.into_iter().filter(|files| !files.is_starting).flat_map(|files| files.places));
     }
 
-    tell(node, Use::InContainers { found, views });
+    let is_in_volume = move |file: &Path| views.iter().any(|view| view.locate(file) != Location::Container);
+    tell(node, Use::InContainers { found, is_in_volume: Box::new(is_in_volume) });
 }
 
 /// Tested on the path that the service uses, since a container's `/var/log` may be any volume.
@@ -274,7 +272,7 @@ fn of_links(node: &Node) -> Vec<Gap> {
 
     let mut links = Vec::new();
     let _ = node.copy.tree.visit_links(LONGEST_SEARCH_FOR_LINKS, |link, target| {
-        let link = coverage.layout.for_service(link);
+        let link = node.layout().for_service(link);
         let target = without_dots(&link.with_file_name(target));
         if links.len() < MOST_LINKS && leads_out(&target) {
             links.push((link, target));

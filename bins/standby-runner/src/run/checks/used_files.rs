@@ -10,16 +10,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use managed_service::{Service, places};
-use standby_setup::{AccountKind, ids_of_process};
+use service_needs::gaps::Gap;
+use service_needs::{AccountKind, BlindSpot, HOSTS, Use, ids_of_process};
 use tokio_util::sync::CancellationToken;
 
 use super::usage::tell;
-use crate::coverage::BlindSpot;
-use crate::needs::HOSTS;
 use crate::run::host::file_events::{FileEvent, FileEvents};
-use crate::run::host::gaps::Gap;
 use crate::run::host::processes::{Location, Processes, View};
-use crate::run::host::touched::Use;
 use crate::run::state::board::Observations;
 use crate::run::state::node::Node;
 

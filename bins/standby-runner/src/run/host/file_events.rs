@@ -6,20 +6,13 @@ use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use mirror::MountInfo;
 use nix::fcntl::AT_FDCWD;
 use nix::sys::fanotify::{EventFFlags, Fanotify, FanotifyEvent, InitFlags, MarkFlags, MaskFlags};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use service_needs::is_local;
 
-/// The file systems that keep data on this machine. Marking one on the network could block.
-const LOCAL: [&str; 9] = ["ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "bcachefs", "overlay"];
 /// Each muted file stays in the kernel's memory.
 const MOST_MUTED: usize = 4096;
-
-/// The root counts whatever its kind, since the runner cannot help waiting for that.
-pub(crate) fn is_local(mount: &MountInfo) -> bool {
-    LOCAL.contains(&mount.kind.as_str()) || mount.path == Path::new("/")
-}
 
 pub(crate) struct FileEvents {
     group: Fanotify,

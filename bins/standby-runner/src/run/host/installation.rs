@@ -8,12 +8,12 @@ use anyhow::bail;
 use daemon::Failure;
 use managed_service::{Managed, Options, Plan, Service};
 use runner::service::{Condition, InspectionRequests, Locate};
+use service_needs::{Hazard, gaps};
 use standby::Amendments;
-use standby_setup::Hazard;
 use tokio::sync::watch;
 
 use super::entrances::Entrances;
-use super::{gaps, mount_point};
+use super::mount_point;
 use crate::config::{Config, RunConfig};
 use crate::copy::{DATA, LocalCopy};
 use crate::layout::Layout;

@@ -5,20 +5,11 @@
 pub(super) mod bare;
 pub(super) mod entrances;
 pub(super) mod file_events;
-pub(super) mod fingerprints;
-pub(super) mod gaps;
-pub(super) mod host_names;
 pub(super) mod installation;
-pub(super) mod inventory;
-pub(super) mod links;
-pub(super) mod logs;
 pub(super) mod mount_point;
-pub(super) mod packages;
 pub(super) mod private_port;
 pub(super) mod processes;
 pub(super) mod readiness;
-pub(super) mod tmpfiles;
-pub(super) mod touched;
 pub(super) mod users;
 
 use std::time::Duration;

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use managed_service::sockets::{self, Socket};
-use standby_setup::{AccountKind, ids_of_process};
+use service_needs::{AccountKind, ids_of_process};
 use tokio::sync::Mutex;
 use transparent_relay::PrivatePort;
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use managed_service::{Report, Started};
+use service_needs::gaps::Gap;
 use supervise::{Boottime, Io, Spec};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::net::unix::pipe;
@@ -16,7 +17,6 @@ use crate::config::{Config, LOCK_VARIABLE};
 use crate::privacy;
 use crate::run::checks::used_files;
 use crate::run::host::file_events::FileEvents;
-use crate::run::host::gaps::Gap;
 use crate::run::host::processes::Processes;
 use crate::run::host::readiness::Readiness;
 use crate::run::state::board::Observations;

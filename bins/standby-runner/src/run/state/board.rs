@@ -7,11 +7,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use standby_setup::{Account, Hazard};
+use service_needs::gaps::Gap;
+use service_needs::{Finding, Hazard, Touched, Use};
+use tokio::sync::oneshot;
 
-use crate::protocol::{Daemon, Finding};
-use crate::run::host::gaps::Gap;
-use crate::run::host::touched::Touched;
+/// What a task says to the one that records what the service uses.
+pub(crate) enum Told {
+    Use(Use),
+    /// It is dropped when all uses before it have been published.
+    Barrier(oneshot::Sender<()>),
+}
 
 /// What one task has found, or all of them together.
 #[derive(Clone, Default)]
@@ -44,12 +49,6 @@ pub(crate) struct Observations {
     pub(crate) takeover_troubles: Vec<String>,
     /// What the service has used on this machine outside the mirror.
     pub(crate) touched: Option<Arc<Touched>>,
-    /// The accounts among that, as they are now.
-    pub(crate) accounts: Vec<Account>,
-    /// The daemons among that which still listen.
-    pub(crate) daemons: Vec<Daemon>,
-    /// The packages that are the service itself.
-    pub(crate) own_packages: Vec<String>,
 }
 
 impl Observations {
@@ -80,9 +79,6 @@ impl Observations {
         self.address_troubles.extend(more.address_troubles);
         self.takeover_troubles.extend(more.takeover_troubles);
         self.touched = self.touched.take().or(more.touched);
-        self.own_packages.extend(more.own_packages);
-        self.accounts.extend(more.accounts);
-        self.daemons.extend(more.daemons);
     }
 
     /// Findings and gaps are logged elsewhere, since the owner may have settled them.

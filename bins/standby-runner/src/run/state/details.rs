@@ -5,19 +5,18 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use managed_service::{Service, places};
+use managed_service::Service;
 use mirror::RelativePath;
 use runner::service::Condition;
 use rustix::process::geteuid;
-use standby_setup::Hazard;
+use service_needs::gaps::{self, Gap};
+use service_needs::images::Images;
+use service_needs::{Coverage, Hazard, Owners};
 
 use super::board::Observations;
 use super::node::{Node, Topic};
-use crate::coverage::{Coverage, Subject};
-use crate::needs::HOSTS;
 use crate::port::Port;
-use crate::protocol::{Backup, Concern, Details, Finding, Needs, ServiceDetails, unix_time};
-use crate::run::host::gaps::{self, Gap};
+use crate::protocol::{Backup, Concern, Details, Finding, ServiceDetails, unix_time};
 
 impl Node {
     fn warnings(&self) -> Vec<String> {
@@ -44,10 +43,9 @@ impl Node {
     }
 
     /// All that this machine has seen and that makes a check fail.
-    pub(crate) fn findings(&self, seen: &Observations, coverage: &Coverage<'_>) -> Vec<Finding> {
+    pub(crate) fn findings(&self, seen: &Observations, coverage: &Coverage) -> Vec<Finding> {
         let mut gaps: BTreeSet<Gap> = seen.gaps.iter().cloned().collect();
         gaps.extend(seen.touched.iter().flat_map(|touched| touched.gaps(coverage)));
-        gaps.extend(seen.daemons.iter().filter(|daemon| daemon.keeps_data).cloned().map(Gap::Daemon));
 
         let mut findings = gaps::findings(&gaps, coverage);
         findings.extend(seen.findings.iter().cloned());
@@ -59,7 +57,7 @@ impl Node {
     }
 
     /// What a new group would be refused for.
-    fn reasons_for_refusal(&self, seen: &Observations, coverage: &Coverage<'_>) -> Vec<Finding> {
+    fn reasons_for_refusal(&self, seen: &Observations, coverage: &Coverage) -> Vec<Finding> {
         let unfenced = self.installation.managed.unfenced.iter().cloned().map(Hazard::Unfenced);
         let hazards = unfenced.chain(seen.hazards.iter().cloned());
         let open = hazards.filter(|hazard| !coverage.declared.overrides.accept(hazard));
@@ -72,10 +70,10 @@ impl Node {
     }
 
     /// The settings in which all machines must agree, in a form that leaves out what may differ between them.
-    fn definition(&self, coverage: &Coverage<'_>) -> BTreeMap<String, String> {
+    fn definition(&self) -> BTreeMap<String, String> {
         let sorted = |values: BTreeSet<String>| format!("[{}]", Vec::from_iter(values).join(", "));
-        let directories =
-            coverage.layout.directories.iter().map(|directory| directory.name().display().to_string());
+        let layout = self.layout();
+        let directories = layout.directories.iter().map(|directory| directory.name().display().to_string());
 
         // Runners that share a host move their services to different addresses.
         let port = |(index, port): (usize, &Port)| {
@@ -109,35 +107,6 @@ impl Node {
         definition.into_iter().map(|(subject, value)| (subject.to_owned(), value)).collect()
     }
 
-    fn needs(&self, seen: &Observations, coverage: &Coverage<'_>) -> Needs {
-        let touched = seen.touched.clone().unwrap_or_default();
-        let installed = self.installation.condition.borrow().findings.clone();
-        let is_open = |subject: Subject| !coverage.ignores(&subject);
-
-        let mut needs = Needs {
-            listed_directories: touched.listed.clone(),
-            packages: touched.packages.clone(),
-            own_packages: seen.own_packages.iter().cloned().collect(),
-            accounts: seen.accounts.clone(),
-            volatile_directories: touched.volatile_directories.clone(),
-            daemons: seen.daemons.iter().filter(|daemon| !daemon.keeps_data).cloned().collect(),
-            reads_host_names: touched.reads_host_names && is_open(Subject::Path(HOSTS.into())),
-            single_files: self.declared.borrow().equal_files.union(&installed.files).cloned().collect(),
-            reserved: coverage.layout.has_directories().then(|| coverage.reserved()),
-        };
-
-        needs.listed_directories.retain(|directory| coverage.leaves_out(directory));
-        needs.packages.retain(|name| is_open(Subject::Package(name.clone())));
-        needs.own_packages.retain(|name| needs.packages.contains(name));
-        needs.accounts.retain(|account| is_open(Subject::Account(account.kind, account.name.clone())));
-        needs.daemons.retain(|daemon| is_open(Subject::of_daemon(daemon)));
-        needs.volatile_directories.retain(|directory| {
-            !coverage.settles_path(directory)
-                && !installed.created_directories.iter().any(|own| own.starts_with(directory))
-        });
-        needs
-    }
-
     fn service_details(&self, seen: &Observations) -> ServiceDetails {
         let failure = self.problems.lock().get(&Topic::Service).cloned();
         let installed = self.installation.condition.borrow().findings.clone();
@@ -150,18 +119,7 @@ impl Node {
         warnings.extend(seen.warnings.iter().cloned());
         warnings.extend(findings.iter().map(|finding| finding.text.clone()));
 
-        let declared = coverage.declared.equal_files.iter();
-        let mut compared_files: BTreeSet<_> = declared
-            .filter(|file| !coverage.ignores_path(file) && !coverage.layout.contains(file))
-            .cloned()
-            .collect();
-        compared_files.extend(seen.touched.iter().flat_map(|touched| touched.only_read(&coverage)).cloned());
-
-        // A package stands for a unit that it has installed.
-        let mut definitions = installed.files;
-        definitions.retain(|file| coverage.leaves_out(file) && !places::is_installed(file));
-        compared_files.extend(definitions);
-
+        let needs = seen.touched.clone().unwrap_or_default().needs(&coverage);
         ServiceDetails {
             state: self.term().map(|term| term.service_state()).unwrap_or_default(),
             failure,
@@ -173,17 +131,18 @@ impl Node {
             taken_addresses: seen.taken_addresses.clone(),
             warnings,
             findings,
-            compared_files,
-            needs: self.needs(seen, &coverage),
-            definition: self.definition(&coverage),
+            compared_files: needs.files.compared.clone(),
+            needs,
+            definition: self.definition(),
             accepted: self.accepted(),
             amendments_failure: self.amendments_failure().cloned(),
             awaits_restart: self.awaits_restart(),
-            uid: (!self.installation.managed.launch.is_driver).then_some(uid),
-            users: installed.users,
-            images: installed.images,
-            image_times: installed.image_times,
-            owners: seen.owners.iter().map(|(id, name)| (id.to_string(), name.clone())).collect(),
+            owners: Owners {
+                uid: (!self.installation.managed.launch.is_driver).then_some(uid),
+                users: installed.users,
+                owners: seen.owners.iter().map(|(id, name)| (id.to_string(), name.clone())).collect(),
+            },
+            images: Images { images: installed.images, image_times: installed.image_times },
         }
     }
 

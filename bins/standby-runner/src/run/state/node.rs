@@ -9,22 +9,21 @@ use gone::clock;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use runner::health::HealthConfig;
+use service_needs::{Coverage, Declared};
 use standby::{Accepted, Amendments, Gate, Id, Keeps, LinkId, Machine, Plan, Record};
 use tokio::sync::{Notify, mpsc, watch};
 
 use super::backups::BackupReports;
-use super::board::Board;
+use super::board::{Board, Told};
 use super::starts::StartLog;
 use super::term::{Service, Term};
 use super::traffic::Traffic;
 use crate::config::{Config, RunConfig, Tuning};
 use crate::copy::LocalCopy;
-use crate::coverage::{Coverage, Declared};
 use crate::layout::Layout;
 use crate::peer::{Keys, within};
 use crate::protocol::{Setup, Stop};
 use crate::run::host::installation::Installation;
-use crate::run::host::touched::Use;
 
 const MOST_PENDING_USES: usize = 10_000;
 
@@ -100,7 +99,7 @@ pub(crate) struct Node {
     /// What there is to say about the end of the service's last run here.
     pub(crate) stop: Mutex<Option<Stop>>,
     /// Leads to the task that records what the service uses.
-    pub(crate) uses: mpsc::Sender<Use>,
+    pub(crate) uses: mpsc::Sender<Told>,
     /// The address of the last other machine that this one has seen as the primary.
     pub(crate) predecessor: Mutex<Option<String>>,
     pub(crate) backups: Mutex<BackupReports>,
@@ -123,7 +122,7 @@ impl Node {
         keys: Keys,
         copy: LocalCopy,
         drain: Drain,
-    ) -> (Arc<Self>, mpsc::Receiver<Use>) {
+    ) -> (Arc<Self>, mpsc::Receiver<Told>) {
         let mut machine =
             Machine::new(copy.id, run.address.clone(), run.timing.expiry, copy.local(), clock::now());
         if copy.was_interrupted {
@@ -367,14 +366,21 @@ impl Node {
         self.installation.layout()
     }
 
-    pub(crate) fn coverage(&self) -> Coverage<'_> {
+    pub(crate) fn coverage(&self) -> Coverage {
         let declared = self.declared.borrow().clone();
+        let installed = self.installation.condition.borrow().findings.clone();
+        let layout = self.layout();
+
         Coverage {
-            layout: self.layout(),
-            ports: &self.run.ports,
-            service: &self.run.service,
+            service: self.run.service.clone(),
+            units: self.installation.managed.units(),
+            installed,
+            places: layout.places(),
+            aliases: layout.aliases(),
+            has_directories: layout.has_directories(),
+            ports: self.run.ports.iter().map(|port| port.public.port()).collect(),
             declared: declared.amended(&self.amendments()),
-            state_dir: self.copy.path(),
+            state_dir: self.copy.path().to_owned(),
         }
     }
 }

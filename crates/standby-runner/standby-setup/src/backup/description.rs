@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, ensure};
 use safe_path::Entry;
 use serde::{Deserialize, Serialize};
+use service_needs::single_file;
 use standby_backup::{Content, Description, Image};
 
 use crate::data::state_dir::StateDir;
@@ -16,7 +17,6 @@ use crate::group_files::GroupFiles;
 use crate::offer::offered_files;
 use crate::offer::requirements::Requirements;
 use crate::settings::Settings;
-use crate::single_file;
 
 /// They change with the packages and the accounts.
 const LISTS_OF_MACHINE: [&str; 3] = ["/var/lib/dpkg/status", "/etc/passwd", "/etc/group"];

@@ -4,11 +4,12 @@ use std::path::PathBuf;
 
 use anyhow::{Context, anyhow, bail};
 use managed_service::ImagePlan;
+use service_needs::SingleFile;
+use service_needs::single_file::Content;
 use standby_backup::{Description, Kind};
 
 use crate::backup::description::InstallerPart;
 use crate::host::Host;
-use crate::single_file::{Content, SingleFile};
 
 /// Returns the file with the content that has this key, after it has verified that. An error says how it is damaged.
 pub type Locate<'a> = &'a dyn Fn(&str) -> anyhow::Result<PathBuf>;

@@ -7,12 +7,11 @@ use std::collections::BTreeMap;
 
 use anyhow::Context;
 use serde::Deserialize;
+use service_needs::{AccountKind as Kind, SingleFile};
 use standby_backup::{Archive, Description, State};
 
-use crate::accounts::Kind;
 use crate::backup::description::{InstallerPart, each_path_once};
 use crate::settings::Settings;
-use crate::single_file::SingleFile;
 
 /// What version 0.5 has in an [`InstallerPart`] besides today's fields.
 #[derive(Deserialize)]
@@ -72,7 +71,7 @@ mod tests {
     use super::*;
     use crate::backup::kept::Kept;
     use crate::offer::requirements::Requirements;
-    use crate::single_file;
+    use service_needs::single_file;
 
     #[test]
     fn the_files_of_version_0_5_are_listed_and_installed_like_those_of_today() {

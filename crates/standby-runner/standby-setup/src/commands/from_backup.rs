@@ -7,6 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use anyhow::{Context, bail};
 use serde::{Deserialize, Serialize};
+use service_needs::Overrides;
 use standby_backup::Description;
 use terminal_text::word;
 
@@ -19,7 +20,6 @@ use crate::fit::reachability::{self, Reachability};
 use crate::fit::{access, place};
 use crate::group_files::phase::{Phase, RESTORING, Role, unfinished};
 use crate::group_files::{API_TOKEN, GroupFiles, SECRET};
-use crate::hazards::Overrides;
 use crate::host::Host;
 use crate::host::terminal::spinner;
 use crate::offer::compatibility::{Candidate, Comparison};

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::{bail, ensure};
 use managed_service::Service;
+use service_needs::Overrides;
 use terminal_text::word;
 
 use crate::commands::invite::{new_token, until_switched};
@@ -15,7 +16,6 @@ use crate::fit::{access, place};
 use crate::group_files::phase::{NOTES, Phase, Role, Switch, unfinished};
 use crate::group_files::store::{self, Member};
 use crate::group_files::{API_TOKEN, GroupFiles, SECRET};
-use crate::hazards::Overrides;
 use crate::host::Host;
 use crate::host::terminal::spinner;
 use crate::offer::certificates::Authority;

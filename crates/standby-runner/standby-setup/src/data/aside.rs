@@ -4,11 +4,10 @@ use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
+use service_needs::single_file::UNFINISHED;
 
 use crate::host::disk::{Disk, Kind};
 
-/// Holds only what is whole elsewhere: a copy in the making, or files that are being deleted.
-pub(crate) const UNFINISHED: &str = ".standby-runner-unfinished";
 /// Holds the entries of a directory on their way aside. They move together, so their hard links survive.
 pub(crate) const GATHERED: &str = ".standby-runner-aside";
 /// More places than these mean that a program keeps creating files.

@@ -9,14 +9,15 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::SystemTime;
 
+use service_needs::SingleFile;
+use service_needs::single_file::UNFINISHED;
 use tempfile::TempDir;
 use testkit::{Snapshot, snapshot};
 
-use crate::data::aside::{GATHERED, UNFINISHED};
+use crate::data::aside::GATHERED;
 use crate::data::restore::{Method, Restore, below};
 use crate::host::disk::{Disk, Kind, Measure, Volume};
 use crate::linux::LocalDisk;
-use crate::single_file::SingleFile;
 
 const SERVICE_USER: u32 = 54_101;
 /// Root's directory has the same names as the service's, so that a link to it leads every path somewhere.

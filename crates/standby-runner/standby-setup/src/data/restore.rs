@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use indicatif::HumanBytes;
+use service_needs::single_file::UNFINISHED;
 
-use crate::data::aside::{UNFINISHED, content, discard, ensure_equal, parent, set_aside};
+use crate::data::aside::{content, discard, ensure_equal, parent, set_aside};
 use crate::host::disk::{Disk, Kind};
 
 /// The same files may take a little more room on another file system.

@@ -4,8 +4,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
 use indicatif::HumanBytes;
+use service_needs::single_file::UNFINISHED;
 
-use crate::data::aside::{UNFINISHED, content, discard, parent, set_aside};
+use crate::data::aside::{content, discard, parent, set_aside};
 use crate::host::Host;
 use crate::host::disk::{Disk, Kind};
 use crate::settings::{DATA, Settings};

@@ -1,8 +1,9 @@
 //! Shows the operator how a machine is about to be changed.
 
+use service_needs::REPLACED_FILES;
+
 use crate::host::Host;
 use crate::offer::compatibility::Comparison;
-use crate::single_file::REPLACED_FILES;
 
 impl Comparison {
     /// `inviter` names the machine that this one is made equal to.

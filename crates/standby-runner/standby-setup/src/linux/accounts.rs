@@ -11,14 +11,15 @@ use anyhow::{Context, bail, ensure};
 use managed_service::{Service, Tool, sync_file_system};
 use nix::unistd::User;
 use serde::{Deserialize, Serialize};
+use service_needs::trees::Usage;
+use service_needs::{Account, AccountKind as Kind};
 
 use super::LocalDisk;
 use super::foreign_ids::ForeignIds;
 use super::owned_files::{OwnedFiles, SpecialMode};
 use super::running_as;
-use crate::accounts::{Account, Change, Kind, Renumbering, Table};
+use crate::fit::accounts::{Change, Renumbering, Table};
 use crate::host::disk::Disk;
-use crate::offer::requirements::Usage;
 use crate::settings::Settings;
 
 const NOTE: &str = "/var/lib/standby-runner/renumbering.json";
@@ -350,7 +351,7 @@ fn creation(account: &Account) -> Tool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::accounts::Profile;
+    use service_needs::Profile;
 
     #[test]
     fn a_user_is_created_as_the_inviting_machine_has_it() {

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use anyhow::ensure;
 use managed_service::{ImagePlan, Service, Tool, sockets};
+use service_needs::{REPLACED_FILES, SingleFile};
 
 use super::accounts::Corrections;
 use super::firewall;
@@ -11,7 +12,6 @@ use crate::offer::compatibility::{Candidate, Comparison, Compatibility};
 use crate::offer::offered_files::{self, OfferedFile};
 use crate::offer::requirements::Requirements;
 use crate::settings::Settings;
-use crate::single_file::{REPLACED_FILES, SingleFile};
 
 pub(super) struct ThisMachine;
 

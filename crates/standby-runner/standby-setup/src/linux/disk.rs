@@ -13,12 +13,12 @@ use daemon::durable;
 use mirror::Tree;
 use rustix::fs::{AtFlags, CWD, StatxFlags};
 use safe_path::{Entry, Handle};
+use service_needs::trees::{MOST_FILES, size_of, walk};
 use terminal_text::word;
 
 use super::compare::difference;
 use super::uncovered::{UncoveredView, is_covered};
 use crate::host::disk::{Disk, Kind, Measure, Volume};
-use crate::offer::requirements::{MOST_FILES, size_of, walk};
 
 /// How far the clock of the machine that wrote a file may have been ahead.
 const CLOCK_SKEW: Duration = Duration::from_secs(60);

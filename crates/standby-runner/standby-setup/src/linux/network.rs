@@ -12,6 +12,7 @@ use secret_tls::{ConnectError, SharedKeys};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use service_needs::LARGEST_SINGLE_FILE;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
@@ -22,7 +23,6 @@ use crate::host::{JoinServer, MOMENT, Network};
 use crate::offer::protocol::{NoResponse, OTHER_VERSION, Request};
 use crate::offer::token::Token;
 use crate::settings::Settings;
-use crate::single_file::LARGEST_SINGLE_FILE;
 
 /// An address for documentation, which only the default route covers.
 const ANYWHERE: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));

@@ -11,9 +11,9 @@ use managed_service::sync_file_system;
 use mirror::MountInfo;
 use safe_path::{Entry, Handle};
 use serde::{Deserialize, Serialize};
+use service_needs::AccountKind as Kind;
 
 use super::foreign_ids::ForeignIds;
-use crate::accounts::Kind;
 
 const LOCAL_FILE_SYSTEMS: [&str; 8] = ["btrfs", "ext2", "ext3", "ext4", "f2fs", "tmpfs", "xfs", "zfs"];
 const OF_THE_KERNEL: [&str; 2] = ["/dev", "/sys"];

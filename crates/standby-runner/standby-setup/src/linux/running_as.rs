@@ -7,8 +7,9 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use managed_service::Tool;
 use proc_info::{Process, Status};
+use service_needs::AccountKind as Kind;
 
-use crate::accounts::{Kind, Renumbering};
+use crate::fit::accounts::Renumbering;
 
 /// systemd's own limit for a start or a stop is usually much shorter.
 const LONGEST_JOB: Duration = Duration::from_secs(15 * 60);

@@ -4,10 +4,10 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use managed_service::ImagePlan;
+use service_needs::SingleFile;
 
 use crate::offer::requirements::Requirements;
 use crate::settings::Settings;
-use crate::single_file::SingleFile;
 
 pub(crate) trait Compatibility: Send + Sync {
     /// `top` is the directory below which this machine has the service's data.

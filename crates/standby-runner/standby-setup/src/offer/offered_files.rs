@@ -7,9 +7,10 @@ use managed_service::Service;
 use managed_service::places::is_shared;
 use safe_path::Entry;
 use serde::{Deserialize, Serialize};
+use service_needs::SingleFile;
+use service_needs::single_file::Summary;
 
 use crate::settings::Settings;
-use crate::single_file::{SingleFile, Summary};
 
 /// Links from here lead to the files of units.
 const UNITS: &str = "/etc/systemd";

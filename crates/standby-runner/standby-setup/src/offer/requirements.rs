@@ -2,23 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::bail;
 use firewall::Admission;
 use managed_service::{Description, EngineNeeds, Service, Tool};
-use proc_info::Process;
 use serde::{Deserialize, Serialize};
+use service_needs::trees::{Usage, walk};
+use service_needs::{Account, AccountKind as Kind, ids_of_process};
 use sha2::{Digest, Sha256};
 use terminal_text::word;
 
-use crate::accounts::{Account, Kind};
 use crate::offer::offered_files::{self, OfferedFile};
 use crate::settings::Settings;
 
-/// Beyond these, the size of the data and its owners are only an estimate.
-pub(crate) const MOST_FILES: usize = 2_000_000;
 const MOST_SETTINGS_FILES: usize = 2000;
 const LARGEST_SETTINGS_FILE: u64 = 1 << 20;
 const MOST_NAMED_FILES: usize = 8;
@@ -56,50 +53,6 @@ pub(crate) struct Requirements {
     /// Which clients the firewall lets reach the ports. `None` in a backup of version 0.5, or if the rules cannot be read.
     #[serde(default)]
     pub(crate) admission: Option<Admission>,
-}
-
-/// The size and the owners of some directories.
-#[derive(Default)]
-pub(crate) struct Usage {
-    bytes: u64,
-    pub(crate) owners: BTreeSet<(Kind, u32)>,
-}
-
-impl Usage {
-    pub(crate) fn of(directories: &[PathBuf]) -> Self {
-        let mut usage = Self::default();
-        let mut linked = BTreeSet::new();
-        for (_, file) in walk(directories).take(MOST_FILES) {
-            let is_counted = file.is_file() && file.nlink() > 1 && !linked.insert((file.dev(), file.ino()));
-            if is_counted {
-                continue;
-            }
-
-            usage.bytes += file.blocks() * 512;
-            usage.owners.extend([(Kind::User, file.uid()), (Kind::Group, file.gid())]);
-        }
-        usage
-    }
-}
-
-/// The space that these directories take on disk. It blocks.
-pub fn size_of(directories: &[PathBuf]) -> u64 {
-    Usage::of(directories).bytes
-}
-
-/// Everything in and below these paths, without following links.
-pub(crate) fn walk(tops: &[PathBuf]) -> impl Iterator<Item = (PathBuf, fs::Metadata)> {
-    let mut pending = tops.to_vec();
-    std::iter::from_fn(move || {
-        loop {
-            let path = pending.pop()?;
-            let Ok(file) = path.symlink_metadata() else { continue };
-            if file.is_dir() {
-                pending.extend(path.read_dir().into_iter().flatten().flatten().map(|entry| entry.path()));
-            }
-            return Some((path, file));
-        }
-    })
 }
 
 impl Requirements {
@@ -199,14 +152,6 @@ fn accounts(usage: &Usage, description: &Description) -> Vec<Account> {
     Account::with_ids(&ids)
 }
 
-/// The users and groups that a process acts as. It has none once it has ended. It blocks.
-pub fn ids_of_process(pid: i32) -> BTreeSet<(Kind, u32)> {
-    let Some(status) = Process::Pid(pid).status() else { return BTreeSet::new() };
-    let users = [status.ruid, status.euid, status.suid, status.fuid].map(|id| (Kind::User, id));
-    let groups = [status.rgid, status.egid, status.sgid, status.fgid].map(|id| (Kind::Group, id));
-    users.into_iter().chain(groups).collect()
-}
-
 /// Empty where there is no dpkg.
 fn packages(description: &Description) -> BTreeMap<String, String> {
     let package_of = |file: &PathBuf| {
@@ -267,7 +212,7 @@ fn checksums(description: &Description, mirrored: &[PathBuf]) -> BTreeMap<PathBu
         let content = if file.is_symlink() {
             path.read_link().ok()?.into_os_string().into_encoded_bytes()
         } else if file.is_file() && file.len() <= LARGEST_SETTINGS_FILE {
-            crate::regular_file::read(&path, LARGEST_SETTINGS_FILE).ok()?
+            service_needs::regular_file::read(&path, LARGEST_SETTINGS_FILE).ok()?
         } else {
             return None;
         };

@@ -4,12 +4,12 @@ use std::path::Path;
 
 use anyhow::bail;
 use managed_service::ImagePlan;
+use service_needs::SingleFile;
 
 use super::trial::Process;
 use crate::offer::compatibility::{Candidate, Comparison, Compatibility};
 use crate::offer::requirements::Requirements;
 use crate::settings::Settings;
-use crate::single_file::SingleFile;
 
 impl Compatibility for Process {
     fn requirements(&self, _settings: &Settings, _top: &Path) -> anyhow::Result<Requirements> {

@@ -5,12 +5,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
+use service_needs::FileCopy;
 use standby::{Amendments, Supply};
 
 use super::files::Node;
 use super::trial::{Process, run_process};
 use super::world::{STATE_DIR, World};
-use crate::commands::protect::{Examination, FileCopy, Machines, OwnFiles, RunningGroup, copy_out_of_mirror};
+use crate::commands::protect::{Examination, Machines, OwnFiles, RunningGroup, copy_out_of_mirror};
 use crate::host::Clock;
 
 const STAGE: &str = "/var/lib/standby-runner/wiki/data/.standby-runner-stage";

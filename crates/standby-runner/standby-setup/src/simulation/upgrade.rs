@@ -3,13 +3,14 @@
 
 use std::path::Path;
 
+use service_needs::trees::walk;
+
 use super::lab::{Lab, MISHAPS};
 use super::world::{
     DATA, DIRECTORIES, ENABLED, GROUP, HOME, RUNNER, SETTINGS_FILE, STATE_DIR, STORE, World, content,
 };
 use crate::group_files::GroupFiles;
 use crate::group_files::phase::INVITATION;
-use crate::offer::requirements::walk;
 use crate::offer::token::Invitation;
 
 /// Machine 0 has the samples, with the directories and the data of the simulated service. Its runner is off.

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::bail;
 use managed_service::{Description, pattern};
+use service_needs::ContainerFiles;
 use terminal_text::word;
 
 use super::{Ask, Subject, Survey, text_of};
-use crate::container_files::ContainerFiles;
 
 /// Fails unless the owner gives up all such files. Returns the ignored paths that are meant for the host: giving up a
 /// container's `/data` must not take the host's `/data/wiki` out of the mirror.

@@ -8,8 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use md5::{Digest as _, Md5};
-
-use crate::regular_file;
+use service_needs::regular_file;
 
 /// A larger file is data or a program, and has no settings.
 const LARGEST_TEXT: u64 = 1 << 20;

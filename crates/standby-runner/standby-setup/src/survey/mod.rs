@@ -39,9 +39,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, ensure};
 use managed_service::places::is_volatile;
 use managed_service::{Description, OtherService, Service};
+use service_needs::Hazard;
+use service_needs::trees::size_of;
 
-use crate::hazards::Hazard;
-use crate::offer::requirements::size_of;
 use connections::Connections;
 use files::{Files, Kind, LocalFiles};
 use greeting::Server;

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::bail;
 use managed_service::pattern;
 use managed_service::places::{belongs_to_machine, is_installed, is_shared, is_volatile};
+use service_needs::LARGEST_SINGLE_FILE;
 
 use super::Ask;
 use super::cron::is_cron_file;
@@ -15,7 +16,6 @@ use super::leads::{Lead, Source};
 use super::machine::Machine;
 use super::mentions::{active_lines, paths_in};
 use super::users::User;
-use crate::single_file::LARGEST_SINGLE_FILE;
 
 const LONGEST_SEARCH_FOR_OWNERS: Duration = Duration::from_secs(10);
 /// For the links and the settings in all found directories together.

@@ -5,9 +5,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
 use serde::{Deserialize, Serialize};
+use service_needs::FileCopy;
 use standby::{Amendments, Supply};
-
-use super::remedy::FileCopy;
 
 /// A group's record and its runners, as a command reaches them. Every call blocks.
 #[expect(

@@ -5,21 +5,22 @@
 
 mod group;
 mod plan;
-mod remedy;
 mod undo;
+mod wish;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow};
+use service_needs::Remedy;
 use standby::Amendments;
 
 use crate::host::Host;
 use crate::host::terminal::spinner;
 pub use group::{Examination, Machines, OwnFiles, RunningGroup};
 use plan::Plan;
-pub use remedy::{FileCopy, Remedy, Wish};
 pub use undo::{copy_out_of_mirror, unprotect};
+pub use wish::Wish;
 
 /// If the operator has thought for longer, the machines may have other files by now.
 const STILL_FRESH: std::time::Duration = std::time::Duration::from_secs(5);

@@ -5,11 +5,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use indicatif::HumanBytes;
+use service_needs::FileCopy;
 use standby::{Amendments, Item, OWN_HOST, Supply};
 use terminal_text::word;
 
 use super::group::{Examination, Machines, OwnFiles, RunningGroup};
-use super::remedy::{FileCopy, Wish};
+use super::wish::Wish;
 use crate::host::Host;
 
 pub(super) struct Plan {
