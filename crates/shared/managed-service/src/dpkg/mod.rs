@@ -29,6 +29,53 @@ pub struct Dpkg {
     database: PathBuf,
 }
 
+/// A package that has its files on this machine.
+#[derive(Clone, Debug, Default)]
+pub struct Package {
+    /// Without its architecture.
+    pub name: String,
+    /// As [`compare_versions`] takes it.
+    pub version: String,
+    /// The name that it shares with all packages which are built from the same source.
+    pub source: String,
+    /// No system can be without it, as with the shell's.
+    pub is_essential: bool,
+    /// Every ordinary installation has it.
+    pub is_of_base_system: bool,
+    /// The MD5 sum of each of its files of settings, as it was shipped.
+    pub settings: BTreeMap<PathBuf, String>,
+}
+
+impl Package {
+    /// Reads its paragraph in the database. `None` if it has been removed.
+    pub fn parse(paragraph: &str) -> Option<Self> {
+        let field = |name: &str| {
+            paragraph.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": ")).unwrap_or_default()
+        };
+        if field("Package").is_empty()
+            || ["not-installed", "config-files"].iter().any(|end| field("Status").ends_with(end))
+        {
+            return None;
+        }
+
+        let after_heading = paragraph.lines().skip_while(|line| *line != "Conffiles:").skip(1);
+        let settings = after_heading.map_while(|line| {
+            let mut words = line.strip_prefix(' ')?.split(' ');
+            Some((words.next()?.into(), words.next()?.to_owned()))
+        });
+
+        let source = field("Source").split(' ').next().filter(|source| !source.is_empty());
+        Some(Self {
+            name: field("Package").to_owned(),
+            version: field("Version").to_owned(),
+            source: source.unwrap_or(field("Package")).to_owned(),
+            is_essential: field("Essential") == "yes",
+            is_of_base_system: matches!(field("Priority"), "required" | "important"),
+            settings: settings.collect(),
+        })
+    }
+}
+
 /// The package that has a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Owner {
@@ -66,69 +113,53 @@ impl Dpkg {
         self.database.join(name).metadata().ok()?.modified().ok()
     }
 
-    /// The version of each package that has its files on this machine.
+    /// All that have their files on this machine.
     ///
     /// # Errors
     /// If the database cannot be read.
+    pub fn packages(&self) -> io::Result<Vec<Package>> {
+        let status = fs::read(self.database.join("status"))?;
+        Ok(String::from_utf8_lossy(&status).split("\n\n").filter_map(Package::parse).collect())
+    }
+
+    /// The version of each of those.
+    ///
+    /// # Errors
+    /// The same.
     pub fn versions(&self) -> io::Result<BTreeMap<String, String>> {
-        let mut versions = BTreeMap::new();
-        let mut package = String::new();
-        let mut has_files = false;
-
-        // dpkg writes the fields of each package in this order.
-        for line in lines_of(&self.database.join("status"))? {
-            match String::from_utf8_lossy(&line?).split_once(": ") {
-                Some(("Package", name)) => name.clone_into(&mut package),
-                Some(("Status", status)) => {
-                    has_files = !status.ends_with("not-installed") && !status.ends_with("config-files");
-                }
-                Some(("Version", version)) if has_files => {
-                    _ = versions.insert(package.clone(), version.to_owned())
-                }
-                _ => {}
-            }
-        }
-        Ok(versions)
+        Ok(self.packages()?.into_iter().map(|package| (package.name, package.version)).collect())
     }
 
-    /// The packages that are a part of every system, such as the shell's.
+    /// Visits each path of each package, and keeps none in memory.
     ///
     /// # Errors
-    /// If the database cannot be read.
-    pub fn essential(&self) -> io::Result<BTreeSet<String>> {
-        let mut essential = BTreeSet::new();
-        let mut package = String::new();
-
-        for line in lines_of(&self.database.join("status"))? {
-            match String::from_utf8_lossy(&line?).split_once(": ") {
-                Some(("Package", name)) => name.clone_into(&mut package),
-                Some(("Essential", "yes")) => _ = essential.insert(package.clone()),
-                _ => {}
-            }
-        }
-        Ok(essential)
-    }
-
-    /// The owner of each of these files that has one. It reads the lists of all packages, and keeps none in memory.
-    ///
-    /// # Errors
-    /// If the database cannot be read.
-    pub fn owners(&self, files: &BTreeSet<PathBuf>) -> io::Result<BTreeMap<PathBuf, Owner>> {
-        let wanted: BTreeMap<&[u8], &PathBuf> = files.iter().map(|file| (unmerged(file), file)).collect();
-        let mut owners = BTreeMap::new();
-
+    /// The same.
+    pub fn visit_paths(&self, mut visit: impl FnMut(&Path, &Owner)) -> io::Result<()> {
         for entry in self.database.join("info").read_dir()? {
             let list = entry?.path();
             let Some(package) = package_of_list(&list) else { continue };
             // Its package may have been removed just now.
             let Ok(unpacked) = fs::metadata(&list).and_then(|list| list.modified()) else { continue };
 
+            let owner = Owner { package: package.to_owned(), unpacked };
             for line in lines_of(&list)? {
-                if let Some(file) = wanted.get(unmerged(Path::new(OsStr::from_bytes(&line?)))) {
-                    owners.insert((*file).clone(), Owner { package: package.to_owned(), unpacked });
-                }
+                visit(Path::new(OsStr::from_bytes(&line?)), &owner);
             }
         }
+        Ok(())
+    }
+
+    /// The owner of each of these files that has one.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn owners(&self, files: &BTreeSet<PathBuf>) -> io::Result<BTreeMap<PathBuf, Owner>> {
+        let wanted: BTreeMap<&[u8], &PathBuf> = files.iter().map(|file| (unmerged(file), file)).collect();
+
+        let mut owners = BTreeMap::new();
+        self.visit_paths(|path, owner| {
+            owners.extend(wanted.get(unmerged(path)).map(|file| ((*file).clone(), owner.clone())));
+        })?;
         Ok(owners)
     }
 }

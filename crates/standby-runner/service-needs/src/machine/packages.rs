@@ -84,7 +84,12 @@ impl OwnPackages {
         let Some(dpkg) = Dpkg::of_this_machine().filter(|_| !self.pending.is_empty()) else { return Ok(()) };
 
         // A shell that starts the service is not the service.
-        let essential = dpkg.essential()?;
+        let essential: BTreeSet<String> = dpkg
+            .packages()?
+            .into_iter()
+            .filter(|package| package.is_essential)
+            .map(|package| package.name)
+            .collect();
         let owners = dpkg.owners(&self.pending)?.into_values().map(|owner| owner.package);
         self.names.extend(owners.filter(|package| !essential.contains(package)));
 

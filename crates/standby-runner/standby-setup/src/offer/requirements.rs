@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::bail;
+use anyhow::{Context, bail};
 use firewall::Admission;
-use managed_service::{Description, EngineNeeds, Service, Tool};
+use managed_service::dpkg::{Dpkg, Package};
+use managed_service::{Description, EngineNeeds, Service};
 use serde::{Deserialize, Serialize};
 use service_needs::trees::{Usage, walk};
 use service_needs::{Account, AccountKind as Kind, ids_of_process};
@@ -64,6 +65,7 @@ impl Requirements {
     ) -> anyhow::Result<Self> {
         let plan = settings.plan()?;
         let description = plan.describe()?;
+        let packages = packages_of_units(&description)?;
         let below_top = |directory: &PathBuf| top.join(directory.strip_prefix("/").unwrap_or(directory));
         let usage = Usage::of(&settings.directories().iter().map(below_top).collect::<Vec<_>>());
 
@@ -75,8 +77,11 @@ impl Requirements {
             } else {
                 Vec::new()
             },
-            packages: packages(&description),
-            settings: checksums(&description, settings.directories()),
+            packages: packages
+                .iter()
+                .map(|package| (package.name.clone(), package.version.clone()))
+                .collect(),
+            settings: checksums(&description, &packages, settings.directories()),
             images: description.images,
             files: offered_files::list(settings)?,
             engine: plan.engine_needs()?,
@@ -92,8 +97,10 @@ impl Requirements {
         inviter: &str,
         awaits_files: bool,
     ) -> anyhow::Result<Vec<String>> {
+        let installed = Dpkg::of_this_machine().map(|dpkg| dpkg.versions()).transpose()?.unwrap_or_default();
+        let other_versions = self.other_versions(&installed, inviter);
         let missing: Vec<&str> =
-            self.packages.keys().filter(|name| version_of(name).is_none()).map(String::as_str).collect();
+            self.packages.keys().filter(|name| !installed.contains_key(*name)).map(String::as_str).collect();
         let awaits_copy = self.engine.is_some() && has_mirrored_project(settings);
 
         let description = match settings.plan().and_then(|plan| plan.describe()) {
@@ -101,26 +108,26 @@ impl Requirements {
                 let packages: Vec<String> = missing.iter().map(word).collect();
                 bail!("{error:#}; on {inviter} it comes with `apt install {}`", packages.join(" "))
             }
-            Err(_) if awaits_files || awaits_copy => return Ok(self.other_versions(inviter)),
+            Err(_) if awaits_files || awaits_copy => return Ok(other_versions),
             description => description?,
         };
 
-        Ok([self.other_versions(inviter), self.other_settings(&description, settings, inviter)].concat())
+        let own = checksums(&description, &packages_of_units(&description)?, settings.directories());
+        Ok([other_versions, self.other_settings(&own, inviter)].concat())
     }
 
-    fn other_versions(&self, inviter: &str) -> Vec<String> {
+    fn other_versions(&self, installed: &BTreeMap<String, String>, inviter: &str) -> Vec<String> {
         let mut differences = Vec::new();
         for (name, version) in &self.packages {
-            if let Some(own) = version_of(name).filter(|own| own != version) {
+            if let Some(own) = installed.get(name).filter(|own| *own != version) {
                 differences.push(format!("{name} has version {own} here, and {version} on {inviter}"));
             }
         }
         differences
     }
 
-    fn other_settings(&self, description: &Description, settings: &Settings, inviter: &str) -> Vec<String> {
+    fn other_settings(&self, own: &BTreeMap<PathBuf, String>, inviter: &str) -> Vec<String> {
         let mut differences = Vec::new();
-        let own = checksums(description, settings.directories());
         let is_copied = |path: &&PathBuf| self.files.iter().any(|file| file.summary.path == **path);
         let paths: BTreeSet<&PathBuf> =
             own.keys().chain(self.settings.keys()).filter(|path| !is_copied(path)).collect();
@@ -153,29 +160,19 @@ fn accounts(usage: &Usage, description: &Description) -> Vec<Account> {
 }
 
 /// Empty where there is no dpkg.
-fn packages(description: &Description) -> BTreeMap<String, String> {
-    let package_of = |file: &PathBuf| {
-        // dpkg may know the file by its path from before /usr was merged.
-        let pattern = format!("*{}", file.display().to_string().trim_start_matches("/usr"));
-        let found = Tool::new("dpkg-query").with(["--search", &pattern]).output().ok()?;
-        let name = found.split([':', ',']).next()?.to_owned();
-        version_of(&name).map(|version| (name, version))
-    };
-    description.unit_files.iter().filter(|file| file.is_file()).filter_map(package_of).collect()
-}
+fn packages_of_units(description: &Description) -> anyhow::Result<Vec<Package>> {
+    let Some(dpkg) = Dpkg::of_this_machine() else { return Ok(Vec::new()) };
 
-fn version_of(package: &str) -> Option<String> {
-    let shown = Tool::new("dpkg-query")
-        .with(["--show", "--showformat=${db:Status-Status} ${Version}", "--", package])
-        .output()
-        .ok()?;
-    shown.strip_prefix("installed ").map(str::to_owned)
+    let owners = dpkg.owners(&description.unit_files).context("cannot read the lists of dpkg")?;
+    let mut packages = dpkg.packages().context("cannot list the installed packages")?;
+    packages.retain(|package| owners.values().any(|owner| owner.package == package.name));
+    Ok(packages)
 }
 
 /// The directories and files in which the service has settings that are not mirrored.
-pub(crate) fn places_of_settings(description: &Description, mirrored: &[PathBuf]) -> Vec<PathBuf> {
-    let of_packages = packages(description).into_keys().flat_map(|package| settings_files_of(&package));
-    let mut places: BTreeSet<PathBuf> = of_packages.filter_map(|file| own_place_in_etc(&file)).collect();
+fn places_of_settings(description: &Description, packages: &[Package], mirrored: &[PathBuf]) -> Vec<PathBuf> {
+    let of_packages = packages.iter().flat_map(|package| package.settings.keys());
+    let mut places: BTreeSet<PathBuf> = of_packages.filter_map(|file| own_place_in_etc(file)).collect();
     places.extend(description.settings.iter().cloned());
 
     let is_covered = |place: &PathBuf| {
@@ -183,17 +180,6 @@ pub(crate) fn places_of_settings(description: &Description, mirrored: &[PathBuf]
             || mirrored.iter().any(|directory| place.starts_with(directory))
     };
     places.iter().filter(|place| place.exists() && !is_covered(place)).cloned().collect()
-}
-
-fn settings_files_of(package: &str) -> Vec<PathBuf> {
-    let listed =
-        Tool::new("dpkg-query").with(["--show", "--showformat=${Conffiles}", "--", package]).output();
-    listed
-        .unwrap_or_default()
-        .lines()
-        .filter_map(|line| line.split_whitespace().next())
-        .map(PathBuf::from)
-        .collect()
 }
 
 /// `/etc/mysql` for `/etc/mysql/conf.d/server.cnf`. `None` for a file that a package has put there for another program.
@@ -207,7 +193,11 @@ fn own_place_in_etc(file: &Path) -> Option<PathBuf> {
     }
 }
 
-fn checksums(description: &Description, mirrored: &[PathBuf]) -> BTreeMap<PathBuf, String> {
+fn checksums(
+    description: &Description,
+    packages: &[Package],
+    mirrored: &[PathBuf],
+) -> BTreeMap<PathBuf, String> {
     let checksum = |(path, file): (PathBuf, fs::Metadata)| {
         let content = if file.is_symlink() {
             path.read_link().ok()?.into_os_string().into_encoded_bytes()
@@ -219,7 +209,7 @@ fn checksums(description: &Description, mirrored: &[PathBuf]) -> BTreeMap<PathBu
         Some((path, Sha256::digest(content).iter().map(|byte| format!("{byte:02x}")).collect()))
     };
 
-    let tops = places_of_settings(description, mirrored);
+    let tops = places_of_settings(description, packages, mirrored);
     let files = walk(&tops).filter(|(path, _)| !mirrored.iter().any(|directory| path.starts_with(directory)));
     files.take(MOST_SETTINGS_FILES).filter_map(checksum).collect()
 }

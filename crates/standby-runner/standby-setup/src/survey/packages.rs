@@ -4,15 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use managed_service::Tool;
+use managed_service::dpkg::{Dpkg, Package};
 use managed_service::places::is_installed;
-
-const QUERY: &str = "/usr/bin/dpkg-query";
-/// A stanza for each package. The lines of its two lists begin with a space.
-const FORMAT: &str = "--showformat=Package: ${Package}\nSource: ${Source}\nPriority: ${Priority}\n\
-                      Conffiles:\n${Conffiles}\nFiles:\n${db-fsys:Files}\nEnd\n";
-/// The paths of all packages of a desktop machine.
-const LARGEST_LISTING: u64 = 256 << 20;
 
 /// The packages that are built from one source, by the name of that.
 pub(super) type Family = String;
@@ -32,40 +25,29 @@ pub(super) struct Packages {
 impl Packages {
     pub(super) fn read() -> anyhow::Result<Self> {
         let mut packages = Self::default();
-        if !Path::new(QUERY).exists() {
-            return Ok(packages);
-        }
+        let Some(dpkg) = Dpkg::of_this_machine() else { return Ok(packages) };
 
-        let listing = Tool::new(QUERY).with(["--show", FORMAT]).output_up_to(LARGEST_LISTING);
-        for package in listing.context("cannot list the installed packages")?.split("\nEnd\n") {
-            if let Some((stanza, list)) = package.split_once("\nFiles:\n") {
-                packages.add(stanza, list);
-            }
+        let mut paths: HashMap<String, Vec<PathBuf>> = HashMap::new();
+        let listed = dpkg
+            .visit_paths(|path, owner| paths.entry(owner.package.clone()).or_default().push(merged(path)));
+        for package in listed.and_then(|()| dpkg.packages()).context("cannot list the installed packages")? {
+            let own_paths = paths.remove(&package.name).unwrap_or_default();
+            packages.add(package, own_paths);
         }
         Ok(packages)
     }
 
-    /// `stanza` has the package's fields, and `list` has its paths.
-    pub(super) fn add(&mut self, stanza: &str, list: &str) {
-        let source = field(stanza, "Source").split(' ').next().filter(|source| !source.is_empty());
-        let family = source.unwrap_or(field(stanza, "Package"));
-        let is_base = matches!(field(stanza, "Priority"), "required" | "important");
-
-        for path in list.lines().map(|line| merged(Path::new(line.trim_start()))) {
-            if is_base {
+    pub(super) fn add(&mut self, package: Package, paths: Vec<PathBuf>) {
+        for path in paths {
+            if package.is_of_base_system {
                 self.of_base_system.insert(path.clone());
             }
             if !is_installed(&path) {
-                self.paths.entry(family.to_owned()).or_default().insert(path.clone());
+                self.paths.entry(package.source.clone()).or_default().insert(path.clone());
             }
-            self.families.entry(path).or_default().insert(family.to_owned());
+            self.families.entry(path).or_default().insert(package.source.clone());
         }
-
-        let settings = stanza.lines().skip_while(|line| *line != "Conffiles:").skip(1);
-        for line in settings.map_while(|line| line.strip_prefix(' ')) {
-            let mut words = line.split(' ');
-            self.shipped.extend(words.next().map(PathBuf::from).zip(words.next().map(str::to_owned)));
-        }
+        self.shipped.extend(package.settings);
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -120,12 +102,8 @@ impl Packages {
     }
 }
 
-fn field<'a>(stanza: &'a str, name: &str) -> &'a str {
-    stanza.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": ")).unwrap_or_default()
-}
-
 /// dpkg may know a file by its path from before `/usr` was merged.
-fn merged(path: &Path) -> PathBuf {
+pub(super) fn merged(path: &Path) -> PathBuf {
     let is_old = ["/bin", "/sbin", "/lib", "/lib64"].iter().any(|top| path.starts_with(top));
     match path.strip_prefix("/") {
         Ok(rest) if is_old => Path::new("/usr").join(rest),
@@ -140,7 +118,7 @@ mod tests {
     #[test]
     fn dpkg_is_among_the_packages_of_a_machine_that_has_it() {
         let packages = Packages::read().unwrap();
-        let query = Path::new(QUERY);
+        let query = Path::new("/usr/bin/dpkg-query");
 
         assert_eq!(packages.families_of(query).eq(["dpkg"]), query.exists());
         assert_eq!(packages.is_of_base_system(query), query.exists());

@@ -98,16 +98,16 @@ impl Example {
     /// A path that ends with a slash is a directory.
     fn package(&mut self, fields: &str, paths: &[&str]) {
         let mut stanza = format!("{fields}\nConffiles:\n");
-        let mut list = String::new();
+        let mut list = Vec::new();
         for path in paths {
             let kind = if path.ends_with('/') { Kind::Directory } else { Kind::File };
             if kind == Kind::File && path.starts_with("/etc") {
                 stanza += &format!(" {path} {SHIPPED}\n");
             }
             self.put(path, kind, SHIPPED);
-            list.extend(Path::new(path).ancestors().map(|path| format!("{}\n", path.display())));
+            list.extend(Path::new(path).ancestors().map(super::packages::merged));
         }
-        self.packages.add(&stanza, &list);
+        self.packages.add(managed_service::dpkg::Package::parse(&stanza).unwrap(), list);
     }
 
     /// Its unit is of the package `family`, or else written by hand.
