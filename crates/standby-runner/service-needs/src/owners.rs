@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use terminal_text::operand;
+
+/// It also creates a user, and changes the owner of its files, which no single command of the system does.
+const PROTECT: &str = "run `standby-runner protect`";
 
 /// The ids that one machine has for the service.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -35,18 +37,18 @@ fn other_user(primary: &Owners, standby: &Owners) -> Option<String> {
 }
 
 fn other_user_of_unit(primary: &Owners, standby: &Owners) -> Option<String> {
-    let owners = &primary.users;
     standby.users.iter().find_map(|(name, id)| {
-        let owner = owners.get(name).filter(|owner| *owner != id)?;
-        Some(format!("the user {name} has the id {id} there, and {owner} on the primary: run `usermod -u {owner} {}` there", operand(name)))
+        let owner = primary.users.get(name).filter(|owner| *owner != id)?;
+        Some(format!("the user {name} has the id {id} there, and {owner} on the primary: {PROTECT}"))
     })
 }
 
 fn other_owner(primary: &Owners, standby: &Owners) -> Option<String> {
-    let names_there = &standby.owners;
     primary.owners.iter().find_map(|(id, name)| {
-        let differs = names_there.get(id)? != name;
+        let differs = standby.owners.get(id)? != name;
         let name = name.as_ref().filter(|_| differs)?;
-        Some(format!("the service's files belong to {name} with the id {id}, which is not {name} there: run `usermod -u {id} {}` there", operand(name)))
+        Some(format!(
+            "the service's files belong to {name} with the id {id}, which is not {name} there: {PROTECT}"
+        ))
     })
 }
