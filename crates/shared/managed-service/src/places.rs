@@ -8,7 +8,7 @@ const VOLATILE: [&str; 9] =
     ["/run", "/var/run", "/var/lock", "/tmp", "/var/tmp", "/proc", "/sys", "/dev", "/var/log"];
 
 /// Each machine has its own version of these, and of what lies below them.
-const OF_THE_MACHINE: [&str; 27] = [
+const OF_THE_MACHINE: [&str; 26] = [
     "/etc/.pwd.lock",
     "/etc/NetworkManager",
     "/etc/debian_version",
@@ -19,7 +19,6 @@ const OF_THE_MACHINE: [&str; 27] = [
     "/etc/hostname",
     "/etc/hosts",
     "/etc/ld.so.cache",
-    "/etc/localtime",
     "/etc/machine-id",
     "/etc/mtab",
     "/etc/netplan",

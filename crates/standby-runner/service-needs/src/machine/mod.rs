@@ -1,6 +1,7 @@
 //! Reads and changes this machine's accounts and files. All of it blocks.
 
 pub(crate) mod accounts;
+pub(crate) mod authorities;
 pub(crate) mod container_files;
 pub(crate) mod fingerprints;
 pub(crate) mod links;

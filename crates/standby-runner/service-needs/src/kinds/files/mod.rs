@@ -16,7 +16,8 @@ use super::versions::FileState;
 use super::{Check, Here, Kind, Needs};
 use crate::coverage::Coverage;
 use crate::gaps::Gap;
-use crate::machine::{is_gone, logs};
+use crate::machine::packages::Versions;
+use crate::machine::{authorities, is_gone, logs};
 use crate::uses::Use;
 
 const MOST_REMOVED: usize = 200;
@@ -95,6 +96,16 @@ impl Kind for Files {
         self.in_containers.retain(|_, file| !coverage.ignores_path(file));
         self.logs.retain(|file| !coverage.settles_path(file) && !is_gone(&logs::place_of(file)));
         self.listed.retain(|directory| !coverage.is_mirrored(directory) && !is_gone(directory));
+    }
+
+    fn look_up(&mut self, coverage: &Coverage, _: &mut Versions) {
+        if self
+            .read
+            .iter()
+            .any(|file| authorities::is_made_from_sources(file) && !coverage.ignores_path(file))
+        {
+            authorities::sources().iter().for_each(|source| insert_if_text(&mut self.read, source));
+        }
     }
 
     fn needs(&self, coverage: &Coverage) -> Used {
