@@ -96,6 +96,10 @@ pub enum Call {
     TakeSupplies(BTreeSet<Supply>),
     /// Such a supply follows without frames: an image as `docker save` writes it, and anything else as JSON.
     ReadSupply(Supply),
+    /// Has a machine run an errand that the record's amendments permit.
+    RunErrand(service_needs::Errand),
+    /// Answered with the password of a user that the record's amendments name as a supply of this machine.
+    ReadPassword(String),
     /// Has a machine undo what its runner did to a unit that the service no longer has.
     GiveUnitBack { unit: String, starts: bool },
 }

@@ -48,7 +48,7 @@ pub(crate) fn ip_of(address: &str) -> Option<IpAddr> {
     with_port.or(address.trim_matches(['[', ']']).parse()).ok()
 }
 
-pub(super) async fn call_machine<T: DeserializeOwned>(
+pub(crate) async fn call_machine<T: DeserializeOwned>(
     keys: &Keys,
     address: &str,
     call: &Call,

@@ -21,4 +21,4 @@ pub(crate) mod status;
 mod store_members;
 mod takeover;
 
-pub(crate) use group::{Survey, details_of, ip_of};
+pub(crate) use group::{Survey, call_machine, details_of, ip_of};

@@ -28,6 +28,12 @@ pub(crate) async fn protect(config: &Config, host: Host, values: &Values) -> any
     let is_undo = values.switch(key!("undo"));
     let source = values.opt_address(key!("from-machine")).map(|address| address.to_string());
 
+    let users = values.texts(key!("protected-passwords"));
+    if !users.is_empty() {
+        ensure!(wanted.is_empty() && !is_undo, Failure::usage("give --password-of alone, or with --from"));
+        return carry_passwords(config, host, users, source).await;
+    }
+
     if source.is_some() {
         let has_only_files = Amendments { files: BTreeSet::new(), ..wanted.clone() }.is_empty();
         let is_valid = has_only_files && !wanted.is_empty() && !is_undo;
@@ -48,6 +54,29 @@ pub(crate) async fn protect(config: &Config, host: Host, values: &Values) -> any
             standby_setup::protect(host, group, &Wish::of_files(wanted.files, source))
         }
         None => standby_setup::protect(host, group, &wanted.into()),
+    };
+    change_group(config, host, steps).await.map(drop)
+}
+
+async fn carry_passwords(
+    config: &Config,
+    host: Host,
+    users: Vec<String>,
+    source: Option<String>,
+) -> anyhow::Result<()> {
+    let survey = Group::find(config).await?.survey().await;
+    for user in &users {
+        ensure!(
+            survey.answering().any(|machine| machine.service.needs.passwords.logins.contains(user)),
+            "the service has not been seen to check the password of {user}, so each machine keeps its own"
+        );
+    }
+
+    let steps = move |host: &Host, group: &mut dyn RunningGroup| {
+        let machines = group.machines()?;
+        let source = source.unwrap_or(machines.primary.clone());
+        machines.check_has(&source)?;
+        standby_setup::protect(host, group, &Wish::of_passwords(&users, &source, &machines))
     };
     change_group(config, host, steps).await.map(drop)
 }

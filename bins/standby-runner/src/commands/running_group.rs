@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use serde::de::DeserializeOwned;
-use service_needs::{Account, AccountKind, FileCopy};
+use service_needs::{Account, AccountKind, Errand, FileCopy};
 use standby::{Accepted, Amendments, Item, Supply};
 use standby_setup::{Examination, Machines, RunningGroup, spinner};
 use tokio::runtime::Handle;
@@ -101,6 +101,10 @@ impl RunningGroup for Runners {
 
     fn supply(&mut self, machine: &str, supplies: &BTreeSet<Supply>) -> anyhow::Result<Vec<String>> {
         self.call(machine, &Call::TakeSupplies(supplies.clone()))
+    }
+
+    fn run_errand(&mut self, machine: &str, errand: &Errand) -> anyhow::Result<()> {
+        self.call(machine, &Call::RunErrand(errand.clone()))
     }
 
     fn lend_file(&mut self, machine: &str, file: &Path, copy: &FileCopy) -> anyhow::Result<Option<PathBuf>> {

@@ -15,7 +15,7 @@ use super::clients::gate;
 use super::primary::{adoption, backup_feed, backups, description, feed, jobs};
 use super::state::node::Node;
 use super::state::term::Term;
-use super::{examination, observe, single_files, supplies, timers};
+use super::{errands, examination, observe, single_files, supplies, timers};
 use crate::peer::{Incoming, Peer, Purpose, Stream, is_due_to};
 use crate::protocol::{Answer, Call, Details, Heard, Inventory, OTHER_GROUP, Question, READY_TO_TAKE_OVER};
 
@@ -129,6 +129,10 @@ async fn answer_call(
         }
         (Call::TakeSupplies(wanted), _) => sender.answer(in_words(supplies::take(&node, wanted).await)).await,
         (Call::ReadSupply(supply), _) => supplies::send(node, supply, stream.sender).await,
+        (Call::RunErrand(errand), _) => sender.answer(in_words(errands::run(&node, errand).await)).await,
+        (Call::ReadPassword(user), _) => {
+            sender.answer(in_words(errands::password_of(&node, user).await)).await
+        }
         (Call::GiveUnitBack { unit, starts }, _) => {
             let given_back = threads::blocking(move || {
                 examination::plan_of(&node, &node.run.service)?.give_back(&unit, starts)

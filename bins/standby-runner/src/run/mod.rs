@@ -4,6 +4,7 @@ mod amendments;
 mod calls;
 mod checks;
 mod clients;
+mod errands;
 mod examination;
 mod host;
 mod lease;

@@ -88,10 +88,17 @@ pub(super) const PROTECT: Subcommand = Subcommand {
             "Start and stop this unit with the service, so that it runs only on the primary",
         )
         .value_name("UNIT"),
+        protected(
+            "protected-passwords",
+            "password-of",
+            "STANDBY_RUNNER_PROTECT_PASSWORD_OF",
+            "Give this user of the service the same password, lock and expiry on all machines",
+        )
+        .value_name("USER"),
         Setting::new(
             "from-machine",
             Kind::Address,
-            "With --file: address of the machine whose version is copied",
+            "With --file or --password-of: address of the machine whose version is copied",
         )
         .flag("from")
         .env("STANDBY_RUNNER_PROTECT_FROM")

@@ -1,9 +1,10 @@
 //! What a runner has found on its machine, and the steps that settle it.
 
+use std::fmt;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-use standby::Supply;
+use standby::{Amendments, Item, Supply};
 
 /// Something that a runner has seen on its machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,9 +84,57 @@ pub enum Remedy {
         /// What it is, and who has it.
         supply: Supply,
     },
+    /// Has a machine change something of its own.
+    Errand {
+        /// Its address.
+        machine: String,
+        /// What it does.
+        errand: Errand,
+    },
     /// A step of a later version.
     #[serde(other)]
     Unknown,
+}
+
+/// Something that one machine does for `protect`, once it has its accounts and before files are copied.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Errand {
+    /// It takes a user's password, lock and expiry from another machine.
+    TakePassword {
+        /// The name.
+        user: String,
+        /// The address of that machine.
+        source: String,
+    },
+}
+
+impl Errand {
+    /// What the group's record must name meanwhile. The secret alone, which a backup has too, must not be enough.
+    pub fn permission(&self) -> Amendments {
+        match self {
+            Self::TakePassword { user, source } => {
+                let supply = Supply { item: Item::User(user.clone()), source: source.clone() };
+                Amendments { supplies: [supply].into(), ..Amendments::default() }
+            }
+        }
+    }
+
+    /// Whether these amendments have that.
+    pub fn is_permitted_by(&self, recorded: &Amendments) -> bool {
+        let Amendments { supplies, files, .. } = self.permission();
+        supplies.is_subset(&recorded.supplies) && files.is_subset(&recorded.files)
+    }
+}
+
+impl fmt::Display for Errand {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::TakePassword { user, source } => {
+                write!(out, "{user} gets the password, lock and expiry of {source}")
+            }
+        }
+    }
 }
 
 /// The version of a file that all machines are to have.

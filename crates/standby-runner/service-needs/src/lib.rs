@@ -29,13 +29,14 @@ mod recorder;
 mod uses;
 
 pub use coverage::{BlindSpot, Coverage, Declared, Subject, without_dots};
-pub use finding::{Concern, FileCopy, Finding, Remedy};
+pub use finding::{Concern, Errand, FileCopy, Finding, Remedy};
 pub use flaw::Flaw;
 pub use hazards::{Hazard, Overrides};
 pub use kinds::{Group, HOSTS, Inventory, Member, Needs, Question, Stocktaker, Touched};
 pub use machine::accounts::{Account, AccountKind, DYNAMIC_IDS, Profile, ids_of_process};
 pub use machine::container_files::ContainerFiles;
 pub use machine::fingerprints::{FINGERPRINTED_BYTES, Fingerprint, Fingerprints};
+pub use machine::passwords::{Password, SHADOW};
 pub use machine::single_file::{self, EmptyDirectory, LARGEST_SINGLE_FILE, REPLACED_FILES, SingleFile};
 pub use machine::tmpfiles::BootDirectory;
 pub use machine::{is_local, regular_file, trees};

@@ -23,6 +23,8 @@ pub enum Use {
     Volatile(PathBuf),
     /// It has read `/etc/hosts`.
     HostNames,
+    /// It has read `/etc/shadow`.
+    Passwords,
     /// It has read this file, which is as this package has it.
     Package {
         name: String,

@@ -104,6 +104,8 @@ struct Keys {
     /// One text, or a list.
     floating_address: Option<toml::Value>,
     on_takeover: Option<String>,
+    /// One value, or a list.
+    ignore_unprotected: Option<toml::Value>,
     #[serde(default)]
     api: ApiKeys,
     #[serde(default)]
@@ -258,6 +260,14 @@ impl Settings {
 
     pub(crate) fn overrides(&self) -> Overrides {
         self.keys.overrides
+    }
+
+    /// Whether `ignore-unprotected` has exactly this value.
+    pub(crate) fn ignores(&self, text: &str) -> bool {
+        match &self.keys.ignore_unprotected {
+            Some(toml::Value::Array(values)) => values.iter().any(|value| value.as_str() == Some(text)),
+            single => single.as_ref().and_then(toml::Value::as_str) == Some(text),
+        }
     }
 
     pub(crate) fn on_takeover(&self) -> Option<&String> {

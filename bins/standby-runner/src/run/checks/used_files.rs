@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use managed_service::{Service, places};
 use service_needs::gaps::Gap;
-use service_needs::{AccountKind, BlindSpot, HOSTS, Use, ids_of_process};
+use service_needs::{AccountKind, BlindSpot, HOSTS, SHADOW, Use, ids_of_process};
 use tokio_util::sync::CancellationToken;
 
 use super::usage::tell;
@@ -169,8 +169,10 @@ impl Follower {
             self.note_written_log(&path, &view);
         } else if places::belongs_to_machine(&path) {
             // A container has a file of its own.
-            if path == Path::new(HOSTS) && !view.is_container() {
-                tell(&self.node, Use::HostNames);
+            match path.to_str().filter(|_| !view.is_container()) {
+                Some(HOSTS) => tell(&self.node, Use::HostNames),
+                Some(SHADOW) => tell(&self.node, Use::Passwords),
+                _ => {}
             }
             self.events.mute(&event);
         } else if places::is_volatile(&path) {

@@ -8,10 +8,11 @@ use serde::{Deserialize, Serialize};
 use standby::Item;
 
 use super::bounds::insert_name;
-use super::{Check, Group, Here, Kind, Needs};
+use super::{Check, Group, Here, Kind, Needs, passwords};
 use crate::coverage::{Coverage, Subject};
+use crate::finding::Remedy;
 use crate::flaw::Flaw;
-use crate::machine::accounts::{Account, AccountKind};
+use crate::machine::accounts::{Account, AccountKind, MISSING};
 use crate::machine::packages::Versions;
 use crate::uses::Use;
 
@@ -97,7 +98,10 @@ fn accounts_are_equal(group: &Group) -> Vec<Flaw> {
                 machine.address,
                 Subject::Account(*kind, name.clone()).way_to_accept()
             );
-            flaws.push(Flaw::stated(text).settled_by([machine.takes(item, source)]));
+            let is_new_user = *kind == AccountKind::User && difference == MISSING;
+            let password = passwords::errand_for_new(name, source).filter(|_| is_new_user);
+            let password = password.map(|errand| Remedy::Errand { machine: machine.address.clone(), errand });
+            flaws.push(Flaw::stated(text).settled_by([machine.takes(item, source)]).settled_by(password));
         }
     }
     flaws

@@ -7,6 +7,7 @@ mod directories;
 mod files;
 mod host_names;
 mod packages;
+mod passwords;
 #[cfg(test)]
 mod tests;
 mod versions;
@@ -125,6 +126,7 @@ kinds! {
     files::Files,
     packages::Packages,
     accounts::Accounts,
+    passwords::Passwords,
     directories::Directories,
     daemons::Daemons,
     host_names::HostNames,

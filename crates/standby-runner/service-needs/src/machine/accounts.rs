@@ -10,6 +10,8 @@ use nix::unistd::{Gid, Group, Uid, User, getgrouplist};
 use proc_info::Process;
 use serde::{Deserialize, Serialize};
 
+/// How an account differs that a machine does not have.
+pub(crate) const MISSING: &str = "is missing";
 const LOGIN_IDS: Range<u32> = 1000..60_000;
 /// systemd gives these ids to dynamic users, and changes the owner of their files at each start.
 pub const DYNAMIC_IDS: RangeInclusive<u32> = 61184..=65519;
@@ -102,7 +104,7 @@ impl Account {
 
     /// Like [`Self::difference_here`], for this account of that name.
     pub fn difference_from(&self, own: Option<&Self>) -> Option<String> {
-        let Some(own) = own else { return Some("is missing".to_owned()) };
+        let Some(own) = own else { return Some(MISSING.to_owned()) };
         if own.id != self.id {
             return Some(format!("has the id {} in place of {}", own.id, self.id));
         }

@@ -7,6 +7,7 @@ pub(crate) mod fingerprints;
 pub(crate) mod links;
 pub(crate) mod logs;
 pub(crate) mod packages;
+pub(crate) mod passwords;
 pub mod regular_file;
 pub mod single_file;
 pub(crate) mod tmpfiles;

@@ -108,6 +108,10 @@ pub fn setup_from(host: &Host, backup: &Backup<'_>) -> anyhow::Result<()> {
     }
     show_plan(&group_files, &old, &settings, backup, &comparison)?;
     host.say_list(
+        "The service checks passwords, and a backup has none. Set those of the people among these with `passwd`:",
+        &description.requirements.logins,
+    );
+    host.say_list(
         "These images are loaded from the backup, in place of any with their names:",
         &images.loaded,
     );

@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use parking_lot::Mutex;
 use serde_json::{Value, to_value};
+use service_needs::Password;
 
 use crate::commands::inviter::Inviter;
 use crate::commands::switch;
@@ -395,6 +396,11 @@ impl JoinServer for Invitations {
                 ensure!(invitation.has_admitted(&caller), "{machine} has not been admitted");
                 drop(changing);
                 Ok(to_value(self.group_files.host.compatibility.file(&self.settings()?, index)?)?)
+            }
+            Step::Passwords => {
+                ensure!(invitation.has_admitted(&caller), "{machine} has not been admitted");
+                drop(changing);
+                Ok(to_value(Password::of_users(&self.offer()?.requirements.logins)?)?)
             }
             Step::Joined { is_witness } => {
                 ensure!(invitation.has_admitted(&caller), "{machine} has not been admitted");

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use anyhow::{Context, bail, ensure};
+use service_needs::Password;
 
 use crate::commands::arrival::Arrival;
 use crate::commands::earlier::Earlier;
@@ -222,6 +223,10 @@ impl Joining<'_> {
              machine's own data is kept.\n",
         );
         comparison.show(host, &self.inviter.ip().to_string());
+        host.say_list(
+            &format!("The service checks passwords, so these users get those of {}:", self.inviter.ip()),
+            &self.offer.requirements.logins,
+        );
     }
 
     fn install(&self) -> anyhow::Result<()> {
@@ -240,6 +245,7 @@ impl Joining<'_> {
             let fetch = |index| inviter.ask_patiently(Step::File { index });
             let remarks = group_files.host.compatibility.adapt(&self.candidate()?, &fetch)?;
             progress.suspend(|| remarks.iter().for_each(|remark| group_files.host.say(remark)));
+            self.take_passwords()?;
         }
 
         group_files.set_role(self.role())?;
@@ -258,6 +264,19 @@ impl Joining<'_> {
             group_files.start_runner()?;
         }
         inviter.ask_patiently(Step::Joined { is_witness: options.is_witness })
+    }
+
+    fn take_passwords(&self) -> anyhow::Result<()> {
+        let logins = &self.offer.requirements.logins;
+        if logins.is_empty() {
+            return Ok(());
+        }
+
+        // The operator has agreed only to those of the plan.
+        let passwords: Vec<Password> = self.inviter.ask_patiently(Step::Passwords)?;
+        let mut agreed =
+            passwords.iter().filter(|password| logins.iter().any(|user| user == password.user()));
+        agreed.try_for_each(Password::install)
     }
 
     /// A machine that lacks the file of the API's token gets the inviting machine's.

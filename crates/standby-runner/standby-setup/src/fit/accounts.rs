@@ -8,7 +8,6 @@ use std::ops::Range;
 use anyhow::{Context, ensure};
 use serde::{Deserialize, Serialize};
 use service_needs::{Account, AccountKind as Kind, Profile};
-use terminal_text::operand;
 
 /// Where a system account goes that is in the way. Packages fill that range from both ends.
 const SPARE_SYSTEM_IDS: Range<u32> = 500..900;
@@ -50,13 +49,8 @@ impl Display for Change {
             Self::Renumber(Renumbering { kind, name, old, new }) => {
                 write!(out, "the {kind} {name} and its files get the id {new} in place of {old}")
             }
-            Self::Create(account) => {
-                let Account { kind, name, id, .. } = account;
-                write!(out, "the {kind} {name} is created with the id {id}")?;
-                if *kind == Kind::User && account.is_login() {
-                    write!(out, ", but without its password: set that with `passwd {}`", operand(name))?;
-                }
-                Ok(())
+            Self::Create(Account { kind, name, id, .. }) => {
+                write!(out, "the {kind} {name} is created with the id {id}")
             }
             Self::CreateWithAnyId(kind, name) => write!(out, "the {kind} {name} is created"),
             Self::AddToGroup { user, group } => write!(out, "the user {user} is added to the group {group}"),

@@ -40,6 +40,8 @@ pub(crate) enum Step {
     AdmitBackup,
     /// Gets a [`crate::SingleFile`] of the offer, once admitted.
     File { index: usize },
+    /// Gets the passwords of the offer's logins, once admitted.
+    Passwords,
     /// The machine has joined.
     Joined { is_witness: bool },
     /// Gets the [`Stage`].

@@ -10,7 +10,7 @@ use managed_service::dpkg::{Dpkg, Package};
 use managed_service::{Description, EngineNeeds, Service};
 use serde::{Deserialize, Serialize};
 use service_needs::trees::{Usage, walk};
-use service_needs::{Account, AccountKind as Kind, ids_of_process};
+use service_needs::{Account, AccountKind as Kind, SHADOW, ids_of_process};
 use sha2::{Digest, Sha256};
 use terminal_text::word;
 
@@ -40,6 +40,9 @@ const SHARED_IN_ETC: [&str; 12] = [
 pub(crate) struct Requirements {
     pub(crate) data_bytes: u64,
     pub(crate) accounts: Vec<Account>,
+    /// The users whose passwords the service checks. Version 0.6 does not send them.
+    #[serde(default)]
+    pub(crate) logins: Vec<String>,
     /// The version of each package that has one of the units.
     packages: BTreeMap<String, String>,
     /// The id of each image. Nothing reads it, but version 0.6 needs the field.
@@ -69,14 +72,18 @@ impl Requirements {
         let below_top = |directory: &PathBuf| top.join(directory.strip_prefix("/").unwrap_or(directory));
         let usage = Usage::of(&settings.directories().iter().map(below_top).collect::<Vec<_>>());
 
+        // The users in a container are those of its image.
+        let has_units = matches!(settings.service(), Service::Units(_));
+        let accounts = if has_units { accounts(&usage, &description) } else { Vec::new() };
+
         Ok(Self {
             data_bytes: usage.bytes,
-            // The users in a container are those of its image.
-            accounts: if matches!(settings.service(), Service::Units(_)) {
-                accounts(&usage, &description)
+            logins: if checks_passwords(&packages, settings) {
+                names_of_users(&accounts)
             } else {
                 Vec::new()
             },
+            accounts,
             packages: packages
                 .iter()
                 .map(|package| (package.name.clone(), package.version.clone()))
@@ -144,6 +151,20 @@ impl Requirements {
         }
         differences
     }
+}
+
+/// A package that lets people log in has a file for PAM. A runner sees for itself whether its service reads passwords.
+fn checks_passwords(packages: &[Package], settings: &Settings) -> bool {
+    let uses_pam = packages
+        .iter()
+        .flat_map(|package| package.settings.keys())
+        .any(|file| file.starts_with("/etc/pam.d"));
+    uses_pam && !settings.ignores(SHADOW)
+}
+
+fn names_of_users(accounts: &[Account]) -> Vec<String> {
+    let users = accounts.iter().filter(|account| account.kind == Kind::User && account.id != 0);
+    users.map(|user| user.name.clone()).collect()
 }
 
 fn has_mirrored_project(settings: &Settings) -> bool {

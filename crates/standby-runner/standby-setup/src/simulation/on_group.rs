@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
-use service_needs::FileCopy;
+use service_needs::{Errand, FileCopy};
 use standby::{Amendments, Supply};
 
 use super::files::Node;
@@ -163,6 +163,10 @@ impl RunningGroup for Process {
 
     fn supply(&mut self, _machine: &str, supplies: &BTreeSet<Supply>) -> anyhow::Result<Vec<String>> {
         panic!("{supplies:?}: accounts and images are not simulated")
+    }
+
+    fn run_errand(&mut self, _machine: &str, _errand: &Errand) -> anyhow::Result<()> {
+        Ok(())
     }
 
     fn lend_file(

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
 use serde::{Deserialize, Serialize};
-use service_needs::FileCopy;
+use service_needs::{Errand, FileCopy};
 use standby::{Amendments, Supply};
 
 /// A group's record and its runners, as a command reaches them. Every call blocks.
@@ -42,6 +42,8 @@ pub trait RunningGroup {
     /// Has a machine take these, which the record must name. Returns what the operator should know.
     fn supply(&mut self, machine: &str, supplies: &BTreeSet<Supply>) -> anyhow::Result<Vec<String>>;
 
+    /// Has a machine run an errand, which the record must permit.
+    fn run_errand(&mut self, machine: &str, errand: &Errand) -> anyhow::Result<()>;
     /// Has a machine take another's version of a file, and returns where it keeps its own. It puts that back unless
     /// [`Self::keep_lent_files`] follows, also if this process is killed.
     fn lend_file(&mut self, machine: &str, file: &Path, copy: &FileCopy) -> anyhow::Result<Option<PathBuf>>;

@@ -58,8 +58,8 @@ pub fn protect(host: &Host, group: &mut dyn RunningGroup, wish: &Wish) -> anyhow
         Ok(()) if attempt.has_copied_files => {
             Err(failure.context("`protect` has failed, and has only copied the files"))
         }
-        Ok(()) if !attempt.plan.supplies.is_empty() => Err(failure
-            .context("`protect` has failed, and has at most added accounts, empty directories and images")),
+        Ok(()) if !attempt.plan.supplies.is_empty() || !attempt.plan.errands.is_empty() => Err(failure
+            .context("`protect` has failed, and has at most changed accounts and jobs, and added empty directories and images")),
         Ok(()) => Err(failure.context("`protect` has failed, and the group is as it was")),
         Err(obstacle) => Err(anyhow!(
             "`protect` has failed ({failure:#}), and cannot take its steps back ({obstacle:#}): see `standby-runner \
@@ -117,6 +117,7 @@ impl Attempt<'_> {
             self.adopt(directory)?;
             self.group.until_applied(must_work)?;
         }
+        self.run_errands()?;
         self.copy_files()?;
 
         // From here on, the runners restart by themselves for a port or a unit.
@@ -141,6 +142,23 @@ impl Attempt<'_> {
                 self.group.supply(machine, supplies).with_context(|| format!("cannot prepare {machine}"))?;
             drop(progress);
             remarks.iter().for_each(|remark| self.host.say(format!("On {machine}: {remark}")));
+        }
+        Ok(())
+    }
+
+    /// Each leaves its machine in a state that needs no taking back. The record names their files already.
+    fn run_errands(&mut self) -> anyhow::Result<()> {
+        if self.plan.errands.is_empty() {
+            return Ok(());
+        }
+        let supplies: BTreeSet<_> =
+            self.plan.errands.iter().flat_map(|(_, errand)| errand.permission().supplies).collect();
+        self.group.amend(&|amendments| amendments.supplies.clone_from(&supplies))?;
+
+        for (machine, errand) in &self.plan.errands {
+            self.group
+                .run_errand(machine, errand)
+                .with_context(|| format!("the step \"{errand}\" has failed on {machine}"))?;
         }
         Ok(())
     }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use indicatif::HumanBytes;
-use service_needs::FileCopy;
+use service_needs::{Errand, FileCopy};
 use standby::{Amendments, Item, OWN_HOST, Supply};
 use terminal_text::word;
 
@@ -19,6 +19,7 @@ pub(super) struct Plan {
     /// One for each file of the additions.
     pub(super) copies: BTreeMap<PathBuf, FileCopy>,
     pub(super) supplies: BTreeMap<String, BTreeSet<Supply>>,
+    pub(super) errands: BTreeSet<(String, Errand)>,
     /// A line for each change of an account.
     account_steps: Vec<String>,
     /// For each machine, those of the new units that run there.
@@ -60,6 +61,7 @@ impl Plan {
             additions,
             copies,
             supplies: wish.supplies.clone(),
+            errands: wish.errands.clone(),
             account_steps,
             running_units,
             bytes: of_primary.bytes,
@@ -74,6 +76,10 @@ impl Plan {
 
         host.say_list("These accounts will change:", &self.account_steps);
         self.show_supplies(host);
+        host.say_list(
+            "These steps will be taken:",
+            self.errands.iter().map(|(machine, errand)| format!("on {machine}, {errand}")),
+        );
         self.show_copies(host);
         host.say_list(
             &format!("These directories of {primary} will be mirrored ({size}). The service is restarted once for each:"),

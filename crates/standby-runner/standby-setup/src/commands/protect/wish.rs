@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use service_needs::{FileCopy, Remedy};
+use service_needs::{Errand, FileCopy, Remedy};
 use standby::{Amendments, Supply};
+
+use super::group::Machines;
 
 /// All that one `protect` is to do.
 #[derive(Clone, Debug, Default)]
@@ -15,6 +17,8 @@ pub struct Wish {
     pub copies: BTreeMap<PathBuf, FileCopy>,
     /// What each machine takes from others, by its address.
     pub supplies: BTreeMap<String, BTreeSet<Supply>>,
+    /// Each with the address of the machine that runs it.
+    pub errands: BTreeSet<(String, Errand)>,
 }
 
 impl From<Amendments> for Wish {
@@ -30,8 +34,22 @@ impl Wish {
         Self { copies: files.into_iter().map(|file| (file, copy.clone())).collect(), ..Self::default() }
     }
 
+    /// The passwords of these users, as the machine with this address has them.
+    pub fn of_passwords(users: &[String], source: &str, machines: &Machines) -> Self {
+        let others = machines.standbys.iter().chain([&machines.primary]).filter(|machine| *machine != source);
+        let errands = others.flat_map(|machine| {
+            users.iter().map(|user| {
+                (machine.clone(), Errand::TakePassword { user: user.clone(), source: source.to_owned() })
+            })
+        });
+        Self { errands: errands.collect(), ..Self::default() }
+    }
+
     pub(super) fn is_empty(&self) -> bool {
-        self.additions.is_empty() && self.copies.is_empty() && self.supplies.is_empty()
+        self.additions.is_empty()
+            && self.copies.is_empty()
+            && self.supplies.is_empty()
+            && self.errands.is_empty()
     }
 
     /// What one of the [parts](Self::parts_of) is about.
@@ -46,6 +64,7 @@ impl Wish {
         self.additions.add(&more.additions);
         self.copies.extend(more.copies);
         self.supplies.extend(more.supplies);
+        self.errands.extend(more.errands);
     }
 
     /// The remedies in parts that can each be refused without the others. The accounts of one machine are one part,
@@ -72,6 +91,7 @@ impl Wish {
                 }
                 Remedy::Copy { file, copy } => _ = of_files.copies.insert(file, copy),
                 Remedy::Take { machine, supply } => _ = supplies.entry(machine).or_default().insert(supply),
+                Remedy::Errand { machine, errand } => _ = of_files.errands.insert((machine, errand)),
                 Remedy::Mirror { .. } | Remedy::Unknown => {}
             }
         }
