@@ -8,11 +8,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
 use safe_path::{Entry, Handle, real_path};
+use service_needs::private_mount;
 use standby::Amendments;
 use terminal_text::word;
 
-/// Only root can enter it, since the directories above the service's own may be what kept other users out.
-pub(crate) const PRIVATE_MOUNTS: &str = "/run/standby-runner";
 /// At the top of a copy, it holds a directory that is being added.
 pub(crate) const STAGE: &str = ".standby-runner-stage";
 /// The runner needs these itself.
@@ -112,12 +111,7 @@ impl Layout {
     }
 
     pub(crate) fn of_directories(id: &str, directories: Vec<Directory>) -> Self {
-        let name = id.replace('%', "%25").replace('/', "%2f").replace('.', "%2e");
-        Self {
-            mount: Path::new(PRIVATE_MOUNTS).join(name),
-            has_directories: !directories.is_empty(),
-            directories,
-        }
+        Self { mount: private_mount(id), has_directories: !directories.is_empty(), directories }
     }
 
     /// The same layout, with the links in its paths resolved.
@@ -163,11 +157,6 @@ impl Layout {
             true => self.directories.iter().map(|directory| directory.place.clone()).collect(),
             false => vec![self.mount.clone()],
         }
-    }
-
-    /// Further paths at which the service's files show.
-    pub(crate) fn aliases(&self) -> Vec<PathBuf> {
-        self.directories.iter().map(Directory::name).chain([self.mount.clone()]).collect()
     }
 
     /// Where a copy has this path of the service, if it is mirrored.

@@ -1,7 +1,7 @@
 //! Runs the [errands](Errand) of `protect`, if the group's record permits them.
 
 use anyhow::{Context, ensure};
-use service_needs::{Errand, Password};
+use service_needs::{Errand, Password, guard};
 
 use super::state::node::Node;
 use crate::commands::call_machine;
@@ -25,6 +25,10 @@ pub(super) async fn run(node: &Node, errand: Errand) -> anyhow::Result<()> {
                 call_machine(&node.keys, &source, &Call::ReadPassword(user.clone())).await?;
             ensure!(password.user() == user, "{source} has sent another user's password");
             threads::blocking(move || password.install()).await
+        }
+        Errand::GuardJob { file } => {
+            let coverage = node.coverage();
+            threads::blocking(move || guard::add(&file, &coverage)).await
         }
     }
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use managed_service::{Tool, places};
+use service_needs::guard::ENABLED_TIMERS;
 use service_needs::{LARGEST_SINGLE_FILE, REPLACED_FILES, SingleFile};
 use standby_setup::AccountChanges;
 
@@ -64,8 +65,8 @@ pub(super) async fn borrow(
     };
     let is_kept = within(LONGEST_LOAN, decision).await.unwrap_or(false);
 
-    let returned = match loan.filter(|_| !is_kept) {
-        Some(loan) => threads::blocking(move || loan.give_back()).await,
+    let returned = match loan {
+        Some(loan) => threads::blocking(move || if is_kept { loan.keep() } else { loan.give_back() }).await,
         None => Ok(()),
     };
     let returned = returned.inspect_err(|error| tracing::warn!("{error:#}"));
@@ -96,6 +97,13 @@ impl Loan {
             reload_if_unit(&loan.path).inspect_err(|_| drop(loan.give_back()))?;
         }
         Ok(loan)
+    }
+
+    /// The link that enables a timer would start it only at the next boot.
+    fn keep(&self) -> anyhow::Result<()> {
+        let timer = self.path.strip_prefix(ENABLED_TIMERS).ok().filter(|_| self.path.exists());
+        let Some(timer) = timer.and_then(Path::to_str) else { return Ok(()) };
+        Tool::new("systemctl").with(["start", "--", timer]).output().map(drop)
     }
 
     fn give_back(&self) -> anyhow::Result<()> {

@@ -51,7 +51,7 @@ pub use change::{Attributes, Change, Edit, Operation, Time};
 pub use compare::{Mismatch, verify};
 pub use copy::copy_tree;
 pub use fuse::{
-    CallKind, MappedFiles, Mount, MountInfo, MountWatch, PendingCall, abort_mount, abort_mount_at,
+    CallKind, FirstCall, MappedFiles, Mount, MountInfo, MountWatch, PendingCall, abort_mount, abort_mount_at,
     is_covered, mounts, mounts_of, remove_stale_mount,
 };
 pub use inventory::{ContentReader, hard_links, outline, sockets, totals};

@@ -16,6 +16,8 @@ use crate::hazards::Overrides;
 use crate::machine::accounts::AccountKind;
 use crate::uses::Daemon;
 
+/// Only root can enter it, since the directories above the service's own may be what kept other users out.
+pub const PRIVATE_MOUNTS: &str = "/run/standby-runner";
 const KINDS_OF_UNITS: [&str; 5] = [".service", ".socket", ".timer", ".path", ".target"];
 
 /// Something that the owner can name.
@@ -165,6 +167,8 @@ pub struct Coverage {
     pub units: Vec<String>,
     /// The last inspection of its units or its project.
     pub installed: Findings,
+    /// Where the primary has the whole copy mounted.
+    pub mount: PathBuf,
     /// The directories of this machine that the service's files cover.
     pub places: Vec<PathBuf>,
     /// Further paths at which those show, as through a link.
@@ -181,7 +185,7 @@ pub struct Coverage {
 
 impl Coverage {
     pub(crate) fn is_mirrored(&self, path: &Path) -> bool {
-        self.places.iter().chain(&self.aliases).any(|top| path.starts_with(top))
+        self.places.iter().chain(&self.aliases).chain([&self.mount]).any(|top| path.starts_with(top))
     }
 
     /// The single files that the owner has named.
@@ -259,6 +263,11 @@ fn highest_addable(
     directory.ancestors().take_while(can_be_added).last().map(Path::to_owned)
 }
 
+/// Where the primary of a group with `directories` mounts the whole copy.
+pub fn private_mount(id: &str) -> PathBuf {
+    Path::new(PRIVATE_MOUNTS).join(id.replace('%', "%25").replace('/', "%2f").replace('.', "%2e"))
+}
+
 /// It follows no links.
 pub fn without_dots(path: &Path) -> PathBuf {
     let mut plain = PathBuf::new();
@@ -288,6 +297,7 @@ pub(crate) mod tests {
             installed: Findings::default(),
             places: vec!["/var/lib/wiki".into(), "/srv/site/data".into()],
             aliases: Vec::new(),
+            mount: private_mount("wiki"),
             has_directories: true,
             ports: Vec::new(),
             declared,

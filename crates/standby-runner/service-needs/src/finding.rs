@@ -70,6 +70,11 @@ pub enum Remedy {
         /// The service listens there.
         number: u16,
     },
+    /// Makes a unit a part of the service.
+    Unit {
+        /// With its kind.
+        name: String,
+    },
     /// Makes a single file equal on all machines.
     Copy {
         /// Its path.
@@ -107,6 +112,11 @@ pub enum Errand {
         /// The address of that machine.
         source: String,
     },
+    /// It gives one of its jobs a [guard](crate::guard).
+    GuardJob {
+        /// The file that this writes.
+        file: PathBuf,
+    },
 }
 
 impl Errand {
@@ -117,6 +127,7 @@ impl Errand {
                 let supply = Supply { item: Item::User(user.clone()), source: source.clone() };
                 Amendments { supplies: [supply].into(), ..Amendments::default() }
             }
+            Self::GuardJob { file } => Amendments { files: [file.clone()].into(), ..Amendments::default() },
         }
     }
 
@@ -132,6 +143,9 @@ impl fmt::Display for Errand {
         match self {
             Self::TakePassword { user, source } => {
                 write!(out, "{user} gets the password, lock and expiry of {source}")
+            }
+            Self::GuardJob { file } => {
+                write!(out, "a job gets {}, which lets it run only on the primary", file.display())
             }
         }
     }

@@ -11,6 +11,7 @@
 //! | `coverage` | what is mirrored, and what else the owner has settled |
 //! | [`gaps`], `hazards` | what one machine can tell by itself is not protected; what no runner can protect |
 //! | [`images`], `owners` | what keeps a standby from starting the service, as a switchover has to know at once |
+//! | `jobs` | the units and cron jobs of this machine that are no part of the service |
 //! | `flaw`, `finding` | the results |
 //! | `machine` | reads and changes this machine's accounts and files |
 
@@ -22,16 +23,18 @@ mod flaw;
 pub mod gaps;
 mod hazards;
 pub mod images;
+mod jobs;
 mod kinds;
 mod machine;
 mod owners;
 mod recorder;
 mod uses;
 
-pub use coverage::{BlindSpot, Coverage, Declared, Subject, without_dots};
+pub use coverage::{BlindSpot, Coverage, Declared, PRIVATE_MOUNTS, Subject, private_mount, without_dots};
 pub use finding::{Concern, Errand, FileCopy, Finding, Remedy};
 pub use flaw::Flaw;
 pub use hazards::{Hazard, Overrides};
+pub use jobs::{Visitor, cron, guard};
 pub use kinds::{Group, HOSTS, Inventory, Member, Needs, Question, Stocktaker, Touched};
 pub use machine::accounts::{Account, AccountKind, DYNAMIC_IDS, Profile, ids_of_process};
 pub use machine::container_files::ContainerFiles;
@@ -39,7 +42,7 @@ pub use machine::fingerprints::{FINGERPRINTED_BYTES, Fingerprint, Fingerprints};
 pub use machine::passwords::{Password, SHADOW};
 pub use machine::single_file::{self, EmptyDirectory, LARGEST_SINGLE_FILE, REPLACED_FILES, SingleFile};
 pub use machine::tmpfiles::BootDirectory;
-pub use machine::{is_local, regular_file, trees};
+pub use machine::{is_local, mentions, regular_file, trees};
 pub use owners::Owners;
 pub use recorder::{Circumstances, Recorder};
 pub use uses::{Daemon, Use};

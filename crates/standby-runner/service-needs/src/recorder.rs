@@ -9,6 +9,7 @@ use managed_service::{Service, places};
 use crate::coverage::{BlindSpot, Coverage, directory_to_share};
 use crate::finding::Finding;
 use crate::gaps::{self, Gap};
+use crate::jobs::{Placement, Schedule, Visitor};
 use crate::kinds::Touched;
 use crate::machine::links::LinkSearch;
 use crate::machine::logs::{self, KnownLogs};
@@ -32,6 +33,7 @@ pub struct Recorder {
     installed: InstalledFiles,
     own_packages: OwnPackages,
     versions: Versions,
+    schedule: Schedule,
     /// The service has reached something to which a link may have led it.
     has_new_targets: bool,
     due: Due,
@@ -75,6 +77,7 @@ impl Recorder {
             installed: InstalledFiles::default(),
             own_packages: OwnPackages::default(),
             versions: Versions::default(),
+            schedule: Schedule::default(),
             has_new_targets: false,
             due: Due { review: now, names: now, links: now, logs: now, rested: now },
         };
@@ -102,6 +105,11 @@ impl Recorder {
             let definitions = &coverage.installed.files;
             self.own_packages.note(definitions.iter().chain(&coverage.places).cloned());
             batch.extend(definitions.iter().cloned().map(Use::Read));
+        }
+
+        // A job may run within a moment of being added.
+        if here.is_urgent || batch.iter().any(|used| matches!(used, Use::Visit { .. })) {
+            self.look_up_jobs(coverage);
         }
 
         let known_logs = self.touched.files.logs.len();
@@ -132,6 +140,7 @@ impl Recorder {
         match used {
             Use::Read(path) | Use::List(path)
                 if places::belongs_to_machine(&path) || coverage.is_mirrored(&path) => {}
+            Use::Visit { visitor, is_change } => self.note_visit(&visitor, is_change),
             Use::Run(programs) => self.own_packages.note(programs),
             Use::Read(file) if places::is_installed(&file) => self.installed.note(file),
             // Each machine has other names in a directory such as `/etc`.
@@ -198,6 +207,26 @@ impl Recorder {
     fn look_up_names(&mut self, coverage: &Coverage) {
         self.due.names = Instant::now() + LOOK_UP_NAMES_EVERY;
         self.touched.look_up(coverage, &mut self.versions);
+        self.look_up_jobs(coverage);
+    }
+
+    fn look_up_jobs(&mut self, coverage: &Coverage) {
+        if self.schedule.refresh(coverage) {
+            let all = &self.schedule.jobs;
+            let naming =
+                all.iter().filter(|job| job.names_files(coverage)).map(|job| job.id.clone()).collect();
+            self.touched.note(&Use::Schedule { all: all[..].into(), naming });
+        }
+    }
+
+    /// What a package only reads, it reads on every machine, as to scan the disks. A person is no job.
+    fn note_visit(&mut self, visitor: &Visitor, is_change: bool) {
+        let Some(job) = self.schedule.job_of(visitor) else { return };
+        let is_of_package = matches!(job.placement, Placement::Packaged | Placement::Housekeeping);
+
+        if !visitor.is_of_dpkg() && (is_change || !is_of_package) {
+            self.touched.note(&Use::Job(job.id.clone()));
+        }
     }
 
     /// Forgets what is settled.

@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use managed_service::sockets::Endpoint;
 use serde::{Deserialize, Serialize};
 
+use crate::jobs::{Job, JobId, Visitor};
 use crate::machine::accounts::AccountKind;
 
 /// Something that the service was seen to do.
@@ -33,6 +35,18 @@ pub enum Use {
     /// It acts as these users and groups, or has files of theirs.
     Ids(BTreeSet<(AccountKind, u32)>),
     Call(Daemon),
+    /// Another process has been at work in its directories.
+    Visit {
+        visitor: Visitor,
+        is_change: bool,
+    },
+    /// That process was one of this job.
+    Job(JobId),
+    /// The jobs of the machine, and those of them whose commands name its files.
+    Schedule {
+        all: Arc<[Job]>,
+        naming: BTreeSet<JobId>,
+    },
     /// The result of a search of its containers, and the test whether one of them has a file in a volume.
     InContainers {
         found: BTreeMap<PathBuf, PathBuf>,

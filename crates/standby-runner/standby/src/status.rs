@@ -46,7 +46,7 @@ pub struct Status {
 }
 
 /// The codes of the checks that fail until the owner has used `protect` or `ignore`, or has installed or set something.
-pub const CHECKS_OF_COVERAGE: [&str; 13] = [
+pub const CHECKS_OF_COVERAGE: [&str; 14] = [
     "packages_present",
     "accounts_equal",
     "writes_mirrored",
@@ -54,6 +54,7 @@ pub const CHECKS_OF_COVERAGE: [&str; 13] = [
     "directories_present",
     "ports_covered",
     "daemons_follow",
+    "jobs_follow",
     "nothing_undecided",
     "own_packages_current",
     "needs_known",

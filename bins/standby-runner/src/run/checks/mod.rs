@@ -14,3 +14,4 @@ pub(super) mod upkeep;
 pub(super) mod usage;
 pub(super) mod used_files;
 pub(super) mod verify;
+pub(super) mod visitors;

@@ -12,12 +12,13 @@ use daemon::Failure;
 use daemon::state_dir::{StateDir, StateDirError};
 use mirror::{Journal, Mount, PendingCall, Source, Tree};
 use safe_path::{Handle, real_path};
+use service_needs::PRIVATE_MOUNTS;
 use standby::Position;
 use supervise::User;
 use terminal_text::word;
 
 use super::bare;
-use crate::layout::{self, Directory, Layout, PRIVATE_MOUNTS};
+use crate::layout::{self, Directory, Layout};
 use crate::mount_name::{PREFIX, is_ours};
 use crate::mount_watchdog::has_main_thread_ended;
 

@@ -18,7 +18,7 @@ use crate::copy::DATA;
 use crate::helper::Helper;
 use crate::mount_name::mount_name;
 use crate::mount_watchdog;
-use crate::run::checks::{daemons, hang, old_programs, unprotected};
+use crate::run::checks::{daemons, hang, old_programs, unprotected, visitors};
 use crate::run::host::{bare, mount_point};
 use crate::run::state::node::{Node, Topic};
 use crate::run::state::starts::Ending;
@@ -141,6 +141,7 @@ async fn mount(node: &Arc<Node>, term: &Arc<Term>) -> anyhow::Result<(Option<Hel
         let mount = mount_point::mount(term.source.clone(), &layout.mount, &name, user, on_call)?;
         mount_point::show_directories(&mount, layout, &node.copy.path().join(DATA))?;
         term.mount.get_or_init(|| mount.watch());
+        visitors::follow(node.clone(), &mount);
         if let Some(error) = term.mapped.get_or_init(|| mount.mapped_files()).unannounced_because() {
             tracing::info!(%error, "perf_event_open is not allowed, so the service's files are slower to open");
         }

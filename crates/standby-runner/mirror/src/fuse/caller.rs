@@ -7,7 +7,7 @@ use rustix::thread::CapabilitySet;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Caller {
     /// Zero if it is outside this process's namespace.
-    thread: u32,
+    pub(super) thread: u32,
     uid: Option<u32>,
     gid: Option<u32>,
 }

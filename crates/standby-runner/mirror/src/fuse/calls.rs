@@ -58,6 +58,8 @@ impl Calls {
         if result.is_err() {
             return reply.send(result);
         }
+
+        self.passthrough.callers.note(caller.thread, true);
         (self.on_call)(PendingCall {
             kind: CallKind::Change,
             last_change: self.passthrough.source.journal.head().number,
@@ -126,7 +128,8 @@ impl Filesystem for Calls {
         self.passthrough.mapped.end();
     }
 
-    fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+    fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        self.passthrough.callers.note(request.pid(), false);
         if self.passthrough.top_name.is((parent, name)) {
             return match self.passthrough.attributes(parent) {
                 Ok(top) => reply.entry_with_ttls(&CACHED, &Duration::ZERO, &top, Generation(0)),
@@ -145,7 +148,8 @@ impl Filesystem for Calls {
         self.passthrough.forget(node, lookups);
     }
 
-    fn getattr(&self, _: &Request, node: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
+    fn getattr(&self, request: &Request, node: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
+        self.passthrough.callers.note(request.pid(), false);
         reply.send(self.passthrough.attributes(node));
     }
 
@@ -275,7 +279,7 @@ impl Filesystem for Calls {
 
     fn read(
         &self,
-        _: &Request,
+        request: &Request,
         node: INodeNo,
         _: FileHandle,
         offset: u64,
@@ -284,6 +288,7 @@ impl Filesystem for Calls {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
+        self.passthrough.callers.note(request.pid(), false);
         reply.send(self.passthrough.content(node, offset, size as usize));
     }
 
@@ -353,12 +358,13 @@ impl Filesystem for Calls {
 
     fn readdir(
         &self,
-        _: &Request,
+        request: &Request,
         node: INodeNo,
         handle: FileHandle,
         offset: u64,
         mut reply: ReplyDirectory,
     ) {
+        self.passthrough.callers.note(request.pid(), false);
         let open = || self.passthrough.inode(node)?.open(false);
         let fits = |entry: &Entry| {
             let is_full =

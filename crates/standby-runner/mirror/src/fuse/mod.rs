@@ -2,6 +2,7 @@
 
 mod cache;
 mod caller;
+mod callers;
 mod calls;
 mod foreign;
 mod held_files;
@@ -23,6 +24,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::mpsc::Receiver;
 
 use fuser::{BackgroundSession, Config, MountOption, SessionACL};
 use mmap_watch::Announcements;
@@ -30,6 +32,7 @@ use rustix::mount::UnmountFlags;
 use safe_path::{Entry, Handle};
 
 use crate::source::Source;
+pub use callers::FirstCall;
 use calls::Calls;
 pub use foreign::is_covered;
 pub use mapped::MappedFiles;
@@ -86,6 +89,11 @@ impl Mount {
         let mount = Self { source, path: path.to_owned(), session };
         mount.mapped_files().start(path, mount.session.passthrough.clone())?;
         Ok(mount)
+    }
+
+    /// Tells of each thread that uses the mount from now on, until that is gone. Call it once.
+    pub fn first_calls(&self) -> Receiver<FirstCall> {
+        self.session.passthrough.callers.listen()
     }
 
     /// Shows one of its directories at another path too, unless it does so already. `at` is absolute, and has no

@@ -15,6 +15,7 @@ use rustix::io::Errno;
 
 use super::cache::Cache;
 use super::caller::Caller;
+use super::callers::Callers;
 use super::listing::Listings;
 use super::logs;
 use super::mapped::{Files, MappedFiles};
@@ -40,6 +41,7 @@ pub(super) struct Passthrough {
     pub(super) watch: Arc<MountWatch>,
     pub(super) mapped: Arc<MappedFiles>,
     pub(super) cache: Cache,
+    pub(super) callers: Callers,
     pub(super) listings: Listings,
     pub(super) top_name: TopName,
     /// Held from finding a path until its use, so that no rename comes between.
@@ -63,6 +65,7 @@ impl Passthrough {
             watch: Arc::new(watch),
             mapped: Arc::new(mapped),
             cache: Cache::default(),
+            callers: Callers::default(),
             listings: Listings::default(),
             top_name: TopName::default(),
             unsynced: Mutex::default(),

@@ -6,6 +6,7 @@ mod daemons;
 mod directories;
 mod files;
 mod host_names;
+mod jobs;
 mod packages;
 mod passwords;
 #[cfg(test)]
@@ -130,6 +131,7 @@ kinds! {
     directories::Directories,
     daemons::Daemons,
     host_names::HostNames,
+    jobs::Jobs,
 }
 
 impl Touched {

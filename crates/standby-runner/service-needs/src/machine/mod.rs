@@ -6,6 +6,7 @@ pub(crate) mod container_files;
 pub(crate) mod fingerprints;
 pub(crate) mod links;
 pub(crate) mod logs;
+pub mod mentions;
 pub(crate) mod packages;
 pub(crate) mod passwords;
 pub mod regular_file;

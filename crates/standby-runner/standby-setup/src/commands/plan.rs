@@ -42,8 +42,8 @@ pub(crate) fn paragraphs(survey: &Survey, settings: &Settings, is_alone: bool) -
         with_reasons(of_units, &survey.further_units),
         with_reasons(of_ports, settings.ports()),
         with_reasons(
-            "Cron does not follow the service. Put these jobs on every machine, with `standby-runner exec --if-primary --` \
-             before each command:",
+            "These cron jobs may use the service's files. `status` will name those that have to follow the service, and \
+             `standby-runner protect` adopts them:",
             &shown(&survey.cron_jobs),
         ),
         list("This will not be protected:", &survey.not_covered),

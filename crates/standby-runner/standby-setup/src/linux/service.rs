@@ -5,6 +5,7 @@ use std::fs::File;
 
 use anyhow::{Context, ensure};
 use managed_service::{OpenFiles, Service, sockets};
+use service_needs::{guard, private_mount};
 use transparent_relay::{PrivatePort, Rebinding};
 
 use super::platform;
@@ -79,6 +80,7 @@ impl Installation for InstalledService {
     }
 
     fn resume_alone(&self, settings: &Settings) -> anyhow::Result<()> {
+        guard::remove_all(&private_mount(settings.id()))?;
         settings.plan()?.resume_alone()
     }
 

@@ -1,30 +1,17 @@
-//! The cron jobs of a service. Cron knows nothing of the group, so they can only be named.
+//! The cron jobs of a service.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use service_needs::cron::{self, TABLES_OF_USERS};
+use service_needs::mentions::{active_lines, paths_in};
+
 use super::machine::Machine;
-use super::mentions::{active_lines, paths_in};
 use super::packages::Family;
 use super::users::User;
 
-const CRONTABS: &str = "/var/spool/cron/crontabs";
-const PLACES: [&str; 8] = [
-    "/etc/crontab",
-    "/etc/cron.d",
-    "/etc/cron.hourly",
-    "/etc/cron.daily",
-    "/etc/cron.weekly",
-    "/etc/cron.monthly",
-    "/etc/cron.yearly",
-    CRONTABS,
-];
 /// A job that asks for this leaves its work to a timer.
 const SIGN_OF_SYSTEMD: &str = "/run/systemd/system";
-
-pub(super) fn is_cron_file(path: &Path) -> bool {
-    PLACES.iter().any(|place| path.starts_with(place))
-}
 
 /// The files of the jobs that work on the service, each with the reason.
 pub(super) fn jobs(
@@ -43,7 +30,7 @@ pub(super) fn jobs(
         let named = paths_in(&text);
         let is_named = |directory: &&PathBuf| named.iter().any(|mention| mention.path.starts_with(directory));
         let directory = directories.iter().find(is_named);
-        let user = users.iter().find(|user| Path::new(CRONTABS).join(&user.name) == file);
+        let user = users.iter().find(|user| Path::new(TABLES_OF_USERS).join(&user.name) == file);
         let family = machine.packages.families_of(file).find(|family| families.contains(*family));
 
         (directory.map(|directory| format!("names {}", directory.display())))
@@ -51,7 +38,7 @@ pub(super) fn jobs(
             .or(family.map(|family| format!("of the package {family}")))
     };
 
-    let with_children = |place: &&str| [vec![PathBuf::from(place)], machine.files.children(Path::new(place))];
-    let files = PLACES.iter().flat_map(with_children).flatten();
+    let files =
+        cron::places().flat_map(|place| [vec![place.to_owned()], machine.files.children(place)]).flatten();
     files.filter_map(|file| Some((file.clone(), reason(&file)?))).collect()
 }

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::bail;
+use service_needs::mentions::has_word;
 use terminal_text::word;
 
 use super::files::{Files, Kind};
-use super::mentions::has_word;
 
 /// Deeper down, a host's name is a part of unique names, as those of mails.
 const DEEPEST_LEVEL: usize = 2;

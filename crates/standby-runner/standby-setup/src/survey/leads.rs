@@ -5,10 +5,10 @@ use std::fmt::{self, Display};
 use std::path::{Path, PathBuf};
 
 use managed_service::places::{belongs_to_machine, is_volatile};
+use service_needs::mentions::paths_in;
 
 use super::files::Kind;
 use super::machine::Machine;
-use super::mentions::paths_in;
 use super::packages::Family;
 use super::usage::Usage;
 use super::users::User;

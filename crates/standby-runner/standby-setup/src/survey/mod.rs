@@ -5,7 +5,7 @@
 //! | --- | --- |
 //! | `files`, `usage`, `packages`, `users` | reads the machine's files, a service's processes, dpkg's lists, the accounts |
 //! | `machine` | says where a path leads, and whose directory it is in |
-//! | `leads`, `mentions` | the sources of paths; those in a text |
+//! | `leads` | the sources of paths |
 //! | `search` | follows the leads, and decides what is mirrored or copied |
 //! | `neighbours`, `connections`, `cron` | the other units of a service; those that it is a client of; its cron jobs |
 //! | `units`, `project` | puts that together for units; for a compose project |
@@ -20,7 +20,6 @@ mod greeting;
 mod host_name;
 mod leads;
 mod machine;
-mod mentions;
 mod neighbours;
 mod packages;
 mod ports;

@@ -6,8 +6,8 @@ use std::ops::RangeInclusive;
 
 use anyhow::bail;
 use managed_service::{Tool, sockets};
+use service_needs::mentions::has_word;
 
-use super::mentions::has_word;
 use super::usage::Usage;
 use super::{Ask, Survey};
 

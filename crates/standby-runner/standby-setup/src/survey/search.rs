@@ -8,13 +8,13 @@ use anyhow::bail;
 use managed_service::pattern;
 use managed_service::places::{belongs_to_machine, is_installed, is_shared, is_volatile};
 use service_needs::LARGEST_SINGLE_FILE;
+use service_needs::cron::is_cron_file;
+use service_needs::mentions::{active_lines, paths_in};
 
 use super::Ask;
-use super::cron::is_cron_file;
 use super::files::{Entry, Kind};
 use super::leads::{Lead, Source};
 use super::machine::Machine;
-use super::mentions::{active_lines, paths_in};
 use super::users::User;
 
 const LONGEST_SEARCH_FOR_OWNERS: Duration = Duration::from_secs(10);

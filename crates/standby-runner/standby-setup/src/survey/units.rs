@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use managed_service::places::is_volatile;
+use service_needs::mentions::paths_in;
 
 use super::leads::{self, Lead, Source};
 use super::machine::Machine;
-use super::mentions::paths_in;
 use super::neighbours::{Neighbour, ServiceFacts, Tie};
 use super::search::{Findings, Search};
 use super::usage::Usage;

@@ -6,8 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use managed_service::{Description, OpenFiles};
-
-use super::mentions::paths_in;
+use service_needs::mentions::paths_in;
 
 const MOST_DESCRIPTORS: usize = 1_000_000;
 

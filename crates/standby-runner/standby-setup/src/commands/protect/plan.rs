@@ -38,8 +38,15 @@ impl Plan {
             examined.with_context(|| format!("nothing was changed, because of {machine}"))
         };
 
-        let of_primary = examine(&machines.primary, &wish.additions, 0)?;
-        check_all_respond(&machines, &of_primary.resolved)?;
+        // No machine can judge a unit whose file it has yet to get. A runner that cannot start with it says so later.
+        let mut wanted = wish.additions.clone();
+        let awaited: Vec<String> =
+            wanted.units.extract_if(.., |unit| wish.copies.keys().any(|file| file.ends_with(unit))).collect();
+
+        let of_primary = examine(&machines.primary, &wanted, 0)?;
+        let mut additions = of_primary.resolved.clone();
+        additions.units.extend(awaited.iter().cloned());
+        check_all_respond(&machines, &additions)?;
 
         let mut running_units = vec![(machines.primary.clone(), of_primary.running_units.clone())];
         let mut left_behind = Vec::new();
@@ -50,7 +57,13 @@ impl Plan {
             running_units.push((standby.clone(), of_standby.running_units));
         }
 
-        let mut additions = of_primary.resolved;
+        for (machine, running) in &mut running_units {
+            let has_unit = |unit: &&String| {
+                wish.copies.iter().any(|(file, copy)| file.ends_with(unit) && copy.source == *machine)
+            };
+            running.extend(awaited.iter().filter(has_unit).cloned());
+        }
+
         let from_primary = FileCopy { source: machines.primary.clone(), is_removal: false };
         let mut copies = wish.copies.clone();
         copies.extend(additions.files.iter().map(|file| (file.clone(), from_primary.clone())));

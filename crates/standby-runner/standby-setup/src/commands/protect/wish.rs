@@ -57,7 +57,11 @@ impl Wish {
         let directories = self.additions.directories.iter().map(|directory| directory.display().to_string());
         let ports = self.additions.ports.iter().map(|port| format!("Port {port}"));
         let supplies = self.supplies.keys().map(|machine| format!("What {machine} lacks"));
-        directories.chain(ports).chain(supplies).next().unwrap_or("The single files".to_owned())
+        directories
+            .chain(ports)
+            .chain(supplies)
+            .next()
+            .unwrap_or("The single files, passwords and jobs".to_owned())
     }
 
     pub(super) fn add(&mut self, more: Self) {
@@ -89,6 +93,8 @@ impl Wish {
                         Amendments { ports: [number.to_string()].into(), ..Amendments::default() }.into(),
                     );
                 }
+                // It may need its files.
+                Remedy::Unit { name } => _ = of_files.additions.units.insert(name),
                 Remedy::Copy { file, copy } => _ = of_files.copies.insert(file, copy),
                 Remedy::Take { machine, supply } => _ = supplies.entry(machine).or_default().insert(supply),
                 Remedy::Errand { machine, errand } => _ = of_files.errands.insert((machine, errand)),

@@ -13,25 +13,27 @@ const LONGEST_LINE: usize = 4096;
 
 /// What may be a path. Most of these do not exist.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Mention {
-    pub(super) path: PathBuf,
+pub struct Mention {
+    /// Up to its first part with a placeholder.
+    pub path: PathBuf,
     /// The text goes on with a pattern, as in `/var/mail/%u`.
-    pub(super) is_above_pattern: bool,
+    pub is_above_pattern: bool,
 }
 
 /// The lines that are no comments.
-pub(super) fn active_lines(text: &str) -> impl Iterator<Item = &str> {
+pub fn active_lines(text: &str) -> impl Iterator<Item = &str> {
     let lines = text.lines().map(str::trim).filter(|line| line.len() <= LONGEST_LINE);
     let active = lines.filter(|line| !COMMENTS.iter().any(|comment| line.starts_with(comment)));
     active.filter_map(|line| line.split(" # ").next())
 }
 
-pub(super) fn paths_in(text: &str) -> BTreeSet<Mention> {
+/// Those outside of comments.
+pub fn paths_in(text: &str) -> BTreeSet<Mention> {
     active_lines(text).flat_map(candidates).filter_map(mention).collect()
 }
 
 /// Whether the text has this word between characters that are neither letters nor digits.
-pub(super) fn has_word(text: &str, word: &str) -> bool {
+pub fn has_word(text: &str, word: &str) -> bool {
     let is_apart = |at: usize| {
         !text[..at].ends_with(char::is_alphanumeric)
             && !text[at + word.len()..].starts_with(char::is_alphanumeric)
