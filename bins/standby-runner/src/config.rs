@@ -65,6 +65,8 @@ pub(crate) struct RunConfig {
     pub(crate) api: Option<ApiConfig>,
     pub(crate) health: HealthConfig,
     pub(crate) declared: Declared,
+    /// Those that the runner reads at its start.
+    pub(crate) own_files: Vec<PathBuf>,
     pub(crate) tuning: Tuning,
 }
 
@@ -163,6 +165,17 @@ impl daemon::settings::Config for Config {
             problems.report(values, key!("secret-file"), error.to_string());
         }
     }
+}
+
+fn own_files(values: &Values) -> Vec<PathBuf> {
+    let keys = [
+        key!("secret-file"),
+        key!("api.token-file"),
+        key!("tls.cert"),
+        key!("tls.key"),
+        key!("tls.client-ca"),
+    ];
+    keys.into_iter().filter_map(|key| values.opt_path(key)).chain(values.file().map(PathBuf::from)).collect()
 }
 
 pub(crate) fn overrides(values: &Values) -> Overrides {
@@ -355,6 +368,7 @@ impl Reader<'_> {
             api: api?,
             health: health?,
             declared: declared?,
+            own_files: own_files(values),
             tuning: Tuning {
                 proxy_protocol: values.switch(key!("proxy-protocol")),
                 client_wait: values.opt_duration(key!("client-wait"))?,

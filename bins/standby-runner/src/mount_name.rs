@@ -1,8 +1,8 @@
 //! The names under which the mounts appear in the system's table.
 
 use mirror::MountInfo;
+pub(crate) use service_needs::bare::MOUNT_PREFIX as PREFIX;
 use standby::Record;
-pub(crate) use standby_setup::MOUNT_PREFIX as PREFIX;
 
 /// The name of the present primary's mount, by which `exec` finds it.
 pub(crate) fn mount_name(record: &Record) -> String {

@@ -132,7 +132,7 @@ fn start_again() -> anyhow::Error {
 /// Each change that such a backup stored would be another change to store.
 pub(crate) fn check_is_not_mirrored(directory: &Path) -> anyhow::Result<()> {
     let is_mirrored = |(name, at): &(String, PathBuf)| {
-        name.starts_with(standby_setup::MOUNT_PREFIX) && directory.starts_with(at)
+        name.starts_with(service_needs::bare::MOUNT_PREFIX) && directory.starts_with(at)
     };
     let mounts = mirror::mounts()?.into_iter().map(|(name, at)| (name.to_string_lossy().into_owned(), at));
 

@@ -182,6 +182,10 @@ async fn fill(
         whole.map(|from| (from.to_owned(), data.clone())).into_iter().collect();
     for directory in init.directories.iter().filter(|_| whole.is_none()) {
         let source = from.map_or_else(|| directory.place.clone(), |from| from.join(&directory.in_copy));
+        if from.is_none() {
+            // This machine may have been a standby of an earlier group.
+            service_needs::bare::put_back(&source).with_context(|| failed(&source))?;
+        }
         directory.create_like(from.unwrap_or(Path::new("/")), &data).with_context(|| failed(&source))?;
         pairs.push((source, data.join(&directory.in_copy)));
     }

@@ -10,13 +10,14 @@ use gone::{Handle, Keeper, Options, Order};
 use mirror::{Fault, Source};
 use parking_lot::Mutex;
 use runner::will::Will;
+use service_needs::bare::Turn;
 use standby::{Integrity, Machine, Position, Resignation, SILENCE};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::timeout;
 
 use super::checks::{damage, preflight, verify};
 use super::primary::{adoption, deadline, service, takeover_command};
-use super::standby::follow;
+use super::standby::{bare_directories, follow};
 use super::state::board::Observations;
 use super::state::node::{Node, Topic};
 use super::state::term::{Fence, Term, VerifyRequest};
@@ -31,11 +32,15 @@ struct Won {
 pub(super) async fn take_turns(node: Arc<Node>) {
     loop {
         let stand_by = async { tokio::join!(follow::follow(&node), forget_last_term(&node)) };
+        let turn = Turn::default();
         let won = tokio::select! {
+            never = bare_directories::keep(&node, turn.clone()) => match never {},
             won = win(&node) => won,
             never = preflight::watch_bare_directory(&node) => match never {},
             (never, ()) = stand_by => match never {},
         };
+        threads::blocking(move || turn.end()).await;
+
         match won {
             Ok(won) => hold(&node, won).await,
             Err(error) => return node.fail(error),

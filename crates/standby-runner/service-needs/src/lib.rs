@@ -11,12 +11,14 @@
 //! | `coverage` | what is mirrored, and what else the owner has settled |
 //! | [`gaps`], `hazards` | what one machine can tell by itself is not protected; what no runner can protect |
 //! | [`images`], `owners` | what keeps a standby from starting the service, as a switchover has to know at once |
+//! | [`bare`] | a standby's own version of the mirrored directories |
 //! | `jobs` | the units and cron jobs of this machine that are no part of the service |
 //! | `flaw`, `finding` | the results |
 //! | `machine` | reads and changes this machine's accounts and files |
 
 #![forbid(unsafe_code)]
 
+pub mod bare;
 mod coverage;
 mod finding;
 mod flaw;

@@ -114,6 +114,7 @@ impl Recorder {
 
         let known_logs = self.touched.files.logs.len();
         let has_names = batch.iter().any(|used| matches!(used, Use::Ids(_) | Use::Call(_)));
+        let has_strays = batch.iter().any(|used| matches!(used, Use::Strays(_)));
         batch.into_iter().for_each(|used| self.note(used, coverage));
 
         if now >= self.due.rested || here.is_urgent {
@@ -127,7 +128,7 @@ impl Recorder {
         if now >= self.due.review {
             self.review(coverage);
             self.save();
-        } else if self.has_unsaved_gap(coverage) {
+        } else if has_strays || self.has_unsaved_gap(coverage) {
             // A gap that `status` has named must outlast a crash, after which its files are left on this machine.
             self.save();
         }

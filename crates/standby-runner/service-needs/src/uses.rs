@@ -47,6 +47,8 @@ pub enum Use {
         all: Arc<[Job]>,
         naming: BTreeSet<JobId>,
     },
+    /// See [`crate::bare::Watch::strays`].
+    Strays(BTreeMap<PathBuf, Option<PathBuf>>),
     /// The result of a search of its containers, and the test whether one of them has a file in a volume.
     InContainers {
         found: BTreeMap<PathBuf, PathBuf>,

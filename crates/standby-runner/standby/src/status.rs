@@ -46,7 +46,7 @@ pub struct Status {
 }
 
 /// The codes of the checks that fail until the owner has used `protect` or `ignore`, or has installed or set something.
-pub const CHECKS_OF_COVERAGE: [&str; 14] = [
+pub const CHECKS_OF_COVERAGE: [&str; 15] = [
     "packages_present",
     "accounts_equal",
     "writes_mirrored",
@@ -55,6 +55,7 @@ pub const CHECKS_OF_COVERAGE: [&str; 14] = [
     "ports_covered",
     "daemons_follow",
     "jobs_follow",
+    "standbys_untouched",
     "nothing_undecided",
     "own_packages_current",
     "needs_known",

@@ -58,7 +58,7 @@ pub(super) struct Work {
 type Row = (&'static str, Outcome, fn(&Facts<'_>) -> Vec<Flaw>);
 
 /// The most urgent comes first, since its first sentence is the advice.
-const CHECKS: [Row; 41] = [
+const CHECKS: [Row; 42] = [
     ("copies_equal", Outcome::Failed, copies::are_equal),
     ("primary_disk_responds", Outcome::Failed, copies::primary_disk_responds),
     ("enough_copies", Outcome::Failed, copies::are_enough),
@@ -85,6 +85,7 @@ const CHECKS: [Row; 41] = [
     ("ports_covered", Outcome::Failed, service::ports_are_covered),
     ("daemons_follow", Outcome::Failed, service::daemons_follow),
     ("jobs_follow", Outcome::Failed, only_needs),
+    ("standbys_untouched", Outcome::Failed, only_needs),
     ("nothing_undecided", Outcome::Failed, service::nothing_is_undecided),
     ("own_packages_current", Outcome::Failed, only_needs),
     ("needs_known", Outcome::Failed, service::needs_are_known),

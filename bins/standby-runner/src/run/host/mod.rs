@@ -7,6 +7,7 @@ pub(super) mod entrances;
 pub(super) mod file_events;
 pub(super) mod installation;
 pub(super) mod mount_point;
+pub(super) mod openers;
 pub(super) mod private_port;
 pub(super) mod processes;
 pub(super) mod readiness;

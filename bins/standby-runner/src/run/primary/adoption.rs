@@ -119,6 +119,11 @@ async fn copy_in(
     gone: impl Future<Output = ()>,
 ) -> anyhow::Result<()> {
     tracing::info!("copying {} into the mirror", name.display());
+
+    // This machine may have been a standby while the group last had that directory.
+    let place = name.to_owned();
+    threads::blocking(move || service_needs::bare::put_back(&place)).await?;
+
     let begin = Step::Begin(name.display().to_string());
     tokio::select! {
         biased;

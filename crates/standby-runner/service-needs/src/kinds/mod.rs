@@ -9,10 +9,12 @@ mod host_names;
 mod jobs;
 mod packages;
 mod passwords;
+mod strays;
 #[cfg(test)]
 mod tests;
 mod versions;
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -132,6 +134,7 @@ kinds! {
     daemons::Daemons,
     host_names::HostNames,
     jobs::Jobs,
+    strays::Strays,
 }
 
 impl Touched {
@@ -151,6 +154,11 @@ impl Touched {
     /// The data that a failover would leave on this machine.
     pub fn gaps(&self, coverage: &Coverage) -> Vec<Gap> {
         self.files.gaps(coverage).chain(self.daemons.gaps()).collect()
+    }
+
+    /// As [`crate::bare::Watch`] has last told them.
+    pub fn strays(&self) -> BTreeMap<PathBuf, Option<PathBuf>> {
+        self.strays.strays.clone()
     }
 
     /// Whether the service has written to this file, or below this directory.

@@ -389,7 +389,7 @@ impl Leaving<'_> {
         if self.group_files.disk().exists(&departure.aside)? {
             let aside = departure.aside.display();
             self.host.say(format!(
-                "This machine's files from before the group are in {aside}, which you can delete."
+                "This machine's own files, which the group did not use, are in {aside}. Delete them when you no longer need them."
             ));
         }
         self.state_dir().name_what_is_kept()?;

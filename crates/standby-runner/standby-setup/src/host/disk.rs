@@ -54,7 +54,8 @@ pub(crate) trait Disk: Send + Sync {
     /// Describes each directory as it is below the runner's mounts.
     fn measure(&self, directories: &[PathBuf]) -> anyhow::Result<Vec<Measure>>;
 
-    /// Removes the mount of a runner that was killed. Fails if a runner still has this directory mounted.
+    /// Removes the mount of a runner that was killed, and puts back the files that a standby has moved aside. Fails if
+    /// a runner still has this directory mounted.
     fn uncover(&self, directory: &Path) -> anyhow::Result<()>;
 
     /// The file that was written last, to show to the operator. In a huge tree, it is only an estimate.

@@ -13,11 +13,12 @@ use daemon::durable;
 use mirror::Tree;
 use rustix::fs::{AtFlags, CWD, StatxFlags};
 use safe_path::{Entry, Handle};
+use service_needs::bare;
 use service_needs::trees::{MOST_FILES, size_of, walk};
 use terminal_text::word;
 
 use super::compare::difference;
-use super::uncovered::{UncoveredView, is_covered};
+use super::uncovered::UncoveredView;
 use crate::host::disk::{Disk, Kind, Measure, Volume};
 
 /// How far the clock of the machine that wrote a file may have been ahead.
@@ -153,8 +154,8 @@ impl Disk for LocalDisk {
         let shown = word(directory);
         mirror::remove_stale_mount(directory)
             .with_context(|| format!("{shown} is a stale mount: run `umount -l {shown}`"))?;
-        ensure!(!is_covered(&real_path(directory)?)?, "a runner still has {shown} mounted: stop it");
-        Ok(())
+        ensure!(!bare::is_covered(&real_path(directory)?)?, "a runner still has {shown} mounted: stop it");
+        bare::put_back(directory).with_context(|| format!("cannot give {shown} its own files back"))
     }
 }
 

@@ -27,7 +27,6 @@ use crate::host::terminal;
 use crate::host::{Clock, Host, Operator, Runner, Systemd};
 pub use accounts::AccountChanges;
 pub(crate) use disk::LocalDisk;
-pub use uncovered::MOUNT_PREFIX;
 
 /// The machine that this program runs on. Its calls wait for `runtime`, so they must not be made in one of its tasks.
 /// With `is_confirmed`, the operator is not asked before a change.

@@ -5,17 +5,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use anyhow::Context;
-
-/// How the name of each mount of a runner begins.
-pub const MOUNT_PREFIX: &str = "standby-runner";
+use service_needs::bare::is_covered;
 
 /// It lives until its input is closed, so it also ends with a command that is killed.
 const UNMOUNT_AND_WAIT: &str = r#"umount --lazy --no-mtab -- "$@" && echo && read -r _"#;
-
-pub(super) fn is_covered(place: &Path) -> anyhow::Result<bool> {
-    let mounts = mirror::mounts().context("cannot read the table of mounts")?;
-    Ok(mounts.iter().any(|(name, path)| path == place && name.to_string_lossy().starts_with(MOUNT_PREFIX)))
-}
 
 /// This machine's files as a process sees them that has unmounted some places in a namespace of its own.
 pub(super) struct UncoveredView {

@@ -214,7 +214,7 @@ fn versions_left_behind(standby: &str, of_standby: &Examination) -> Vec<String> 
     let differing = of_standby.own_files.iter().filter(|own| !own.differing.is_empty());
     let of_directories = differing.map(|own| {
         format!(
-            "{standby} may have other versions of some files, such as {}. They stay there, and are not merged: copy what you need.",
+            "{standby} may have other versions of some files, such as {}. They are moved aside there, and are not merged: copy what you need.",
             listed(&own.differing)
         )
     });
