@@ -13,6 +13,9 @@ use standby::Accepted;
 pub struct ServiceDetails {
     /// What it does now.
     pub state: ServiceState,
+    /// The units that somebody has stopped, and that stay so. Version 0.6 does not send it.
+    #[serde(default)]
+    pub stopped_units: Vec<String>,
     /// Why it last failed here, until it works again.
     pub failure: Option<String>,
     /// What its starts here have shown.
@@ -117,7 +120,7 @@ pub enum ServiceState {
     Unhealthy,
     /// It has exited for a pause, and its files are mounted.
     Paused,
-    /// It does not run here. A state of a later version counts as this one.
+    /// It does not run here, or a unit was stopped on request. A state of a later version counts as this one.
     #[default]
     #[serde(other)]
     Stopped,

@@ -78,6 +78,7 @@ impl Progress {
 
             match serde_json::from_str(&line) {
                 Ok(Report::Started(_)) => self.started(),
+                Ok(Report::Requests(requests)) => requests.log_stops(),
                 Ok(Report::Ended(reason)) => tracing::error!("{}", printable(&reason)),
                 Err(error) => tracing::warn!(%error, "cannot read a report of the service's driver"),
             }

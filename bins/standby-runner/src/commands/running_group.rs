@@ -170,8 +170,10 @@ fn account_of<'a>(survey: &'a Survey, supply: &Supply) -> Option<&'a Account> {
     source.service.needs.accounts.all.iter().find(|account| (account.kind, &account.name) == wanted)
 }
 
+/// A service that its operator has stopped is not waited for.
 fn works(primary: &Details) -> bool {
     matches!(primary.service.state, ServiceState::Working | ServiceState::Paused)
+        || !primary.service.stopped_units.is_empty()
 }
 
 /// Why the service has last failed on this machine, or its runner has started without the amendments.

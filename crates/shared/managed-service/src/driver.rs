@@ -10,18 +10,20 @@ use anyhow::{Context, anyhow};
 use rustix::fs::{FileType, Stat, fstat};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use serde::{Deserialize, Serialize};
-use signal_hook::consts::{SIGHUP, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGWINCH};
+use signal_hook::consts::{SIGHUP, SIGQUIT, SIGTERM, SIGURG, SIGUSR1, SIGUSR2, SIGWINCH};
 use signal_hook::iterator::Signals;
 use terminal_text::printable;
 
 use crate::compose::{Deployment, RunningProject};
 use crate::manager::{Manager, Progress};
-use crate::report::Report;
+use crate::report::{Activity, Report, Requests};
 use crate::slice::Slice;
 use crate::systemd::Units;
 
 /// The first argument of a driver.
 pub(crate) const ROLE: &str = "service-driver";
+/// The signal at which a driver asks its manager at once, and reports what has changed.
+pub const LOOK_NOW: i32 = SIGURG;
 
 /// How often it asks the manager while units change their state.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -95,16 +97,24 @@ fn drive(slice: &Slice, mut manager: impl Manager) -> anyhow::Result<i32> {
 /// Returns the exit code and the reason if the service ends by itself, and `None` at SIGTERM.
 fn watch(slice: &Slice, manager: &mut impl Manager, signals: &Receiver<i32>) -> Option<(i32, String)> {
     let mut reported = None;
+    let mut requests = Requests::default();
     let mut has_had_processes = false;
     loop {
         let progress = match manager.progress() {
             Ok(progress) => progress,
-            Err(error) if has_had_processes && !slice.is_populated() => {
+            Err(error)
+                if has_had_processes && !slice.is_populated() && requests.activity != Activity::Down =>
+            {
                 return Some((1, format!("the service has ended, and {error:#}")));
             }
             // A manager that is being restarted cannot respond, and its service runs on.
             Err(_) => Progress::Changing,
         };
+
+        if manager.requests() != requests {
+            requests = manager.requests();
+            report(&Report::Requests(requests.clone()));
+        }
 
         let main_pids = match progress {
             Progress::Ended { code, reason } => return Some((code, reason)),
@@ -129,8 +139,8 @@ fn watch(slice: &Slice, manager: &mut impl Manager, signals: &Receiver<i32>) -> 
         match wait_for_change(main_pids.as_deref(), manager.next_look(), signals) {
             Some(SIGTERM) => return None,
             Some(SIGHUP) if manager.reload() => {}
+            Some(LOOK_NOW) | None => {}
             Some(signal) => pass_on(signal, main_pids.as_deref().unwrap_or_default()),
-            None => {}
         }
     }
 }
@@ -165,7 +175,7 @@ fn pass_on(signal: i32, main_pids: &[i32]) {
 }
 
 fn catch_signals() -> anyhow::Result<Receiver<i32>> {
-    let mut caught = Signals::new([SIGTERM, SIGHUP, SIGUSR1, SIGUSR2, SIGQUIT, SIGWINCH])?;
+    let mut caught = Signals::new([SIGTERM, SIGHUP, SIGUSR1, SIGUSR2, SIGQUIT, SIGWINCH, LOOK_NOW])?;
     let (sender, signals) = mpsc::sync_channel(MOST_PENDING_SIGNALS);
 
     std::thread::Builder::new().spawn(move || caught.forever().try_for_each(|signal| sender.send(signal)))?;

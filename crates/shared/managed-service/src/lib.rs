@@ -54,6 +54,7 @@ mod tool;
 
 pub use compose::{ComposeProject, EngineNeeds, ImagePlan};
 pub use description::{Description, OtherService, arguments_of, pids_in_cgroup};
+pub use driver::LOOK_NOW;
 pub use findings::Findings;
 pub use image_file::{load_image, replace_image, save_image};
 pub use managed::{Inspector, Launch, Managed};
@@ -62,7 +63,7 @@ pub use options::Options;
 pub use plan::{Plan, Service, job_hides_container, job_launch};
 pub use proof::Proof;
 pub use recognise::{simple_commands, starts_container};
-pub use report::{ContainerPort, PublishedPort, Report, Started};
+pub use report::{Activity, ContainerPort, PublishedPort, Report, Requests, Started};
 pub use scripts::commands_behind;
 pub use sync::sync_file_system;
 pub use tool::Tool;

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use crate::report::Started;
+use crate::report::{Requests, Started};
 use crate::tool::Tool;
 
 /// The variables that the runners give a command. Units and containers get them too.
@@ -14,6 +14,11 @@ pub(crate) trait Manager {
     fn start(&mut self) -> anyhow::Result<()>;
 
     fn progress(&mut self) -> anyhow::Result<Progress>;
+
+    /// What others had asked of the parts at the last call of [`Self::progress`].
+    fn requests(&self) -> Requests {
+        Requests::default()
+    }
 
     /// When [`Self::progress`] has something to do, even if no process ends before.
     fn next_look(&self) -> Option<Instant> {

@@ -10,8 +10,40 @@ use serde::{Deserialize, Serialize};
 pub enum Report {
     /// All units or containers have started. It comes again when a restart has changed something.
     Started(Started),
+    /// What others ask of the units has changed.
+    Requests(Requests),
     /// Why the service has ended without being asked to, and where its log is.
     Ended(String),
+}
+
+/// What an operator, a script or a package has asked of the units. None of it is a failure.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Requests {
+    /// What that means for the service.
+    pub activity: Activity,
+    /// The units that stay stopped until somebody starts them.
+    pub stopped: Vec<String>,
+}
+
+impl Requests {
+    /// Names the stopped units in the runner's log.
+    pub fn log_stops(&self) {
+        for unit in &self.stopped {
+            tracing::info!("{unit} was stopped on request, and is not restarted");
+        }
+    }
+}
+
+/// What requests do to a service.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Activity {
+    /// It should work.
+    #[default]
+    Undisturbed,
+    /// It runs, but may not respond, because a unit reloads or packages are upgraded.
+    Busy,
+    /// A unit that its clients may need is stopped, or is being stopped or started.
+    Down,
 }
 
 /// What the runner has to know about the containers of a service. It is empty for units.

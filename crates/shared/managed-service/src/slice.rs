@@ -53,6 +53,10 @@ impl Slice {
         &self.name
     }
 
+    pub(crate) fn owner(&self) -> &str {
+        self.name.split('-').next().unwrap_or_default()
+    }
+
     pub(crate) fn unit(&self) -> String {
         format!("muster-{}.slice", self.name)
     }
@@ -64,8 +68,7 @@ impl Slice {
 
     /// Its place below systemd's own cgroup. Each dash in the name of a slice is one level.
     pub(crate) fn relative_cgroup(&self) -> String {
-        let owner = self.name.split('-').next().unwrap_or_default();
-        format!("muster.slice/muster-{owner}.slice/{}", self.unit())
+        format!("muster.slice/muster-{}.slice/{}", self.owner(), self.unit())
     }
 
     pub(crate) fn cgroup(&self) -> PathBuf {

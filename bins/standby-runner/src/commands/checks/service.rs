@@ -169,6 +169,10 @@ fn service_trouble(primary: &Details) -> Option<String> {
     let address = &primary.address;
     let failure = primary.service.failure.as_ref();
 
+    if !primary.service.stopped_units.is_empty() {
+        return Some(stop_in_words(primary));
+    }
+
     Some(match (primary.service.state, failure) {
         (ServiceState::Starting, _) => format!(
             "Clients wait, because the service on {address} is still starting, or has not passed its health check \
@@ -188,4 +192,16 @@ fn service_trouble(primary: &Details) -> Option<String> {
             format!("The service is not running: if that lasts, read the log of {address}.")
         }
     })
+}
+
+fn stop_in_words(Details { address, service, .. }: &Details) -> String {
+    let units = &service.stopped_units;
+    let operands: Vec<_> = units.iter().map(terminal_text::operand).collect();
+    let effect = if service.state == ServiceState::Stopped { ", so clients wait" } else { "" };
+
+    format!(
+        "Somebody has stopped {} on {address}{effect}: when the work is done, run `systemctl start {}` there.",
+        units.join(" and "),
+        operands.join(" ")
+    )
 }

@@ -205,6 +205,8 @@ async fn admit(node: &Node, client: &Client) -> Option<Admitted> {
         node.until(|plan| plan.serve).await;
         if let Some((term, service)) = node.term().zip(node.service())
             && (is_check
+                // A script that has stopped the application may need its database.
+                || is_local(client) && service.readiness.is_down()
                 || service.readiness.admits_clients(node.health.borrow().check.as_ref(), &node.run.ports))
             && let Some(entrance) = service.entrance(port)
         {
@@ -221,12 +223,16 @@ async fn admit(node: &Node, client: &Client) -> Option<Admitted> {
 }
 
 /// A check such as `redis-cli ping` comes through the runner like any client, and must not wait for its own success.
-async fn is_health_check(node: &Node, &Client { from, to, .. }: &Client) -> bool {
-    let is_local = from.ip() == to.ip() || from.ip().to_canonical().is_loopback();
+async fn is_health_check(node: &Node, client: &Client) -> bool {
+    let from = client.from;
     let awaits_check = node.service().is_some_and(|service| !service.readiness.has_passed());
     let has_check = node.health.borrow().check.is_some();
 
-    is_local && awaits_check && has_check && threads::blocking(move || is_own_connection(from)).await
+    is_local(client) && awaits_check && has_check && threads::blocking(move || is_own_connection(from)).await
+}
+
+fn is_local(Client { from, to, .. }: &Client) -> bool {
+    from.ip() == to.ip() || from.ip().to_canonical().is_loopback()
 }
 
 /// Runners that share a host give their services different addresses. Then the order of the ports counts.

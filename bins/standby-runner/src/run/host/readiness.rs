@@ -1,5 +1,6 @@
 //! Tells a service that works from one that has only been started.
 
+use managed_service::{Activity, Requests};
 use runner::health::HealthCheck;
 use tokio::sync::watch;
 
@@ -8,38 +9,63 @@ use crate::protocol::ServiceState;
 
 /// How far one run of the service has come.
 #[derive(Default)]
-pub(crate) struct Readiness(watch::Sender<Signs>);
+pub(crate) struct Readiness {
+    signs: watch::Sender<Signs>,
+    requests: watch::Sender<Requests>,
+}
 
 #[derive(Clone, Copy, Default)]
 struct Signs {
-    /// It has passed its check once, or has none.
+    /// It has passed its check since its units were last started, or has none.
     has_passed: bool,
     passes: bool,
     listens: bool,
 }
 
 impl Readiness {
+    /// After a stop or a restart on request, the service has to pass its check anew.
+    pub(crate) fn follow(&self, requests: Requests) {
+        self.requests.send_replace(requests);
+        if self.is_down() {
+            self.signs.send_modify(|signs| signs.has_passed = false);
+        }
+    }
+
+    pub(crate) fn requests(&self) -> watch::Receiver<Requests> {
+        self.requests.subscribe()
+    }
+
+    pub(crate) fn stopped_units(&self) -> Vec<String> {
+        self.requests.borrow().stopped.clone()
+    }
+
+    pub(crate) fn is_down(&self) -> bool {
+        self.requests.borrow().activity == Activity::Down
+    }
+
     pub(crate) fn checked(&self, passes: bool) {
-        self.0.send_modify(|signs| {
+        let passes = passes && !self.is_down();
+        self.signs.send_modify(|signs| {
             signs.has_passed |= passes;
             signs.passes = passes;
         });
     }
 
     pub(crate) fn listens(&self) {
-        self.0.send_if_modified(|signs| !std::mem::replace(&mut signs.listens, true));
+        self.signs.send_if_modified(|signs| !std::mem::replace(&mut signs.listens, true));
     }
 
     pub(crate) fn has_passed(&self) -> bool {
-        self.0.borrow().has_passed
+        self.signs.borrow().has_passed
     }
 
     pub(crate) fn has_listened(&self) -> bool {
-        self.0.borrow().listens
+        self.signs.borrow().listens
     }
 
     pub(crate) fn state(&self) -> ServiceState {
-        match *self.0.borrow() {
+        match *self.signs.borrow() {
+            _ if self.is_down() && !self.stopped_units().is_empty() => ServiceState::Stopped,
             Signs { has_passed: false, .. } => ServiceState::Starting,
             Signs { listens: false, .. } => ServiceState::NotListening,
             Signs { passes: false, .. } => ServiceState::Unhealthy,
@@ -50,12 +76,12 @@ impl Readiness {
     /// New clients wait until the check has passed once. The exception is a check that names a public port: it may
     /// come through another machine, where nobody can tell it from a client, and would wait for its own success.
     pub(crate) fn admits_clients(&self, check: Option<&HealthCheck>, ports: &[Port]) -> bool {
-        self.has_passed() || check.is_some_and(|check| names_public_port(check, ports))
+        self.has_passed() || !self.is_down() && check.is_some_and(|check| names_public_port(check, ports))
     }
 
     /// Returns once the service has passed its check and listens.
     pub(crate) async fn until_working(&self) {
-        let _ = self.0.subscribe().wait_for(|signs| signs.has_passed && signs.listens).await;
+        let _ = self.signs.subscribe().wait_for(|signs| signs.has_passed && signs.listens).await;
     }
 }
 

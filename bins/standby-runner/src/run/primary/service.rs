@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use daemon::forward::Forwarded;
-use managed_service::dpkg::Dpkg;
+use managed_service::Activity;
 use mirror::Mount;
 use standby::{Machine, Plan, Resignation};
 use supervise::{Boottime, Status, Why};
@@ -27,7 +27,8 @@ use crate::run::timers;
 
 /// Units and containers get at least this long to start, and more if `--check-start` is longer.
 const START_TIMEOUT: Duration = Duration::from_secs(600);
-const LOOK_AT_UPGRADE_EVERY: Duration = Duration::from_secs(1);
+/// A driver gets this long to report the request that has made a health check fail.
+const REPORT_TIME: Duration = Duration::from_secs(1);
 const LOOK_AT_MOUNT_EVERY: Duration = Duration::from_millis(100);
 /// A shell or a driver exits with one of these when its program was killed.
 const CODES_OF_SIGNALS: std::ops::RangeInclusive<i32> = 129..=192;
@@ -270,28 +271,42 @@ async fn until_unhealthy(node: &Node, term: &Term, service: &Service) -> anyhow:
         );
     }
 
-    let environment = start::environment(node, term);
-    let checked = |passes| service.readiness.checked(passes);
+    // Each request begins the checks anew, with the time that a start gets.
+    let mut requests = service.readiness.requests();
     loop {
-        let user = node.config.user.clone();
-        runner::health::until_unhealthy(node.health.subscribe(), environment.clone(), user, checked).await;
-        if !is_being_upgraded(node).await {
-            return anyhow!("the service failed its health check: the runner's log says how");
-        }
-
-        tracing::warn!(
-            "the service fails its check while packages are upgraded, and gets time to start again"
-        );
-        while is_being_upgraded(node).await {
-            sleep(LOOK_AT_UPGRADE_EVERY).await;
+        let activity = requests.borrow_and_update().activity;
+        tokio::select! {
+            biased;
+            _ = requests.changed() => {}
+            () = until_check_counts(node, term, service, activity) => {
+                return anyhow!("the service failed its health check: the runner's log says how");
+            }
         }
     }
 }
 
-/// Whether a package may have stopped the service, or be restarting it. Only units can be stopped like that.
-async fn is_being_upgraded(node: &Node) -> bool {
-    let has_units = matches!(node.run.service, managed_service::Service::Units(_));
-    has_units && threads::blocking(|| Dpkg::of_this_machine().is_some_and(|dpkg| dpkg.is_at_work())).await
+/// Returns when the check has failed too often, unless the `activity` explains that.
+async fn until_check_counts(node: &Node, term: &Term, service: &Service, activity: Activity) {
+    if activity != Activity::Down {
+        let environment = start::environment(node, term);
+        let checked = |passes| service.readiness.checked(passes);
+        runner::health::until_unhealthy(
+            node.health.subscribe(),
+            environment,
+            node.config.user.clone(),
+            checked,
+        )
+        .await;
+    }
+    if activity != Activity::Undisturbed {
+        return std::future::pending().await;
+    }
+
+    // A unit may close its ports long before its process ends, which is when its driver would look.
+    if matches!(node.run.service, managed_service::Service::Units(_)) {
+        let _ = service.child.signal(managed_service::LOOK_NOW);
+        sleep(REPORT_TIME).await;
+    }
 }
 
 /// Tells the state machine when the service has begun to work.

@@ -129,6 +129,10 @@ pub(super) async fn follow(
                 section.publish(Observations::of_gaps(gaps.iter().cloned()));
                 open_entrances(node, service, started).await?;
             }
+            Report::Requests(requests) => {
+                requests.log_stops();
+                service.readiness.follow(requests);
+            }
             Report::Ended(reason) => return Ok(Some(reason)),
         }
     }

@@ -122,6 +122,10 @@ impl Node {
         let needs = seen.touched.clone().unwrap_or_default().needs(&coverage);
         ServiceDetails {
             state: self.term().map(|term| term.service_state()).unwrap_or_default(),
+            stopped_units: self
+                .service()
+                .map(|service| service.readiness.stopped_units())
+                .unwrap_or_default(),
             failure,
             starts: self.starts.summary(&self.amendments()),
             is_steady: self.starts.is_steady() && !seen.is_incomplete,

@@ -2,6 +2,7 @@
 
 mod describe;
 mod files;
+mod requests;
 mod restarts;
 mod running;
 mod state;
@@ -149,6 +150,12 @@ impl Units {
             Tool::new("systemctl").with(["daemon-reload"]).output()?;
         }
 
+        let services = self.all.iter().filter(|unit| unit.ends_with(".service"));
+        let reloaders: Vec<String> = services.map(|unit| files::reloader_of(slice, unit)).collect();
+        if !reloaders.is_empty() {
+            systemctl(&["start", "--no-block"], &reloaders).output()?;
+        }
+
         let running = self.running()?;
         if !running.is_empty() {
             tracing::info!("stopping {}, which may run only under the lease", running.join(", "));
@@ -221,6 +228,7 @@ impl Units {
     }
 
     fn remove_drop_ins(&self, slice: &Slice) -> anyhow::Result<()> {
+        systemctl(&["stop"], &[files::reloader_of(slice, "*"), files::witness_of(slice, "*")]).output()?;
         files::remove(Path::new(PERMANENT), slice)?;
         Tool::new("systemctl").with(["daemon-reload"]).output().map(drop)
     }

@@ -4,7 +4,7 @@
 //! restart the whole service nor move it to another machine. The first unit is the service itself, so its end, like
 //! the death of any unit by a signal, is left to the runner.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use super::state::{EXITED, Unit};
@@ -74,14 +74,15 @@ impl Restarts {
         Self(policies.into_iter().map(helper).collect())
     }
 
-    /// The end of a unit that this names is not that of the service.
-    pub(super) fn pending(&mut self, units: &[Unit], now: Instant) -> Pending {
+    /// The end of a unit that this names is not that of the service. The `excused` units are left as they are.
+    pub(super) fn pending(&mut self, units: &[Unit], excused: &BTreeSet<String>, now: Instant) -> Pending {
         let mut pending = Pending::default();
         let is_any_starting = units.iter().any(Unit::is_changing);
 
         for unit in units {
             let Some(helper) = self.0.get_mut(unit.name()) else { continue };
-            if !unit.is_stopped() || unit.is_changing() || !helper.may_restart(unit) {
+            let has_ended = unit.is_stopped() && !unit.is_changing() && !excused.contains(unit.name());
+            if !has_ended || !helper.may_restart(unit) {
                 helper.due = None;
                 continue;
             }
@@ -114,7 +115,7 @@ mod tests {
         let units = Unit::parse_all(&format!("{database}\n\nId=worker {worker}").replace(' ', "\n"));
         let began = Instant::now();
 
-        let look = |number| match restarts.pending(&units, began + PAUSE * number) {
+        let look = |number| match restarts.pending(&units, &BTreeSet::new(), began + PAUSE * number) {
             Pending { due, .. } if due == ["worker"] => 'd',
             Pending { waiting, .. } if waiting == ["worker"] => 'w',
             _ => 'e',

@@ -1,16 +1,21 @@
-//! One run of the units: their start, their restarts, and the upgrades of their packages.
+//! One run of the units: their start, their restarts, and what others ask of them.
 
-use std::io::Write;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use anyhow::ensure;
+
+use super::requests::{Asked, Ledger};
 use super::restarts::{Pending, Policy, Restarts};
 use super::state::{Unit, Watch};
 use super::{Units, check_fenced, files, names_of, show, systemctl};
 use crate::dpkg::Dpkg;
 use crate::manager::{Manager, Progress, runner_variables};
+use crate::report::{Activity, Requests};
 use crate::slice::Slice;
 use crate::tool::Tool;
 
+/// Nothing else tells the driver that a stopped unit has been started.
+const LOOK_AT_STOPPED_EVERY: Duration = Duration::from_millis(300);
 const LARGEST_UNIT_FILE: u64 = 1 << 20;
 
 pub(crate) struct RunningUnits {
@@ -19,8 +24,9 @@ pub(crate) struct RunningUnits {
     directory: String,
     watch: Watch,
     restarts: Restarts,
-    /// A package's script has stopped a unit, and has not started it again yet.
-    awaits_upgrade: bool,
+    ledger: Ledger,
+    /// As of the last look.
+    requests: Requests,
 }
 
 impl Units {
@@ -29,7 +35,8 @@ impl Units {
         RunningUnits {
             watch: Watch::new(&self.started),
             restarts: Restarts::default(),
-            awaits_upgrade: false,
+            ledger: Ledger::default(),
+            requests: Requests::default(),
             units: self,
             slice,
             directory,
@@ -38,28 +45,31 @@ impl Units {
 }
 
 impl RunningUnits {
-    /// A package stops its unit before it replaces the program, and starts it afterwards. A restart in between would
-    /// run the old program for good. Returns whether the units are not to be judged now.
-    fn sit_out_upgrade(&mut self, units: &[Unit]) -> anyhow::Result<bool> {
-        let stopped = self.watch.stopped_on_request(units);
-        let is_upgrading =
-            !stopped.is_empty() && Dpkg::of_this_machine().is_some_and(|dpkg| dpkg.is_at_work());
-        let was_upgrading = std::mem::replace(&mut self.awaits_upgrade, is_upgrading);
+    /// The watched units, each with what it was last asked to do.
+    fn look(&self) -> anyhow::Result<Vec<(Unit, Asked)>> {
+        let with_witness = |unit: &String| {
+            let witness = files::witness_of(&self.slice, unit);
+            [witness.clone(), unit.clone(), witness]
+        };
+        let names: Vec<String> = self.units.watched.iter().flat_map(with_witness).collect();
+        let shown = show(&names)?;
+        ensure!(shown.len() == names.len(), "systemd has not shown all units");
 
-        if is_upgrading && !was_upgrading {
-            let _ = writeln!(
-                std::io::stderr(),
-                "{} stays stopped while packages are upgraded",
-                stopped.join(", ")
-            );
+        let mut units = Vec::new();
+        for [before, unit, after] in shown.as_chunks().0 {
+            let mut asked = Asked::of(unit, before, after);
+            if asked == Asked::ToStop && self.has_lost_its_ground(unit)? {
+                asked = Asked::ToRun(String::new());
+            }
+            units.push((unit.clone(), asked));
         }
+        Ok(units)
+    }
 
-        // A package does not start a unit that is not enabled.
-        let is_left_stopped = was_upgrading && !is_upgrading && !stopped.is_empty();
-        if is_left_stopped {
-            start_again(&stopped)?;
-        }
-        Ok(is_upgrading || is_left_stopped)
+    /// systemd itself stops a unit that is bound to a device or another service which has ended. Nobody has asked for that.
+    fn has_lost_its_ground(&self, unit: &Unit) -> anyhow::Result<bool> {
+        let outside: Vec<String> = unit.related("BindsTo").filter(|name| !self.units.all.contains(name)).collect();
+        Ok(show(&outside)?.iter().any(|other| other.get("ActiveState") != "active"))
     }
 
     fn restarts_of(&self, units: &[Unit]) -> Restarts {
@@ -86,6 +96,7 @@ impl Manager for RunningUnits {
         units.iter().try_for_each(|unit| check_fenced(unit, &self.slice))?;
         self.watch = Watch::new(&self.units.started);
         self.restarts = self.restarts_of(&units);
+        self.ledger = Ledger::new(&self.units.started, self.slice.owner() == crate::STANDBY);
 
         let quoted = |value: &str| value.replace('\\', "\\\\").replace('"', "\\\"");
         let variables =
@@ -98,25 +109,36 @@ impl Manager for RunningUnits {
     }
 
     fn progress(&mut self) -> anyhow::Result<Progress> {
-        let mut units = show(&self.units.watched)?;
-        if self.sit_out_upgrade(&units)? {
-            return Ok(Progress::Changing);
-        }
+        let looked = self.look()?;
+        let is_upgrading = Dpkg::of_this_machine().is_some_and(|dpkg| dpkg.is_at_work());
+        let verdict = self.ledger.follow(&looked, is_upgrading);
+        self.requests = verdict.requests;
 
-        let pending = self.restarts.pending(&units, Instant::now());
-        let is_pending =
-            |unit: &Unit| pending.due.iter().chain(&pending.waiting).any(|name| name == unit.name());
-        units.retain(|unit| !is_pending(unit));
+        let units: Vec<Unit> = looked.into_iter().map(|(unit, _)| unit).collect();
+        let mut excused = verdict.excused;
+        let Pending { mut due, waiting } = self.restarts.pending(&units, &excused, Instant::now());
+        excused.extend(due.iter().chain(&waiting).cloned());
+        due.extend(verdict.due);
 
-        let progress = self.watch.judge(&units);
-        if pending == Pending::default() || matches!(progress, Progress::Ended { .. }) {
+        let progress = self.watch.judge(&units, &excused);
+        let is_settled = due.is_empty() && waiting.is_empty() && !verdict.is_pending;
+        if is_settled || matches!(progress, Progress::Ended { .. }) {
             return Ok(progress);
         }
 
-        if !pending.due.is_empty() {
-            start_again(&pending.due)?;
+        if !due.is_empty() {
+            start_again(&due)?;
         }
         Ok(Progress::Changing)
+    }
+
+    fn requests(&self) -> Requests {
+        self.requests.clone()
+    }
+
+    fn next_look(&self) -> Option<Instant> {
+        let awaits_start = self.requests.activity == Activity::Down || !self.requests.stopped.is_empty();
+        awaits_start.then(|| Instant::now() + LOOK_AT_STOPPED_EVERY)
     }
 
     fn stop_command(&self) -> Tool {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use terminal_text::word;
 
-use super::files::DROP_IN;
+use super::files::{DROP_IN, is_witness};
 use crate::manager::Progress;
 use crate::report::Started;
 
@@ -13,7 +13,8 @@ use crate::report::Started;
 pub(super) const PROPERTIES: &str = "Id,LoadState,ActiveState,SubState,Job,Type,Result,ExecMainCode,ExecMainStatus,\
     MainPID,Slice,Restart,CanReload,UnitFileState,ConsistsOf,Triggers,TriggeredBy,Accept,ExecStart,User,DynamicUser,\
     PAMName,Wants,Requires,RuntimeMaxUSec,FragmentPath,DropInPaths,SourcePath,EnvironmentFiles,LogsDirectory,\
-    RuntimeDirectory,NeedDaemonReload,ActiveExitTimestampMonotonic,ExecMainExitTimestampMonotonic";
+    RuntimeDirectory,NeedDaemonReload,ActiveEnterTimestampMonotonic,ExecReload,RemainAfterExit,WantedBy,RequiredBy,\
+    BindsTo";
 /// The value of `ExecMainCode` for a process that was not killed.
 pub(super) const EXITED: &str = "1";
 
@@ -44,9 +45,9 @@ impl Unit {
         self.0.get(property).map_or("", String::as_str)
     }
 
-    /// The units or paths in a property.
+    /// The units or paths in a property. A witness is no part of the service.
     pub(super) fn related(&self, property: &str) -> impl Iterator<Item = String> {
-        split_list(self.get(property)).into_iter()
+        split_list(self.get(property)).into_iter().filter(|item| !is_witness(item))
     }
 
     /// Its file and its drop-ins in their order, without the runner's own.
@@ -97,12 +98,20 @@ impl Unit {
         self.is_stopped() || self.get("SubState") == "exited"
     }
 
-    /// Whether it has ended in order. A program that exits with a code of its own at SIGTERM fails its unit, but that
-    /// has begun to stop by then.
-    fn was_stopped_on_request(&self) -> bool {
-        let time = |property: &str| self.get(property).parse::<u64>().unwrap_or(0);
-        let stopped_first = time("ActiveExitTimestampMonotonic") < time("ExecMainExitTimestampMonotonic");
-        self.is_stopped() && !self.is_changing() && (self.get("Result") == "success" || stopped_first)
+    /// Whether it has exited with a code of its own, and was not killed.
+    pub(super) fn has_exited_by_itself(&self) -> bool {
+        self.is_stopped() && !self.is_changing() && matches!(self.get("Result"), "success" | "exit-code")
+    }
+
+    /// Whether it would be active after a new start of the service. A part that was dropped is wanted by nothing.
+    pub(super) fn is_needed(&self) -> bool {
+        let stays_active = self.is_daemon() || self.get("RemainAfterExit") == "yes";
+        stays_active && !(self.get("WantedBy").is_empty() && self.get("RequiredBy").is_empty())
+    }
+
+    /// Whether clients may depend on it.
+    pub(super) fn serves(&self) -> bool {
+        self.is_needed() && !self.name().ends_with(".timer") && !self.name().ends_with(".path")
     }
 
     fn exit_code(&self) -> i32 {
@@ -153,41 +162,29 @@ fn split_list(list: &str) -> Vec<String> {
 pub(super) struct Watch {
     /// The units that must not stop: those that were started, and their parts once these have run.
     expected: BTreeSet<String>,
-    /// Those that were active when all had started.
-    have_run: BTreeSet<String>,
 }
 
 impl Watch {
     pub(super) fn new(started: &[String]) -> Self {
-        Self { expected: started.iter().cloned().collect(), have_run: BTreeSet::new() }
+        Self { expected: started.iter().cloned().collect() }
     }
 
-    /// The units that have run, and that somebody has stopped since.
-    pub(super) fn stopped_on_request(&self, units: &[Unit]) -> Vec<String> {
-        let stopped =
-            units.iter().filter(|unit| self.have_run.contains(unit.name()) && unit.was_stopped_on_request());
-        stopped.map(|unit| unit.name().to_owned()).collect()
-    }
-
-    /// `units` are the started ones and their parts. What a timer or a socket starts may come and go.
-    pub(super) fn judge(&mut self, units: &[Unit]) -> Progress {
+    /// `units` are the started ones and their parts. What a timer or a socket starts may come and go, and so
+    /// may the `excused` units.
+    pub(super) fn judge(&mut self, units: &[Unit], excused: &BTreeSet<String>) -> Progress {
         let running = units.iter().filter(|unit| unit.get("ActiveState") == "active");
         self.expected.extend(running.map(|unit| unit.name().to_owned()));
 
-        // A unit that `systemctl restart` has stopped still has its job.
-        let mut settled = units.iter().filter(|unit| !unit.is_changing());
+        let mut settled = units.iter().filter(|unit| !unit.is_changing() && !excused.contains(unit.name()));
         if let Some(ended) = settled.find(|unit| self.ends_the_service(unit)) {
             return ended.ending();
         }
         if units.iter().any(Unit::is_changing) {
             return Progress::Changing;
         }
-        if units.iter().all(Unit::is_stopped) {
+        if units.iter().all(Unit::is_stopped) && excused.is_empty() {
             return Progress::Ended { code: 0, reason: "all units have finished".to_owned() };
         }
-
-        let active = units.iter().filter(|unit| !unit.is_stopped());
-        self.have_run.extend(active.map(|unit| unit.name().to_owned()));
 
         let main_pids =
             units.iter().filter_map(|unit| unit.get("MainPID").parse().ok()).filter(|pid| *pid > 0);
@@ -207,7 +204,7 @@ mod tests {
     /// Each text is a unit, with spaces between its properties.
     fn judge(watch: &mut Watch, units: &[&str]) -> Progress {
         let blocks: Vec<String> = units.iter().map(|unit| unit.replace(' ', "\n")).collect();
-        watch.judge(&Unit::parse_all(&blocks.join("\n\n")))
+        watch.judge(&Unit::parse_all(&blocks.join("\n\n")), &BTreeSet::new())
     }
 
     fn code(progress: Progress) -> Option<i32> {
@@ -220,7 +217,7 @@ mod tests {
     const APP: &str = "Id=app Type=notify ActiveState=active MainPID=7 Job=";
 
     #[test]
-    fn a_restart_is_no_end_but_a_stop_is() {
+    fn a_restart_is_no_end_but_an_exit_is() {
         let mut watch = Watch::new(&["app".into()]);
         assert_eq!(
             judge(&mut watch, &[APP]),
@@ -232,21 +229,9 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_on_request_is_told_from_a_crash() {
-        let mut watch = Watch::new(&["app".into()]);
-        let is_on_request = |watch: &Watch, properties: &str| {
-            let unit = format!("Id=app ActiveExitTimestampMonotonic=50 {properties}").replace(' ', "\n");
-            !watch.stopped_on_request(&Unit::parse_all(&unit)).is_empty()
-        };
-        assert!(!is_on_request(&watch, "ActiveState=inactive Result=success"), "it has not run yet");
-
-        judge(&mut watch, &[APP]);
-        assert!(is_on_request(&watch, "ActiveState=inactive Result=success"));
-        assert!(is_on_request(
-            &watch,
-            "ActiveState=failed Result=exit-code ExecMainExitTimestampMonotonic=60"
-        ));
-        assert!(!is_on_request(&watch, "ActiveState=failed Result=signal ExecMainExitTimestampMonotonic=49"));
+    fn an_excused_unit_does_not_end_the_service() {
+        let failed = Unit::parse_all("Id=app\nActiveState=failed");
+        assert_eq!(code(Watch::new(&["app".into()]).judge(&failed, &["app".to_owned()].into())), None);
     }
 
     #[test]
