@@ -84,7 +84,8 @@ pub(crate) fn backings_of(
     docker: &Tool,
     containers: &[Container],
 ) -> anyhow::Result<BTreeMap<String, Backing>> {
-    let mounts = containers.iter().flat_map(|container| &container.mounts);
+    let mounts =
+        containers.iter().flat_map(|container| &container.mounts).filter(|mount| !mount.has_no_data());
     let names: BTreeSet<&String> = mounts.map(|mount| &mount.name).filter(|name| !name.is_empty()).collect();
     engine::backings(docker, names)
 }
@@ -214,13 +215,14 @@ impl Mount {
         self.name.len() == 64 && self.name.chars().all(|c| c.is_ascii_hexdigit())
     }
 
-    pub(crate) fn is_in_memory(&self) -> bool {
-        self.kind == "tmpfs"
+    /// Whether it is in memory, or shows an image.
+    pub(crate) fn has_no_data(&self) -> bool {
+        matches!(self.kind.as_str(), "tmpfs" | "image")
     }
 
     /// `volumes` is the result of [`backings_of`].
     pub(crate) fn backing(&self, volumes: &BTreeMap<String, Backing>) -> Backing {
-        if self.is_in_memory() {
+        if self.has_no_data() {
             return Backing::Memory;
         }
         volumes.get(&self.name).cloned().unwrap_or_else(|| Backing::Directory(self.source.clone()))
@@ -249,9 +251,10 @@ impl Container {
         self.label("com.docker.compose.service").unwrap_or_default()
     }
 
-    /// Whether `compose run` has started it, as for a migration.
+    /// Whether `compose run` has started it, as for a migration, or it is that of a hook.
     pub(crate) fn is_one_off(&self) -> bool {
         self.label("com.docker.compose.oneoff") == Some("True")
+            || self.label("com.docker.compose.hook").is_some()
     }
 
     pub(crate) fn is_on_host_network(&self) -> bool {

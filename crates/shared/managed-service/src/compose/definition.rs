@@ -88,18 +88,6 @@ impl Definition {
         self.services.contains_key(name)
     }
 
-    /// The images that cannot be built here, of the services that start by default.
-    pub(super) fn images(&self) -> BTreeSet<&str> {
-        let needs_image = |service: &&Map<String, Value>| {
-            !service.contains_key("build") && !service.contains_key("profiles")
-        };
-        self.services
-            .values()
-            .filter(needs_image)
-            .filter_map(|service| service.get("image")?.as_str())
-            .collect()
-    }
-
     /// The services that Docker would have restarted even after an exit with 0.
     pub(super) fn daemons(&self) -> BTreeSet<String> {
         let is_daemon = |service: &Map<String, Value>| {
@@ -266,7 +254,7 @@ services:
     fn each_service_is_placed_and_keeps_its_own_settings() {
         let mut definition = Definition::parse(VERSION_1).unwrap();
         assert_eq!(definition.daemons(), ["db".to_owned()].into());
-        assert_eq!(definition.images(), ["notes-db"].into());
+        assert_eq!(definition.built_images("notes"), ["notes-web".to_owned()].into());
 
         definition.place(&Placement {
             cgroup_parent: "a.slice".into(),

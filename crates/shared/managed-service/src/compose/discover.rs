@@ -165,6 +165,7 @@ fn complete(project: &mut Project, name: &str, containers: &[Container]) -> anyh
     project.selection.volumes = unnamed_volumes(containers, &definition);
     definition.select(&project.selection)?;
 
+    check_secrets(project, &definition)?;
     check_counts(&definition, containers)?;
     let images = engine::images(&project.docker, &definition.all_images(name));
     for container in containers {
@@ -180,6 +181,18 @@ fn complete(project: &mut Project, name: &str, containers: &[Container]) -> anyh
         }
     }
     Ok(definition)
+}
+
+/// Compose would miss such a variable only as it starts the container.
+fn check_secrets(project: &Project, definition: &Definition) -> anyhow::Result<()> {
+    let in_env_files = project.variables_in_env_files();
+    for name in definition.secret_variables() {
+        ensure!(
+            project.selection.variables.contains_key(name) || in_env_files.contains(name),
+            "the project takes a secret or a config from the variable {name}, which is not set"
+        );
+    }
+    Ok(())
 }
 
 fn check_counts(definition: &Definition, containers: &[Container]) -> anyhow::Result<()> {

@@ -62,6 +62,7 @@ impl Comparison<'_> {
                 Source::Volume(key) => {
                     actual.is_none_or(|mount| mount.name != self.definition.volume_name(key, self.project))
                 }
+                Source::Image(_) => actual.is_none(),
                 Source::Unnamed => false,
             }
         };
@@ -80,7 +81,7 @@ impl Comparison<'_> {
         let secrets = self.definition.secret_files(service);
         let is_further = |mount: &&Mount| {
             let is_defined = targets.contains(&mount.destination) || secrets.contains(&mount.source);
-            !is_defined && !mount.is_anonymous() && !mount.is_in_memory()
+            !is_defined && !mount.is_anonymous() && !mount.has_no_data()
         };
 
         let further = self.container.mounts.iter().find(is_further)?;

@@ -7,13 +7,14 @@
 //! | `discover`, `labels`, `drift` | finds the project that runs; how it was started; whether its files still agree |
 //! | `describe`, `storage` | what its containers use; how other machines get that |
 //! | `needs`, `preflight` | prepares a machine that joins; checks one that has joined |
-//! | `run`, `restarts` | starts and watches the containers; decides which to restart |
+//! | `run`, `hooks`, `restarts` | starts and watches the containers; fences their hooks; decides which to restart |
 
 mod active;
 mod definition;
 mod describe;
 mod discover;
 mod drift;
+mod hooks;
 mod labels;
 mod needs;
 mod preflight;

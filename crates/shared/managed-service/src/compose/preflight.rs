@@ -55,11 +55,13 @@ impl Deployment {
         reading: &Reading,
         present: &BTreeMap<String, String>,
     ) -> anyhow::Result<()> {
-        let pulled = reading.definition.images();
+        let built = reading.definition.built_images(&reading.name);
         for image in reading.definition.all_images(&reading.name) {
-            match (present.contains_key(&image), pulled.contains(image.as_str())) {
-                (false, true) => bail!("the image {image} is missing: run `docker pull {}`", operand(&image)),
-                (false, false) if self.has_standbys => bail!(
+            match (present.contains_key(&image), built.contains(&image)) {
+                (false, false) => {
+                    bail!("the image {image} is missing: run `docker pull {}`", operand(&image))
+                }
+                (false, true) if self.has_standbys => bail!(
                     "the image {image} is missing: build it on one machine, and copy it with `docker save {} | \
                      ssh HOST docker load`",
                     operand(&image)

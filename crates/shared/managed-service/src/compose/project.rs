@@ -111,7 +111,7 @@ impl Project {
     }
 
     /// The variables of the tool. A project with a selection gets the same ones from a shell as from a runner's unit.
-    fn environment(&self) -> Variables {
+    pub(super) fn environment(&self) -> Variables {
         let is_for_tool =
             |name: &str| ["PATH", "HOME", "LANG"].contains(&name) || name.starts_with("DOCKER_");
         let inherited = std::env::vars_os()

@@ -9,6 +9,7 @@ use terminal_text::{printable, printable_lines};
 use super::definition::{Definition, TakenPort};
 use super::project::LONGEST_START;
 use super::restarts::{Policy, Reaction, Restarts};
+use super::selection::Variables;
 use super::storage::is_of_each_machine;
 use super::{Deployment, UP};
 use crate::docker::{self, Container, LABEL};
@@ -23,6 +24,10 @@ const SHOWN_LOG_LINES: &str = "20";
 pub(crate) struct RunningProject {
     docker: Tool,
     compose: Tool,
+    /// Those of the tool. Secrets and configs may come from them.
+    variables: Variables,
+    /// The services that stand for hooks.
+    hooks: Vec<String>,
     label: String,
     /// As the files have it.
     definition: Definition,
@@ -48,6 +53,7 @@ impl RunningProject {
 
         let mut changed = reading.definition.clone();
         let ports = changed.take_ports(&deployment.kept_ports)?;
+        let hooks = changed.turn_hooks_into_services(&reading.name);
         changed.hand_to_runner(&runner_variables());
 
         // A project that is named by its file alone may rely on compose to get its images.
@@ -61,6 +67,8 @@ impl RunningProject {
         Ok(Self {
             docker,
             compose: deployment.tool_for(slice, changed)?,
+            variables: deployment.project.environment(),
+            hooks,
             label: format!("{LABEL}={}", slice.name()),
             vital: reading
                 .definition
@@ -190,7 +198,13 @@ impl RunningProject {
 
 impl Manager for RunningProject {
     fn start(&mut self) -> anyhow::Result<()> {
-        self.compose.with(UP).with(["--detach"]).output_within(LONGEST_START).map(drop)
+        self.compose.with(UP).with(["--detach"]).output_in(&self.variables, LONGEST_START)?;
+
+        // Plain compose would call their containers orphans. They do no other harm.
+        if !self.hooks.is_empty() {
+            let _ = self.compose.with(["rm", "--force", "--volumes"]).with(&self.hooks).output();
+        }
+        Ok(())
     }
 
     fn progress(&mut self) -> anyhow::Result<Progress> {

@@ -17,11 +17,13 @@ pub(super) struct Sources {
     pub(super) variables: BTreeSet<String>,
 }
 
-/// The paths in one file, as they are written there.
+/// What one file refers to, as it is written there.
 #[derive(Debug, Default)]
 struct References<'a> {
     compose_files: Vec<&'a str>,
     env_files: Vec<&'a str>,
+    /// The variables that secrets and configs come from.
+    variables: Vec<&'a str>,
 }
 
 impl Sources {
@@ -44,6 +46,7 @@ impl Sources {
             let mut references = References::default();
             references.collect(&yaml);
 
+            sources.variables.extend(references.variables.iter().map(|name| (*name).to_owned()));
             sources.files.extend(references.env_files.iter().map(|path| resolved(&base, path)));
             for other in references.compose_files.iter().map(|path| resolved(&base, path)) {
                 let its_base = other.parent().unwrap_or(&base).to_owned();
@@ -62,6 +65,7 @@ impl<'a> References<'a> {
                 Some("env_file" | "label_file") => self.env_files.extend(paths(inner)),
                 Some("extends") => self.compose_files.extend(inner["file"].as_str()),
                 Some("include") => self.compose_files.extend(paths(inner)),
+                Some("environment") if inner.is_string() => self.variables.extend(inner.as_str()),
                 _ => self.collect(inner),
             }
         }
@@ -115,12 +119,13 @@ mod tests {
         let file = top.write(
             "app/compose.yml",
             "x-common: &common {env_file: [./a.env, {path: ../b.env}]}\n\
+             secrets: {key: {environment: KEY}}\n\
              services: {db: {<<: *common, extends: {file: ../base.yml}, command: echo $$OWN $GIVEN}}",
         );
 
         let sources = Sources::of(&[file], &top.join("app"));
         let expected = ["app/a.env", "app/compose.yml", "b.env", "base.env", "base.yml"];
         assert_eq!(sources.files, expected.map(|name| top.join(name)).into());
-        assert_eq!(sources.variables, ["GIVEN", "TAG"].map(str::to_owned).into());
+        assert_eq!(sources.variables, ["GIVEN", "KEY", "TAG"].map(str::to_owned).into());
     }
 }

@@ -9,6 +9,9 @@ use super::definition::{Definition, tcp_mapping};
 
 type Service = Map<String, Value>;
 
+/// The key of the hooks that run in containers of their own.
+pub(super) const PRE_START: &str = "pre_start";
+
 /// An entry of a service's `volumes`.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct DefinedMount {
@@ -22,6 +25,8 @@ pub(super) enum Source {
     Host(PathBuf),
     /// By its key in the file.
     Volume(String),
+    /// By its name, or that of the service which builds it.
+    Image(String),
     /// A volume without a name, or memory.
     Unnamed,
 }
@@ -34,9 +39,24 @@ impl Definition {
         named.map_or_else(|| format!("{project}{separator}{service}"), str::to_owned)
     }
 
-    /// The images of all services that start, built ones too.
+    /// The images that the starting services run, run their hooks in, or mount. Built ones too.
     pub(super) fn all_images(&self, project: &str) -> BTreeSet<String> {
-        self.starting().map(|(name, _)| self.image_of(name, project)).collect()
+        let mut images = BTreeSet::new();
+        for (name, service) in self.starting() {
+            images.insert(self.image_of(name, project));
+
+            let of_hooks = list(service, PRE_START).iter().filter_map(|hook| hook["image"].as_str());
+            images.extend(of_hooks.map(str::to_owned));
+
+            for mount in mounts(service) {
+                if let Source::Image(source) = mount.source {
+                    let is_built =
+                        self.services.get(&source).is_some_and(|other| !other.contains_key("image"));
+                    images.insert(if is_built { self.image_of(&source, project) } else { source });
+                }
+            }
+        }
+        images
     }
 
     /// The images that the project builds.
@@ -111,14 +131,23 @@ impl Definition {
 
     /// The files of a service's secrets and configs.
     pub(super) fn secret_files(&self, service: &Service) -> Vec<PathBuf> {
-        let mut files = Vec::new();
-        for kind in ["secrets", "configs"] {
+        let paths = self.secrets(service).filter_map(|secret| secret["file"].as_str());
+        paths.map(|path| PathBuf::from(unescaped(path))).collect()
+    }
+
+    /// The variables from which the starting services get secrets and configs. `compose config` leaves those open.
+    pub(super) fn secret_variables(&self) -> impl Iterator<Item = &str> {
+        let secrets = self.starting().flat_map(|(_, service)| self.secrets(service));
+        secrets.filter_map(|secret| secret["environment"].as_str())
+    }
+
+    /// The declarations of a service's secrets and configs.
+    fn secrets<'a>(&'a self, service: &'a Service) -> impl Iterator<Item = &'a Value> {
+        ["secrets", "configs"].into_iter().flat_map(move |kind| {
             let keys =
                 list(service, kind).iter().filter_map(|entry| entry.as_str().or(entry["source"].as_str()));
-            let paths = keys.filter_map(|key| self.declared(kind, key)["file"].as_str());
-            files.extend(paths.map(|path| PathBuf::from(unescaped(path))));
-        }
-        files
+            keys.map(move |key| self.declared(kind, key))
+        })
     }
 
     /// The TCP ports of the host that the files name.
@@ -155,6 +184,10 @@ pub(super) fn mounts(service: &Service) -> Vec<DefinedMount> {
 
 impl DefinedMount {
     pub(super) fn parse(entry: &Value) -> Option<Self> {
+        if entry["type"] == "image" {
+            let source = Source::Image(entry["source"].as_str()?.to_owned());
+            return Some(Self { source, ..Self::new(None, entry["target"].as_str()?, true) });
+        }
         let Some(short) = entry.as_str() else {
             let is_read_only = entry["read_only"] == true;
             return Some(Self::new(entry["source"].as_str(), entry["target"].as_str()?, is_read_only));
@@ -230,18 +263,23 @@ services:
     - /srv/notes/uploads:/uploads:rw
     - /cache
     - {type: volume, source: shared, target: /shared, read_only: true}
-  db: {image: 'db:1', volumes: ['data:/data:rw']}
+    - {type: image, source: 'assets:1', target: /assets}
+  db: {image: 'db:1', volumes: ['data:/data:rw'], secrets: [password], pre_start: [{image: migrations}]}
   debug: {image: tools, profiles: [debug], network_mode: lab}
 networks: {front: {external: true, name: proxy}, back: {}, default: {external: {name: old}}, unused: {external: true}}
 volumes: {data: {}, shared: {external: true}}
-secrets: {key: {file: /srv/notes/key}}
+secrets: {key: {file: /srv/notes/key}, password: {environment: PASSWORD}, unused: {environment: UNUSED}}
 ";
 
     #[test]
     fn a_project_needs_what_its_starting_services_use() {
         let definition = Definition::parse(PROJECT).unwrap();
 
-        assert_eq!(definition.all_images("notes"), ["db:1", "notes_web"].map(str::to_owned).into());
+        assert_eq!(
+            definition.all_images("notes"),
+            ["assets:1", "db:1", "migrations", "notes_web"].map(str::to_owned).into()
+        );
+        assert_eq!(definition.secret_variables().collect::<Vec<_>>(), ["PASSWORD"]);
         assert_eq!(definition.dockerfiles(), [PathBuf::from("/srv/notes/web/Dockerfile")]);
         assert_eq!(
             definition.volumes("notes"),
