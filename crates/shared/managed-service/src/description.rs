@@ -32,6 +32,8 @@ pub struct Description {
     pub starts: Vec<String>,
     /// How it starts a container or a unit that no runner could stop, and what to do instead.
     pub unfenced: Vec<String>,
+    /// Why no other machine could start it, and what to change.
+    pub ties_to_machine: Vec<String>,
     /// The users that its units run as.
     pub users: BTreeSet<String>,
     /// The TCP ports that Docker publishes, or at which systemd listens for it.

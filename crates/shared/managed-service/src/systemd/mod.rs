@@ -1,5 +1,6 @@
 //! A service that consists of systemd units.
 
+mod credentials;
 mod describe;
 mod files;
 mod requests;
@@ -21,8 +22,9 @@ use crate::recognise::HiddenCall;
 use crate::scripts;
 use crate::slice::Slice;
 use crate::tool::Tool;
+use credentials::Credential;
 use state::{PROPERTIES, Unit};
-use terminal_text::operand;
+use terminal_text::{operand, word};
 
 /// Drop-ins here also hold at boot, before the runner has started.
 pub(crate) const PERMANENT: &str = "/etc/systemd/system";
@@ -38,6 +40,7 @@ const WITHOUT_LATE_UNITS: &str = r#"[ "$(systemctl is-system-running)" != stoppi
     shift; case $unit in *.socket | *.path) ;; *) set -- "$@" "$unit" ;; esac
 done; "#;
 const MOST_UNITS: usize = 200;
+const LARGEST_UNIT_FILE: u64 = 1 << 20;
 
 fn systemctl(arguments: &[&str], units: &[String]) -> Tool {
     Tool::new("systemctl").with(arguments).with(["--"]).with(units)
@@ -165,7 +168,13 @@ impl Units {
     }
 
     pub(crate) fn describe(&self) -> anyhow::Result<Description> {
-        Ok(describe::describe(&self.first, &show_properties(describe::PROPERTIES, &self.all)?))
+        let units = show_properties(describe::PROPERTIES, &self.all)?;
+        let ties = units.iter().flat_map(|unit| {
+            let credentials = Credential::all_in(&text_of(unit, &Path::to_owned));
+            credentials.into_iter().filter_map(|credential| credential.tie_to_machine(unit.name()))
+        });
+
+        Ok(Description { ties_to_machine: ties.collect(), ..describe::describe(&self.first, &units) })
     }
 
     pub(crate) fn timers(&self) -> Vec<String> {
@@ -288,8 +297,41 @@ impl Units {
                 findings.users.insert(name.to_owned(), user.uid);
             }
         }
+
+        // The hosts of a job may each have their own units.
+        if slice.owner() == crate::STANDBY {
+            units.iter().try_for_each(|unit| check_credentials(unit, locate))?;
+        }
         Ok(())
     }
+}
+
+/// The unit's file and its drop-ins, without the runner's own. Empty if one of them cannot be read.
+fn text_of(unit: &Unit, locate: &dyn Fn(&Path) -> PathBuf) -> String {
+    let texts = unit.files().into_iter().map(|file| text_file::read(&locate(&file), LARGEST_UNIT_FILE));
+    texts.collect::<Result<Vec<_>, _>>().unwrap_or_default().join("\n")
+}
+
+fn check_credentials(unit: &Unit, locate: &dyn Fn(&Path) -> PathBuf) -> anyhow::Result<()> {
+    // Only systemd knows what a specifier stands for.
+    let is_missing = |file: &&PathBuf| !file.to_string_lossy().contains('%') && !file.exists();
+
+    for credential in Credential::all_in(&text_of(unit, locate)) {
+        if let Some(tie) = credential.tie_to_machine(unit.name()) {
+            bail!(tie);
+        }
+        if let Some(file) = credential.own_file.as_ref().filter(is_missing) {
+            bail!(
+                "the credential {} of {} is missing: encrypt it on that machine with `systemd-creds encrypt \
+                 --name={} - {}`",
+                credential.name,
+                unit.name(),
+                word(&credential.name),
+                word(file)
+            );
+        }
+    }
+    Ok(())
 }
 
 fn names_of(units: &[Unit]) -> Vec<String> {

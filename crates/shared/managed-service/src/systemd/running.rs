@@ -1,5 +1,6 @@
 //! One run of the units: their start, their restarts, and what others ask of them.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
@@ -7,7 +8,7 @@ use anyhow::ensure;
 use super::requests::{Asked, Ledger};
 use super::restarts::{Pending, Policy, Restarts};
 use super::state::{Unit, Watch};
-use super::{Units, check_fenced, files, names_of, show, systemctl};
+use super::{Units, check_fenced, files, names_of, show, systemctl, text_of};
 use crate::dpkg::Dpkg;
 use crate::manager::{Manager, Progress, runner_variables};
 use crate::report::{Activity, Requests};
@@ -16,7 +17,6 @@ use crate::tool::Tool;
 
 /// Nothing else tells the driver that a stopped unit has been started.
 const LOOK_AT_STOPPED_EVERY: Duration = Duration::from_millis(300);
-const LARGEST_UNIT_FILE: u64 = 1 << 20;
 
 pub(crate) struct RunningUnits {
     units: Units,
@@ -68,7 +68,8 @@ impl RunningUnits {
 
     /// systemd itself stops a unit that is bound to a device or another service which has ended. Nobody has asked for that.
     fn has_lost_its_ground(&self, unit: &Unit) -> anyhow::Result<bool> {
-        let outside: Vec<String> = unit.related("BindsTo").filter(|name| !self.units.all.contains(name)).collect();
+        let outside: Vec<String> =
+            unit.related("BindsTo").filter(|name| !self.units.all.contains(name)).collect();
         Ok(show(&outside)?.iter().any(|other| other.get("ActiveState") != "active"))
     }
 
@@ -77,12 +78,8 @@ impl RunningUnits {
         let is_further =
             |unit: &&Unit| unit.name() != first && started.iter().any(|name| name == unit.name());
 
-        let policy = |unit: &Unit| {
-            // Without a policy, the unit's end is that of the service, which the runner then restarts.
-            let texts = unit.files().into_iter().map(|file| text_file::read(&file, LARGEST_UNIT_FILE));
-            let text = texts.collect::<Result<Vec<_>, _>>().unwrap_or_default().join("\n");
-            (unit.name().to_owned(), Policy::parse(&text))
-        };
+        // Without a policy, the unit's end is that of the service, which the runner then restarts.
+        let policy = |unit: &Unit| (unit.name().to_owned(), Policy::parse(&text_of(unit, &Path::to_owned)));
         Restarts::new(units.iter().filter(is_further).map(policy))
     }
 }

@@ -125,7 +125,7 @@ impl Survey {
         };
 
         let usage = Usage::observe(describe(subject.service)?);
-        check_ports(&usage, &packages)?;
+        check_can_move(&usage, &packages)?;
 
         let mut survey = Self::default();
         let (findings, usage) = match subject.service {
@@ -232,7 +232,7 @@ fn belongings_of_units(
 
     let inspect = |neighbour: &Neighbour| {
         let usage = Usage::observe(describe(&Service::Units(neighbour.names()))?);
-        check_ports(&usage, machine.packages).map(|()| usage)
+        check_can_move(&usage, machine.packages).map(|()| usage)
     };
     Ok(Inquiry { machine: &machine, usage, neighbours: &neighbours, chosen, ignored, ask, inspect: &inspect }
         .belongings())
@@ -255,7 +255,10 @@ fn neighbours_of(usage: &Usage) -> anyhow::Result<Vec<Neighbour>> {
     Ok(OtherService::all()?.into_iter().filter(is_neighbour).map(observe).collect())
 }
 
-fn check_ports(usage: &Usage, packages: &Packages) -> anyhow::Result<()> {
+fn check_can_move(usage: &Usage, packages: &Packages) -> anyhow::Result<()> {
+    let ties = &usage.description.ties_to_machine;
+    ensure!(ties.is_empty(), "{}", ties.join("; also, "));
+
     let sockets = Sockets::observe(usage);
     sockets.check()?;
 
