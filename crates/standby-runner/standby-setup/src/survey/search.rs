@@ -116,18 +116,23 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Asks about each doubtful directory, and mirrors it if nobody is there to answer.
+    /// Asks about each doubtful directory, and mirrors it if nobody is there to answer. A login alone does not show that
+    /// the service has files in a home, so that stays undecided unless the settings speak of homes.
     pub(super) fn settle_doubts(&mut self) {
         while let Some(Lead { path, source }) = self.doubtful.pop_first() {
             if self.findings.is_decided(&path) {
                 continue;
             }
 
-            if (self.ask)(&format!("Mirror {} ({source})?", path.display())).unwrap_or(true) {
-                self.mirror(&path, &source);
-                self.follow([]);
-            } else {
-                self.findings.declined.insert(path);
+            match (self.ask)(&format!("Mirror {} ({source})?", path.display())) {
+                Some(false) => _ = self.findings.declined.insert(path),
+                None if matches!(source, Source::Login(_)) && !speaks_of_homes(&self.findings.settings) => {
+                    self.findings.undecided.insert(path, format!("{source}, but its settings name no homes"));
+                }
+                Some(true) | None => {
+                    self.mirror(&path, &source);
+                    self.follow([]);
+                }
             }
         }
     }
@@ -425,6 +430,12 @@ impl<'a> Search<'a> {
 /// A cron job that was copied would run on every machine.
 fn is_left_out(path: &Path) -> bool {
     is_volatile(path) || belongs_to_machine(path) || is_cron_file(path)
+}
+
+/// As with `~/mail`, `%h/Maildir`, `[homes]` or `home_mailbox`.
+fn speaks_of_homes(settings: &str) -> bool {
+    let settings = settings.to_lowercase();
+    ["~/", "%h/", "home"].iter().any(|sign| settings.contains(sign))
 }
 
 fn parent(path: &Path) -> &Path {

@@ -279,6 +279,10 @@ fn the_homes_of_people_follow_a_service_with_logins_unless_they_lead_into_the_ma
     assert_eq!(keys(&example.survey().findings.mirrored), "");
 
     example.package("Package: wiki", &["/etc/pam.d/wiki"]);
+    assert_eq!(keys(&example.survey().findings.undecided), "/home/ann /home/bob /home/cat");
+
+    example.file("/etc/wiki.conf", "pages = ~/wiki");
+    example.usage.description.settings.insert("/etc/wiki.conf".into());
     let findings = example.survey().findings;
     assert_eq!(keys(&findings.mirrored), "/home/ann");
     assert_eq!(keys(&findings.undecided), "/home/bob /home/cat");
