@@ -26,6 +26,25 @@ const CLOCK_SKEW: Duration = Duration::from_secs(60);
 
 pub(crate) struct LocalDisk;
 
+impl LocalDisk {
+    /// An overlay renames a file of its lower layer, but no directory. After a crash, each file is in one of the two
+    /// places.
+    fn move_entry_by_entry(&self, from: &Path, to: &Path) -> anyhow::Result<()> {
+        let created = Entry::at(to).and_then(|entry| entry.create_private_directory());
+        created.with_context(|| format!("cannot create {}", to.display()))?;
+        self.copy_attributes(from, to)?;
+
+        for name in self.names(from)? {
+            self.rename(&from.join(&name), &to.join(&name))?;
+        }
+
+        // This fails if a file has appeared meanwhile.
+        let removed =
+            Entry::at(from).and_then(|entry| fs::remove_dir(entry.directory().alias().join(entry.name())));
+        removed.with_context(|| format!("cannot remove {}", from.display()))
+    }
+}
+
 impl Disk for LocalDisk {
     fn read(&self, file: &Path) -> anyhow::Result<Option<String>> {
         unless_absent(fs::read_to_string(file), file)
@@ -55,6 +74,13 @@ impl Disk for LocalDisk {
         match Entry::at(from).and_then(|from| from.rename(&Entry::at(to)?)) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
                 bail!("{} has appeared just now: stop the program that writes there", to.display())
+            }
+            Err(error)
+                if error.kind() == io::ErrorKind::CrossesDevices
+                    && self.kind(from)? == Some(Kind::Directory)
+                    && self.volume(from)?.is_same_mount(self.volume(to)?) =>
+            {
+                self.move_entry_by_entry(from, to)
             }
             renamed => {
                 renamed.with_context(|| format!("cannot rename {} to {}", from.display(), to.display()))
