@@ -30,6 +30,13 @@ pub(super) async fn prepare_with_amendments(
     config: &Config,
     own: RunConfig,
 ) -> anyhow::Result<(Prepared, Startup)> {
+    let state_dir = config.state_dir()?.to_owned();
+    if let Err(error) = threads::blocking(move || standby_setup::follow_state_dir(&state_dir)).await {
+        tracing::warn!(
+            "after a boot, the runner may start before the disk of its state directory is mounted: {error:#}"
+        );
+    }
+
     // The store has them too, so a file that cannot be read costs only a restart.
     let remembered = last_record::read(config.state_dir()?).ok().flatten();
     let accepted = remembered.as_ref().map(Accepted::of_own).unwrap_or_default();

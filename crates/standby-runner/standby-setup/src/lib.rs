@@ -51,6 +51,8 @@ pub use host::terminal::{ask, byte_bar, byte_counter, spinner};
 pub use host::{CopyState, Host, Runner};
 pub use indicatif::{HumanBytes, ProgressBar};
 pub use installed::InstalledGroup;
-pub use linux::{AccountChanges, backups_on_this_machine, groups_on_this_machine, this_machine};
+pub use linux::{
+    AccountChanges, backups_on_this_machine, follow_state_dir, groups_on_this_machine, this_machine,
+};
 pub use offer::token::is_token;
 pub use settings::Choices;

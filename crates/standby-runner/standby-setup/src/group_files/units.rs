@@ -8,6 +8,9 @@ use crate::group_files::{BACKUP_SETTINGS, GroupFiles};
 use crate::offer::certificates::CREDENTIALS;
 
 const DIRECTORY: &str = "/etc/systemd/system";
+/// The runner's drop-in.
+const DEPENDENCIES: &str = "store.conf";
+const NEEDS_DISK: &str = "RequiresMountsFor=";
 /// The variables of the store's member, among the group's files.
 pub(crate) const STORE_ENVIRONMENT: &str = "store.env";
 
@@ -18,7 +21,21 @@ fn path_of(unit: &str) -> PathBuf {
 /// A primary needs the store to hand over when its machine shuts down. Without the disk of its state directory, a runner
 /// would take itself for a new machine, and fill the disk below with another copy.
 fn dependencies(store_unit: &str, state_dir: &Path) -> String {
-    format!("[Unit]\nAfter={store_unit}\nRequiresMountsFor={}\n", quoted(state_dir))
+    format!("[Unit]\nAfter={store_unit}\n{NEEDS_DISK}{}\n", quoted(state_dir))
+}
+
+/// The drop-in of a runner's unit that has those dependencies.
+pub(crate) fn dependencies_file(unit: &str) -> PathBuf {
+    path_of(&format!("{unit}.d/{DEPENDENCIES}"))
+}
+
+/// The same dependencies, for a state directory that may have moved.
+pub(crate) fn with_state_dir(dependencies: &str, state_dir: &Path) -> String {
+    let update = |line: &str| match line.starts_with(NEEDS_DISK) {
+        true => format!("{NEEDS_DISK}{}\n", quoted(state_dir)),
+        false => format!("{line}\n"),
+    };
+    dependencies.lines().map(update).collect()
 }
 
 fn quoted(path: &Path) -> String {
@@ -63,7 +80,7 @@ impl GroupFiles {
 
         let settings = self.settings()?.context("this machine has left the group")?;
         self.write_unit(
-            &format!("{unit}.d/store.conf"),
+            &format!("{unit}.d/{DEPENDENCIES}"),
             &dependencies(&self.store_unit(), settings.state_dir()),
         )?;
         self.enable_and_start(&unit)
@@ -233,5 +250,8 @@ mod tests {
     fn the_runner_waits_for_the_disk_of_its_copy() {
         let text = dependencies("store.service", Path::new("/mnt/100% full/copy"));
         assert!(text.ends_with("RequiresMountsFor=\"/mnt/100%% full/copy\"\n"), "{text}");
+
+        let moved = Path::new("/mnt/larger");
+        assert_eq!(with_state_dir(&text, moved), dependencies("store.service", moved));
     }
 }

@@ -9,6 +9,7 @@ mod firewall;
 mod foreign_ids;
 mod lock_file;
 mod network;
+mod own_unit;
 mod owned_files;
 mod platform;
 mod running_as;
@@ -27,6 +28,7 @@ use crate::host::terminal;
 use crate::host::{Clock, Host, Operator, Runner, Systemd};
 pub use accounts::AccountChanges;
 pub(crate) use disk::LocalDisk;
+pub use own_unit::follow_state_dir;
 
 /// The machine that this program runs on. Its calls wait for `runtime`, so they must not be made in one of its tasks.
 /// With `is_confirmed`, the operator is not asked before a change.
