@@ -61,6 +61,12 @@ impl Runner for OwnProgram {
         Ok(answer.is_ok_and(|machine| machine.service.state == crate::protocol::ServiceState::Working))
     }
 
+    fn failed_start(&self, id: &str, secret_file: &Path, address: &str) -> Option<u64> {
+        let keys = Keys::read(secret_file, &Id::new(id).ok()?).ok()?;
+        let machine = self.runtime.block_on(details_of(&keys, address)).ok()?;
+        Some(machine.service.starts.failed?.time)
+    }
+
     fn dismiss(&self, id: &str, lock: &str, old_address: SocketAddr, new_ip: IpAddr) -> anyhow::Result<()> {
         let id = Id::new(id).map_err(anyhow::Error::msg)?;
         self.runtime.block_on(async {

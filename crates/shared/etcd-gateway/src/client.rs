@@ -185,6 +185,33 @@ impl Etcd {
         }
     }
 
+    /// The oldest version among the members, such as `3.5.0`. A program that is older cannot join them.
+    ///
+    /// # Errors
+    /// [`EtcdError`]
+    pub async fn cluster_version(&self) -> Result<String, EtcdError> {
+        #[derive(serde::Deserialize)]
+        struct Versions {
+            etcdcluster: String,
+        }
+        let doing = "reading the version";
+
+        let mut rotation = EndpointRotation::new(self, doing);
+        while let Some((endpoint, within)) = rotation.next() {
+            let request = Request::get(format!("{endpoint}/version")).body(Bytes::new());
+            let request = request.map_err(|error| EtcdError::Config(error.to_string()))?;
+
+            match self.fetch.send(request, within).await {
+                Ok(response) => {
+                    rotation.asking = false;
+                    return read_json(doing, &response).map(|versions: Versions| versions.etcdcluster);
+                }
+                Err(error) => rotation.failed(error.to_string()),
+            }
+        }
+        Err(rotation.over())
+    }
+
     /// Like `call`, for streaming responses.
     pub(crate) async fn stream(
         &self,

@@ -14,6 +14,8 @@ use crate::settings::Settings;
 const STEADY: Duration = Duration::from_secs(3);
 /// Each primary has an epoch, and gives the service two attempts. This is one for each of three machines.
 const MOST_EPOCHS: usize = 3;
+/// A machine that is alone keeps its epoch, however often it tries.
+const MOST_FAILED_STARTS: usize = 5;
 /// Some failures pass, and three machines can fail within a second.
 const SHORTEST_WATCH: Duration = Duration::from_secs(20);
 const LONGEST_WITHOUT_PRIMARY: Duration = Duration::from_secs(60);
@@ -45,6 +47,8 @@ struct Observations {
     last: Option<(Condition, u64, Duration)>,
     /// They rise by any amount, so only their number tells how often the primary has changed.
     epochs: BTreeSet<u64>,
+    /// The time of each start that has failed.
+    failed_starts: BTreeSet<u64>,
 }
 
 impl Observations {
@@ -60,8 +64,9 @@ impl Observations {
         self.last = Some((condition, epoch, since));
         self.epochs.extend((epoch > 0).then_some(epoch));
 
-        let keeps_failing =
-            self.epochs.len() > MOST_EPOCHS && now >= SHORTEST_WATCH || now > 2 * LONGEST_START;
+        let has_failed_often =
+            self.epochs.len() > MOST_EPOCHS || self.failed_starts.len() > MOST_FAILED_STARTS;
+        let keeps_failing = has_failed_often && now >= SHORTEST_WATCH || now > 2 * LONGEST_START;
         let after = |limit: Duration, verdict| (now - since >= limit).then_some(verdict);
         match condition {
             Condition::Works => after(STEADY, Ok(())),
@@ -90,6 +95,12 @@ pub(crate) fn watch(group_files: &GroupFiles, settings: &Settings) -> anyhow::Re
             return Ok(Verdict::Passed);
         }
         problem = problems_in(&status).unwrap_or(problem);
+
+        for machine in status.machines.iter().filter(|machine| machine.failed_start.is_some()) {
+            let runner = &group_files.host.runner;
+            let time = runner.failed_start(&group_files.name, settings.secret_file(), &machine.address);
+            observations.failed_starts.extend(time);
+        }
 
         if let Some(epoch) = status.epoch {
             last_response = clock.elapsed();
@@ -149,6 +160,16 @@ mod tests {
     fn a_service_passes_once_it_has_worked_for_a_moment_on_one_machine() {
         assert_eq!(passes(Condition::Works, &[(70, 0), (70, 3)]), Some(true));
         assert_eq!(passes(Condition::Works, &[(70, 0), (80, 3)]), None);
+    }
+
+    #[test]
+    fn a_machine_that_is_alone_fails_by_its_starts() {
+        let fails_after = |starts: u64| {
+            let mut observations =
+                Observations { failed_starts: (0..starts).collect(), ..Observations::default() };
+            observations.observe(Condition::Starting, 70, SHORTEST_WATCH).is_some()
+        };
+        assert!(!fails_after(1) && fails_after(6));
     }
 
     #[test]

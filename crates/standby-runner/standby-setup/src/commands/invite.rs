@@ -325,6 +325,7 @@ impl Invitations {
             settings: settings.text().to_owned(),
             requirements,
             seated,
+            store_version: Member::of(group_files, &settings).and_then(|member| member.version().ok()),
             alive,
             release: Some(daemon::release::own()),
         })

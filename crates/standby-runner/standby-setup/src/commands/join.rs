@@ -146,7 +146,7 @@ impl Joining<'_> {
 
         match Member::of(group_files, settings) {
             Some(member) => {
-                group_files.host.etcd.program()?;
+                group_files.host.etcd.program(offer.store_version.as_deref())?;
                 let is_stale = offer.seated.contains(&ip) && !member.has_data()?;
                 ensure!(
                     !is_stale || self.replaced().is_some(),

@@ -39,7 +39,7 @@ pub fn recover(host: &Host, name: &str, address: Option<IpAddr>) -> anyhow::Resu
 
     let copy = usable_copy(&group_files, &old)?;
     let ip = choose_address(&group_files, &old, address)?;
-    host.etcd.program()?;
+    host.etcd.program(None)?;
     let others = other_machines(&group_files, &old, ip)?;
     check_none_responds(&group_files, &old, &others)?;
     reachability::check_are_given_up(&group_files, &old)?;

@@ -249,7 +249,7 @@ fn check(
     reachability::check_are_free(group_files, settings)?;
     StateDir::of(host, settings).check_room(survey.bytes)?;
     if Member::of(group_files, settings).is_some() {
-        host.etcd.program()?;
+        host.etcd.program(None)?;
     }
     Ok(())
 }

@@ -113,6 +113,11 @@ impl<'a> Member<'a> {
         self.machines_at(&lock_url(self.group_files, self.addresses))
     }
 
+    /// The oldest version of etcd among all members.
+    pub(crate) fn version(&self) -> anyhow::Result<String> {
+        self.etcd().version(&lock_url(self.group_files, self.addresses))
+    }
+
     pub(crate) fn other_seats(&self, settings: &Settings) -> anyhow::Result<Vec<IpAddr>> {
         let mut machines = self.machines_at(&self.entrance(settings)?)?;
         machines.retain(|ip| *ip != self.addresses.ip());
@@ -275,7 +280,7 @@ impl<'a> Member<'a> {
 
     fn start(&self, state: &str, cluster: &[String]) -> anyhow::Result<()> {
         self.group_files.write(STORE_ENVIRONMENT, &self.environment(state, &cluster.join(",")))?;
-        self.group_files.start_store(&self.etcd().program()?)
+        self.group_files.start_store(&self.etcd().program(None)?)
     }
 
     fn environment(&self, state: &str, cluster: &str) -> String {

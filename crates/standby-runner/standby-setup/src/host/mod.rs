@@ -76,8 +76,11 @@ pub(crate) trait Installation: Send + Sync {
 
 /// A client of etcd. Each `url` is as in the setting `lock`.
 pub(crate) trait Etcd: Send + Sync {
-    /// The server's program.
-    fn program(&self) -> anyhow::Result<PathBuf>;
+    /// The server's program. It fails if that is too old for any group, or for one that has this [version](Self::version).
+    fn program(&self, of_group: Option<&str>) -> anyhow::Result<PathBuf>;
+
+    /// The oldest version among the members, such as `3.5.0`.
+    fn version(&self, url: &str) -> anyhow::Result<String>;
 
     /// One of these at which a read succeeds, which needs a quorum.
     fn first_working(&self, urls: &[String]) -> Option<String>;
@@ -110,6 +113,9 @@ pub trait Runner: Send + Sync {
 
     /// Whether the runner at this address has the service running, and taking clients.
     fn service_works(&self, id: &str, secret_file: &Path, address: &str) -> anyhow::Result<bool>;
+
+    /// When the last start on that machine has failed, in seconds since 1970. `None` if it has not, or does not say.
+    fn failed_start(&self, id: &str, secret_file: &Path, address: &str) -> Option<u64>;
 
     /// Ends the group in this store, so that its runners stop and leave their copies alone. The addresses are those of
     /// the recovered machine. A group that has removed that machine goes on.

@@ -11,7 +11,7 @@ use super::firewall;
 use crate::offer::compatibility::{Candidate, Comparison, Compatibility};
 use crate::offer::offered_files::{self, OfferedFile};
 use crate::offer::requirements::Requirements;
-use crate::settings::Settings;
+use crate::settings::{Settings, plan_of};
 
 pub(super) struct ThisMachine;
 
@@ -117,11 +117,17 @@ impl Compatibility for ThisMachine {
     }
 
     fn taken_port(&self, settings: &Settings) -> anyhow::Result<Option<u16>> {
-        // Units whose files have yet to be copied do not run.
-        let running = settings.plan().and_then(|plan| plan.running_parts()).unwrap_or_default();
-        if !running.is_empty() {
+        // Units whose files have yet to be copied do not run, but the others may.
+        let plans = match settings.service() {
+            Service::Units(units) => {
+                units.into_iter().map(|unit| plan_of(settings.id(), &Service::Units(vec![unit]))).collect()
+            }
+            _ => vec![settings.plan()],
+        };
+        if plans.iter().flatten().any(|plan| plan.running_parts().is_ok_and(|parts| !parts.is_empty())) {
             return Ok(None);
         }
+
         let listeners = sockets::listeners();
         Ok(settings.port_numbers().find(|port| listeners.iter().any(|socket| socket.port == *port)))
     }

@@ -16,8 +16,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const LARGEST_RESPONSE: usize = 1 << 20;
 /// The first with learners, and with `/v3` in its gateway.
 const FIRST_VERSION: (u32, u32) = (3, 4);
-const FROM_ITS_MAKERS: &str =
-    "copy the program from etcd's own release archive of 3.5 to /usr/local/bin/etcd";
+const ADVISED_VERSION: (u32, u32) = (3, 5);
 
 pub(super) struct Gateway(pub(super) Handle);
 
@@ -27,22 +26,34 @@ fn client(url: &str, timeout: Duration) -> anyhow::Result<etcd_gateway::Etcd> {
 }
 
 impl Etcd for Gateway {
-    fn program(&self) -> anyhow::Result<PathBuf> {
+    fn program(&self, of_group: Option<&str>) -> anyhow::Result<PathBuf> {
+        let needed = of_group.and_then(major_and_minor).unwrap_or(FIRST_VERSION);
+        let from_its_makers = format!(
+            "copy the program from etcd's own release archive of {} to /usr/local/bin/etcd",
+            in_words(needed.max(ADVISED_VERSION))
+        );
+
         let mut candidates = ["/usr/local/bin/etcd", "/usr/bin/etcd"].into_iter().map(PathBuf::from);
         let program = candidates.find(|path| path.is_file()).with_context(|| {
-            format!("etcd is not installed: run `apt install etcd-server`, or {FROM_ITS_MAKERS}")
+            format!("etcd is not installed: run `apt install etcd-server`, or {from_its_makers}")
         })?;
 
         // One that does not tell, as on an architecture that it does not support, gets its chance.
         let printed = Tool::new(&program.to_string_lossy()).with(["--version"]).output().unwrap_or_default();
-        if let Some((major, minor)) = version_in(&printed) {
+        if let Some(own) = version_in(&printed) {
             ensure!(
-                (major, minor) >= FIRST_VERSION,
-                "{} is etcd {major}.{minor}, and the group needs 3.4 or later: {FROM_ITS_MAKERS}",
-                program.display()
+                own >= needed,
+                "{} is etcd {}, and the group needs {} or later: {from_its_makers}",
+                program.display(),
+                in_words(own),
+                in_words(needed)
             );
         }
         Ok(program)
+    }
+
+    fn version(&self, url: &str) -> anyhow::Result<String> {
+        self.0.block_on(async { Ok(client(url, REQUEST_TIMEOUT)?.cluster_version().await?) })
     }
 
     fn first_working(&self, urls: &[String]) -> Option<String> {
@@ -79,8 +90,16 @@ impl Etcd for Gateway {
 }
 
 fn version_in(printed: &str) -> Option<(u32, u32)> {
-    let mut numbers = printed.lines().find_map(|line| line.strip_prefix("etcd Version: "))?.split('.');
+    major_and_minor(printed.lines().find_map(|line| line.strip_prefix("etcd Version: "))?)
+}
+
+fn major_and_minor(version: &str) -> Option<(u32, u32)> {
+    let mut numbers = version.split('.');
     Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
+}
+
+fn in_words((major, minor): (u32, u32)) -> String {
+    format!("{major}.{minor}")
 }
 
 #[cfg(test)]

@@ -56,6 +56,8 @@ pub(crate) struct Offer {
     pub(crate) requirements: Requirements,
     /// The machines that have a member of the group's own store.
     pub(crate) seated: Vec<IpAddr>,
+    /// The version of that store. Version 0.6 does not send it.
+    pub(crate) store_version: Option<String>,
     /// The machines that respond.
     pub(crate) alive: Vec<IpAddr>,
     /// Version 0.6 does not send it.
@@ -159,6 +161,7 @@ mod tests {
             release: Some(release::own()),
         };
         let offer = Offer {
+            store_version: None,
             settings: SETTINGS.into(),
             requirements: Requirements::default(),
             seated: vec![machine],

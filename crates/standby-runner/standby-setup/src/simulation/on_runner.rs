@@ -169,6 +169,10 @@ impl Runner for Process {
         Ok(self.in_world(|world| !world.crashes_under_runner && world.now >= world.end_of_start))
     }
 
+    fn failed_start(&self, _id: &str, _secret_file: &Path, _address: &str) -> Option<u64> {
+        None
+    }
+
     fn dismiss(
         &self,
         _id: &str,

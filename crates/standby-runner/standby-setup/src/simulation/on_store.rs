@@ -53,8 +53,12 @@ impl Process {
 }
 
 impl Etcd for Process {
-    fn program(&self) -> anyhow::Result<PathBuf> {
+    fn program(&self, _of_group: Option<&str>) -> anyhow::Result<PathBuf> {
         Ok("/usr/bin/etcd".into())
+    }
+
+    fn version(&self, _url: &str) -> anyhow::Result<String> {
+        Ok("3.4.0".to_owned())
     }
 
     fn first_working(&self, urls: &[String]) -> Option<String> {
