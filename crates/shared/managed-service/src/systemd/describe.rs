@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use super::PERMANENT;
+use super::files::is_companion;
 use super::state::Unit;
 use crate::description::{Description, OtherService, pids_in_cgroup};
 use crate::places::is_volatile;
@@ -67,7 +68,8 @@ pub(super) fn services_in_use(units: &[Unit]) -> Vec<OtherService> {
             description: describe(unit.name(), std::slice::from_ref(unit)),
         })
     };
-    units.iter().filter(|unit| unit.name().ends_with(".service")).filter_map(in_use).collect()
+    let is_service = |unit: &&Unit| unit.name().ends_with(".service") && !is_companion(unit.name());
+    units.iter().filter(is_service).filter_map(in_use).collect()
 }
 
 fn is_active_trigger(unit: &Unit) -> bool {

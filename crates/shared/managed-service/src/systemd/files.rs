@@ -23,13 +23,14 @@ pub(super) fn witness_of(slice: &Slice, unit: &str) -> String {
     format!("muster-{}{WITNESS}{unit}.target", slice.name())
 }
 
-pub(super) fn is_witness(unit: &str) -> bool {
-    unit.starts_with("muster-") && unit.contains(WITNESS)
-}
-
 /// The unit that [lets a reload of this one succeed](reloader) on any machine. Without a name, it is the template.
 pub(super) fn reloader_of(slice: &Slice, unit: &str) -> String {
     format!("muster-{}{RELOADER}{unit}.service", slice.name())
+}
+
+/// Whether it is a witness or a reloader, and so belongs to no service.
+pub(super) fn is_companion(unit: &str) -> bool {
+    unit.starts_with("muster-") && (unit.contains(WITNESS) || unit.contains(RELOADER))
 }
 
 /// Writes them into a directory of units, and returns whether anything has changed.

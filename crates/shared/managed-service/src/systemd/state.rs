@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use terminal_text::word;
 
-use super::files::{DROP_IN, is_witness};
+use super::files::{DROP_IN, is_companion};
 use crate::manager::Progress;
 use crate::report::Started;
 
@@ -45,9 +45,9 @@ impl Unit {
         self.0.get(property).map_or("", String::as_str)
     }
 
-    /// The units or paths in a property. A witness is no part of the service.
+    /// The units or paths in a property. The runner's own units are left out.
     pub(super) fn related(&self, property: &str) -> impl Iterator<Item = String> {
-        split_list(self.get(property)).into_iter().filter(|item| !is_witness(item))
+        split_list(self.get(property)).into_iter().filter(|item| !is_companion(item))
     }
 
     /// Its file and its drop-ins in their order, without the runner's own.
