@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use indicatif::HumanBytes;
+use service_needs::cron::is_cron_file;
 use service_needs::{Errand, FileCopy};
 use standby::{Amendments, Item, OWN_HOST, Supply};
 use terminal_text::word;
@@ -131,10 +132,13 @@ impl Plan {
         }
     }
 
-    /// Whether the primary gets a file or an image, which a service that runs does not notice.
+    /// Whether the primary gets a file or an image, which a service that goes on running does not notice.
     pub(super) fn changes_primary(&self) -> bool {
         let primary = &self.machines.primary;
-        self.supplies.contains_key(primary) || self.copies.values().any(|copy| copy.source != *primary)
+        let gets_file = self.copies.iter().any(|(file, copy)| copy.source != *primary && !is_cron_file(file));
+        let moves = !self.additions.ports.is_empty() || !self.additions.units.is_empty();
+
+        (self.supplies.contains_key(primary) || gets_file) && !moves
     }
 }
 
