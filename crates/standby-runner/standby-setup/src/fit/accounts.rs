@@ -206,7 +206,7 @@ mod tests {
                 "the user b and its files get the id 102 in place of 502",
                 "the user new is created with the id 500",
                 "the user admin and its files get the id 2000 in place of 1000",
-                "the user ann is created with the id 1000, but without its password: set that with `passwd ann`",
+                "the user ann is created with the id 1000",
             ]
         );
     }

@@ -209,8 +209,8 @@ fn paths_in_the_settings_are_followed_through_their_links() {
     );
     example.link("/etc/wiki/key", "../ssl/private/wiki.key");
     example.link("/srv/site/settings", "/etc/site/local");
-    example.link("/srv/site/zone", "/etc/localtime");
-    example.link("/etc/localtime", "/srv/old");
+    example.link("/srv/site/resolver", "/etc/resolv.conf");
+    example.link("/etc/resolv.conf", "/srv/old");
     example.file("/etc/aliases.db", "\0");
     for file in
         ["/etc/ssl/private/wiki.key", "/etc/aliases", "/etc/aliases.old", "/etc/hosts", "/etc/site/local"]
