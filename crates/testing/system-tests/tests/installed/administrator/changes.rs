@@ -3,11 +3,15 @@
 use testkit::Rng;
 
 /// Debian's default site takes further locations from a directory, and apt has a repository that all machines share.
+/// The unit also reads the passwords, as a service with logins does, and ann has a file among its own.
 pub(super) const PREPARE_EACH: &str = "
 mkdir /etc/nginx/locations
 sed -i 's|^\tserver_name _;|include /etc/nginx/locations/*;|' /etc/nginx/sites-available/default
 echo 'deb [trusted=yes] file:/beats/packages ./' >/etc/apt/sources.list
-systemctl restart nginx";
+useradd --uid 1000 ann; install --owner ann /dev/null /etc/nginx/of-ann
+mkdir /etc/systemd/system/nginx.service.d
+printf '[Service]\\nExecStartPre=sh -c \"sleep 0.1 </etc/shadow\"\\n' >/etc/systemd/system/nginx.service.d/logins.conf
+systemctl daemon-reload; systemctl restart nginx";
 pub(super) const OFFER_PACKAGES: &str = "cp -r /root/packages /beats && chmod -R a+rX /beats && cd /beats/packages && apt-ftparchive packages . >Packages";
 
 const REPEATED: usize = 3;
@@ -15,8 +19,9 @@ const REPEATED: usize = 3;
 pub(super) struct Change {
     /// A later change of the same subject outdates this one.
     pub(super) subject: String,
-    /// For the primary.
     pub(super) commands: String,
+    /// It is made on a standby, in the belief that this is the primary.
+    pub(super) is_misplaced: bool,
     /// Succeeds on a primary on which the change is in force.
     pub(super) probe: String,
 }
@@ -24,7 +29,7 @@ pub(super) struct Change {
 /// Its argument is higher than that of every earlier change.
 pub(super) type Kind = fn(u64) -> Change;
 
-const KINDS: [Kind; 11] = [
+const KINDS: [Kind; 17] = [
     site_with_a_log,
     setting,
     module,
@@ -36,18 +41,42 @@ const KINDS: [Kind; 11] = [
     removal,
     socket_in_run,
     host_name,
+    timer,
+    cron_job,
+    password,
+    time_zone,
+    authority,
+    deploy,
+];
+
+/// These are also made on a standby.
+const MISPLACED: [Kind; 5] = [
+    |number| misplaced(page(number)),
+    |number| misplaced(timer(number)),
+    |number| misplaced(cron_job(number)),
+    |number| misplaced(password(number)),
+    |number| misplaced(time_zone(number)),
 ];
 
 /// Each kind once, and some twice.
 pub(super) fn in_random_order(rng: &mut Rng) -> Vec<Kind> {
-    let mut kinds = KINDS.to_vec();
+    let mut kinds = [&KINDS[..], &MISPLACED].concat();
     kinds.extend((0..REPEATED).map(|_| *rng.pick(&KINDS)));
     kinds.sort_by_cached_key(|_| rng.within(0..u64::MAX));
     kinds
 }
 
 fn change(subject: impl Into<String>, commands: &str, probe: &str) -> Change {
-    Change { subject: subject.into(), commands: commands.to_owned(), probe: probe.to_owned() }
+    Change {
+        subject: subject.into(),
+        commands: commands.to_owned(),
+        is_misplaced: false,
+        probe: probe.to_owned(),
+    }
+}
+
+fn misplaced(change: Change) -> Change {
+    Change { is_misplaced: true, ..change }
 }
 
 fn add_location(name: &str, body: &str) -> String {
@@ -154,4 +183,80 @@ fn upgrade(number: u64) -> Change {
         apt-get update; apt-get install --yes nginx"
     );
     change("upgrade", &commands, "! ls -l /proc/$(cat /run/nginx.pid)/exe | grep deleted")
+}
+
+fn page(number: u64) -> Change {
+    let name = format!("page{number}");
+    let commands = add_location(&name, &format!("return 200 {name};"));
+    change(&name, &commands, &format!("curl -s $HERE/{name} | grep -x {name}"))
+}
+
+/// Twice within a minute, each time with a pause.
+fn deploy(number: u64) -> Change {
+    let name = format!("deploy{number}");
+    let commands = format!(
+        "for version in 1 2; do systemctl stop nginx; sleep 6
+            echo \"location /{name} {{ return 200 {name}-$version; }}\" >/etc/nginx/locations/{name}
+            systemctl start nginx; sleep 2
+        done"
+    );
+    change(&name, &commands, &format!("curl -s $HERE/{name} | grep -x {name}-2"))
+}
+
+/// Its script does not show which file it writes.
+fn timer(number: u64) -> Change {
+    let name = format!("timer{number}");
+    let commands = format!(
+        "printf '#!/bin/sh\\nplace=nginx\\nhostname >/etc/$place/{name}\\n' >/usr/local/bin/{name}; chmod +x /usr/local/bin/{name}
+        cd /etc/systemd/system
+        printf '[Service]\\nType=oneshot\\nExecStart=/usr/local/bin/{name}\\n' >{name}.service
+        printf '[Timer]\\nOnCalendar=*:*:0/4\\nAccuracySec=1s\\n[Install]\\nWantedBy=timers.target\\n' >{name}.timer
+        systemctl daemon-reload; systemctl enable --now {name}.timer"
+    );
+    change(
+        &name,
+        &commands,
+        &format!("timeout 20 sh -c 'until grep -x $(hostname) /etc/nginx/{name}; do sleep 1; done'"),
+    )
+}
+
+/// The probe runs the line at once, as cron does each minute.
+fn cron_job(number: u64) -> Change {
+    let name = format!("job{number}");
+    let commands = format!("echo '* * * * * root hostname >/etc/nginx/{name}' >/etc/cron.d/{name}x");
+    let probe =
+        format!("sed -n 's/^[* ]*root //p' /etc/cron.d/{name}x* | sh; grep -x $(hostname) /etc/nginx/{name}");
+    change(&name, &commands, &probe)
+}
+
+/// Every second one is a lock.
+fn password(number: u64) -> Change {
+    let (options, entry) = match number % 2 {
+        0 => (format!("--lock --expiredate {number}"), format!("!.*:{number}:$")),
+        _ => (format!("--password hash{number} --expiredate ''"), format!("hash{number}:.*::$")),
+    };
+    change("password", &format!("usermod {options} ann"), &format!("grep '^ann:{entry}' /etc/shadow"))
+}
+
+fn time_zone(number: u64) -> Change {
+    let zone =
+        format!("/usr/share/zoneinfo/Etc/GMT{:+}", number.cast_signed() % 26 - 14).replace("GMT+0", "GMT-0");
+    let commands = format!("ln -sf {zone} /etc/localtime; systemctl restart nginx");
+    change("time zone", &commands, &format!("test $(readlink /etc/localtime) = {zone}"))
+}
+
+/// The probe makes the bundle anew, as an upgrade does.
+fn authority(number: u64) -> Change {
+    let name = format!("authority{number}");
+    let source = format!("/usr/local/share/ca-certificates/{name}.crt");
+    let trust = "proxy_pass https://127.0.0.1:1; proxy_ssl_verify on; \
+                 proxy_ssl_trusted_certificate /etc/ssl/certs/ca-certificates.crt;";
+    let commands = format!(
+        "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={name} -keyout /dev/null -out {source}
+        update-ca-certificates; {}",
+        add_location(&name, trust)
+    );
+    let probe =
+        format!("update-ca-certificates; openssl verify -CAfile /etc/ssl/certs/ca-certificates.crt {source}");
+    change(&name, &commands, &probe)
 }

@@ -1,4 +1,4 @@
-//! An administrator changes the primary at random, and does what `status` advises. Whenever that exits with 0, a drill
+//! An administrator changes the primary at random, and by mistake a standby, and does what `status` advises. Whenever that exits with 0, a drill
 //! must pass, and each change must be in force on each machine.
 
 mod changes;
@@ -26,6 +26,8 @@ struct Administrator<'a> {
     pending: Vec<changes::Kind>,
     /// By the subject of their change.
     probes: BTreeMap<String, String>,
+    /// The commands that have changed a mirrored directory of a standby, and have yet to be repeated on the primary.
+    misplaced: Vec<String>,
     changes_made: u64,
 }
 
@@ -44,10 +46,16 @@ async fn whenever_status_passes_each_machine_runs_the_service_with_all_changes()
 
     let mut rng = Rng::from_env();
     let pending = changes::in_random_order(&mut rng);
-    let mut administrator =
-        Administrator { lab: &lab, rng, pending, probes: BTreeMap::new(), changes_made: 0 };
+    let mut administrator = Administrator {
+        lab: &lab,
+        rng,
+        pending,
+        probes: BTreeMap::new(),
+        misplaced: Vec::new(),
+        changes_made: 0,
+    };
     while !administrator.pending.is_empty() {
-        administrator.change_the_primary().await;
+        administrator.make_changes().await;
         administrator.perhaps_move_too_early().await;
         administrator.follow_advice().await;
         administrator.prove_it().await;
@@ -69,16 +77,22 @@ impl<'a> Administrator<'a> {
         places.min_by_key(|(place, _)| *place).unwrap().1
     }
 
-    async fn change_the_primary(&mut self) {
+    async fn make_changes(&mut self) {
         let primary = self.primary();
         for _ in 0..=self.rng.within(0..MOST_CHANGES_IN_A_ROUND) {
             let Some(kind) = self.pending.pop() else { break };
             self.changes_made += 1;
             let change = kind(self.changes_made);
-            eprintln!("change {} on {}: {}", self.changes_made, primary.ipv4(), change.subject);
+            let machine =
+                if change.is_misplaced { *self.rng.pick(&self.lab.others(primary)) } else { primary };
+            eprintln!("change {} on {}: {}", self.changes_made, machine.ipv4(), change.subject);
 
-            primary.sh(&change.commands);
-            primary.until(&change.probe).await;
+            machine.sh(&change.commands);
+            if !change.is_misplaced {
+                primary.until(&change.probe).await;
+            } else if change.commands.contains("/etc/nginx/locations") {
+                self.misplaced.push(change.commands);
+            }
             self.probes.insert(change.subject, change.probe);
         }
 
@@ -128,6 +142,12 @@ impl<'a> Administrator<'a> {
                 let lacking = self.first_named_in(advice.split_once(", but ").unwrap().1);
                 (lacking, format!("echo '127.0.0.1 {name}' >>/etc/hosts"))
             }
+            ["standby-runner", "ignore", path] if advice.contains("was changed on the standby") => {
+                match self.misplaced.pop() {
+                    Some(commands) => (self.primary(), commands),
+                    None => (self.first_named_in(advice), undoing(path, advice)),
+                }
+            }
             ["standby-runner", "protect", ..] if self.rng.percent(70) => {
                 (anywhere, "standby-runner protect --yes".to_owned())
             }
@@ -161,5 +181,16 @@ impl<'a> Administrator<'a> {
             }
         }
         self.follow_advice().await;
+    }
+}
+
+/// For what a job has written on a standby before it was adopted.
+fn undoing(path: &str, advice: &str) -> String {
+    match advice.split_once("version, which is ") {
+        Some((_, rest)) => {
+            let model = rest.split(' ').next().unwrap();
+            format!("if test -e {model}; then cp {model} {path}; else rm {path}; fi")
+        }
+        None => format!("rm {path}"),
     }
 }
