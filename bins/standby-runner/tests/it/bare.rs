@@ -4,10 +4,10 @@ use std::fs::{self, File};
 
 use rustix::fs::{Mode, OFlags, openat};
 use rustix::mount::{MountFlags, mount};
-use testkit::{Process, Program};
+use testkit::{Process, Program, eventually};
 use tokio::io::AsyncWriteExt;
 
-use crate::harness::{Group, rest};
+use crate::harness::{Group, SOON, rest};
 
 #[tokio::test]
 async fn the_empty_directories_of_a_package_stop_no_machine() {
@@ -109,4 +109,28 @@ async fn a_mount_that_the_command_makes_itself_is_foreign_too() {
     group.runner(0).logs("another file system was mounted at").await;
     assert_eq!(group.ask(1, "put uploads/a 1").await, "ok");
     assert!((1..3).any(|machine| group.data(machine).join("uploads/a").exists()));
+}
+
+#[tokio::test]
+async fn a_standby_has_no_old_files_and_a_write_there_fails_status() {
+    testkit::needs::root();
+    let group = Group::with_own_files();
+    fs::write(group.own_file(1, "/srv/notes/old"), "from before").unwrap();
+    let mut group = group.up().await;
+
+    let note = group.own_file(1, "/srv/notes/NOT-THE-LIVE-FILES.txt");
+    let note = eventually("the note", SOON, async || fs::read_to_string(&note).ok()).await;
+    assert!(note.contains(&group.machines[0].address), "{note}");
+    assert!(!group.own_file(1, "/srv/notes/old").exists());
+    assert_eq!(fs::read(group.own_file(1, "/srv/.notes.before-the-group/old")).unwrap(), b"from before");
+
+    let mail = group.own_file(1, "/srv/notes/mail");
+    fs::write(&mail, "hello").unwrap();
+    assert!(group.failing("standbys_untouched").await.contains("/srv/notes/mail"));
+
+    group.runner(1).kill9();
+    group.start(1);
+    group.status("/srv/notes/mail was changed").await;
+    fs::remove_file(mail).unwrap();
+    group.whole().await;
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use managed_service::Service;
 use service_needs::bare::{Turn, Watch};
 use service_needs::gaps::Gap;
-use service_needs::{BlindSpot, Use};
+use service_needs::{BlindSpot, Coverage, Use};
 use terminal_text::word;
 use tokio::time::sleep;
 
@@ -90,12 +90,7 @@ impl Keeper {
             }
         }
 
-        // A directory that `protect --undo` has taken out of the mirror is this machine's own again.
-        let amendments = node.amendments();
-        let released = amendments.dropped.difference(&amendments.directories);
-        for directory in released.filter(|directory| {
-            !coverage.places.iter().any(|place| place.starts_with(directory) || directory.starts_with(place))
-        }) {
+        for directory in &released(node, watch, &coverage) {
             if let Err(error) = watch.release(directory) {
                 problems.push(format!(
                     "cannot give {} its own files back ({error}): check its disk",
@@ -114,6 +109,15 @@ impl Keeper {
         let gaps = Vec::from_iter(openers.is_none().then_some(Gap::Unknown(BlindSpot::Files)));
         Observations { problems, gaps, ..Observations::default() }
     }
+}
+
+/// The directories that have left the mirror, by `protect --undo` or after a `protect` has failed.
+fn released(node: &Node, watch: &Watch, coverage: &Coverage) -> BTreeSet<PathBuf> {
+    let amendments = node.amendments();
+    let former = amendments.dropped.difference(&amendments.directories).chain(watch.places());
+
+    let is_in_mirror = |directory: &PathBuf| coverage.places.iter().any(|place| directory.starts_with(place));
+    former.filter(|directory| !is_in_mirror(directory)).cloned().collect()
 }
 
 /// The files that the runner, systemd and Compose read before any copy is mounted.

@@ -64,6 +64,11 @@ impl Watch {
         }
     }
 
+    /// The directories that it has looked at.
+    pub fn places(&self) -> impl Iterator<Item = &PathBuf> {
+        self.listings.keys()
+    }
+
     /// As they were at the last look.
     pub fn strays(&self) -> &BTreeMap<PathBuf, Option<PathBuf>> {
         &self.strays
