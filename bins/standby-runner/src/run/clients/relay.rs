@@ -65,6 +65,7 @@ pub(super) async fn relay<G: Future<Output = io::Result<()>>>(
             to_client.pass(Some(bytes)).await?;
             connection.answered();
         }
+        connection.closing();
         gate().await?;
         to_client.pass(None).await.inspect(|()| connection.closed())
     };
@@ -122,6 +123,45 @@ impl Output for Sender {
         match bytes {
             Some(bytes) => self.bytes(bytes).await,
             None => self.finish(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+    use tokio::sync::Semaphore;
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::run::state::traffic::Traffic;
+
+    async fn socket_pair() -> (TcpStream, TcpStream) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let near = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        (near, listener.accept().await.unwrap().0)
+    }
+
+    #[tokio::test]
+    async fn a_stop_waits_for_a_close_that_is_at_the_gate() {
+        let (_client, mut of_client) = socket_pair().await;
+        let (mut service, mut of_service) = socket_pair().await;
+        service.write_all(b"ok").await.unwrap();
+        drop(service);
+
+        let traffic = Traffic::default();
+        let connection = traffic.open();
+        let passes = Semaphore::new(1);
+        let gate = async || passes.acquire().await.map(|pass| pass.forget()).map_err(io::Error::other);
+
+        let stop = async {
+            assert!(timeout(Duration::from_millis(700), traffic.settle()).await.is_err());
+            passes.add_permits(1);
+            traffic.settle().await;
+        };
+        tokio::select! {
+            _ = relay(of_client.split(), of_service.split(), &connection, gate) => panic!("the client is still there"),
+            () = stop => {}
         }
     }
 }

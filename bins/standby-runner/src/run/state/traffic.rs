@@ -118,6 +118,11 @@ impl Connection {
         self.note(Turn::Answered, false);
     }
 
+    /// The service's close waits at the gate like an answer. A stop that overtook it would reset the client instead.
+    pub(crate) fn closing(&self) {
+        self.note(Turn::Pending, false);
+    }
+
     pub(crate) fn closed(&self) {
         self.note(Turn::Closed, false);
     }
