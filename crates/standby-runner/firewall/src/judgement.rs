@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 use crate::Firewall;
 use crate::addresses::number_of;
 use crate::admission::{Access, Admission, access_of};
+use crate::bans;
 use crate::commands::{Scope, is_reload, zone_of};
 use crate::doors::{Clients, Door, Exposure};
 use crate::network::LOOPBACK;
@@ -53,6 +54,7 @@ impl Judgement {
 struct Passage<'a> {
     before: Fate<'a>,
     after: Fate<'a>,
+    is_banned: bool,
 }
 
 impl Passage<'_> {
@@ -61,6 +63,8 @@ impl Passage<'_> {
     fn should_admit(&self, model: Option<Access>) -> bool {
         match model {
             Some(Access::Refused) => false,
+            // Each machine has bans of its own.
+            Some(Access::Admitted) if self.is_banned => self.before.is_admitted(),
             Some(Access::Admitted) if !self.before.is_translated_by_docker => true,
             _ => self.before.is_admitted(),
         }
@@ -170,7 +174,7 @@ impl<'a> Judge<'a> {
             let passages = self.walker.explore(|answers| {
                 let before = self.walker.arrive(former_packet, Receiver::Present, answers)?;
                 let after = self.walker.arrive(packet, Receiver::Runner, answers)?;
-                Ok(Passage { before, after })
+                Ok(Passage { before, after, is_banned: bans::are_assumed(answers) })
             })?;
 
             let admits = passages.all[0].should_admit(model);
@@ -280,7 +284,7 @@ impl<'a> Judge<'a> {
 }
 
 impl<'a> Findings<'a> {
-    fn add_wrong(&mut self, Passage { before, after }: Passage<'a>) {
+    fn add_wrong(&mut self, Passage { before, after, .. }: Passage<'a>) {
         self.zones.extend(after.entered.iter().find_map(zone_of));
 
         if after.is_admitted() {

@@ -7,6 +7,7 @@
 //! | module | what it does |
 //! | --- | --- |
 //! | `iptables`, `nftables`, `rules` | reads both languages into one form |
+//! | `bans` | takes a long list of addresses for one condition |
 //! | `addresses`, `network` | ranges of addresses; the interface at which each client arrives |
 //! | `walk` | follows one packet through the rules |
 //! | `doors` | lists the ways in which clients come to the ports |
@@ -18,6 +19,7 @@
 
 mod addresses;
 mod admission;
+mod bans;
 mod commands;
 mod doors;
 mod iptables;
@@ -106,6 +108,9 @@ impl Firewall {
         }
         if let Some(json) = &listings.nftables {
             tables.extend(nftables::read(family, json, &shown_twice)?);
+        }
+        for chain in tables.iter_mut().flat_map(|table| table.chains.values_mut()) {
+            chain.rules = bans::fold(family, &chain.rules);
         }
 
         Ok(Self {

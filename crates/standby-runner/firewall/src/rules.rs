@@ -52,13 +52,13 @@ pub(crate) enum Hook {
 }
 
 /// A rule that only counts, logs or marks is left out.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Rule {
     pub(crate) condition: Condition,
     pub(crate) action: Action,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
     Accept,
     Refuse,
@@ -72,7 +72,7 @@ pub(crate) enum Action {
     },
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Condition {
     /// It is the same for every first packet, as with `-p udp`.
     Constant(bool),
@@ -88,7 +88,7 @@ pub(crate) enum Condition {
     Any(Vec<Self>),
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Field {
     Source,
     SourcePort,
@@ -99,7 +99,7 @@ pub(crate) enum Field {
     OriginalPort,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Side {
     In,
     Out,

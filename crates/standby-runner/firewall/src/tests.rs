@@ -292,3 +292,34 @@ fn rules_that_no_program_shows_are_an_error() {
     let listings = iptables(&["# Table `filter' is incompatible, use 'nft' tool."]);
     assert!(Firewall::read(Family::V4, &listings).unwrap_err().to_string().contains("install nftables"));
 }
+
+/// Rules for this chain, each with a comment of its own. `seed` chooses the addresses.
+fn bans(chain: &str, count: u32, seed: u32) -> String {
+    let ban = |number: u32| {
+        let address = std::net::Ipv4Addr::from_bits((seed << 24) + 7 * number);
+        let port = if number.is_multiple_of(2) { "" } else { "-p tcp -m tcp --dport 22 " };
+        format!("-A {chain} -s {address}/32 {port}-m comment --comment ban{number} -j DROP")
+    };
+    Vec::from_iter((0..count).map(ban)).join("\n")
+}
+
+#[test]
+fn many_bans_are_no_obstacle_unless_the_runner_would_lift_them() {
+    assert_eq!(advice(&iptables(&[NO_DOCKER, &bans("INPUT", 10_000, 11)])), "");
+
+    let of_docker = bans("DOCKER-USER", 1000, 11);
+    assert!(advice(&iptables(&[DOCKER, &of_docker])).contains("among the bans (500 entries"));
+    assert_eq!(advice(&iptables(&[DOCKER, &of_docker, &bans("INPUT", 1000, 11)])), "");
+    assert_ne!(advice(&iptables(&[DOCKER, &of_docker, &bans("INPUT", 1000, 12)])), "");
+}
+
+#[test]
+fn a_joining_machine_may_have_other_bans_but_no_other_policy() {
+    let banning = |seed, policy| iptables(&[NO_DOCKER, &bans("INPUT", 300, seed), policy]);
+    let open = iptables(&[NO_DOCKER]);
+
+    assert_eq!(advice_on_joining(&banning(11, ""), &banning(12, "")), "");
+    assert_eq!(advice_on_joining(&open, &banning(12, "")), "");
+    assert!(advice_on_joining(&banning(11, ""), &open).contains("more than a client's address"));
+    assert_ne!(advice_on_joining(&banning(11, "-A INPUT -s 64.0.0.0/8 -j DROP"), &banning(12, "")), "");
+}
