@@ -11,7 +11,7 @@ use gone::lease::Timing;
 use gone::lock::{Id, Lock};
 use managed_service::Service;
 use runner::api::ApiConfig;
-use runner::health::HealthConfig;
+use runner::health::{FailsOn, HealthCheck, HealthConfig};
 use runner::will::LockUrl;
 use service_needs::{Declared, Overrides, Subject};
 use standby::{Amendments, Keeps};
@@ -324,6 +324,16 @@ impl Reader<'_> {
         }
     }
 
+    fn health(&mut self, expiry: Duration) -> Option<HealthConfig> {
+        let mut health = HealthConfig::from_values(self.values, self.problems, expiry)?;
+        if let Some(HealthCheck::Url(url)) = &mut health.check
+            && self.values.opt_choice(key!("check.fails-on"))? == "server-error"
+        {
+            url.fails_on = FailsOn::ServerError;
+        }
+        Some(health)
+    }
+
     fn run(&mut self, lock: Option<&dyn Lock>) -> Option<RunConfig> {
         let values = self.values;
         self.require(
@@ -347,7 +357,7 @@ impl Reader<'_> {
         let seconds = if lock.is_some_and(|lock| lock.address().starts_with("consul")) { 10 } else { 5 };
         let expiry = values.opt_duration(key!("expiry")).unwrap_or(Duration::from_secs(seconds));
         let timing = runner::lease::timing(values, self.problems, expiry, lock);
-        let health = HealthConfig::from_values(values, self.problems, expiry);
+        let health = self.health(expiry);
         let api = ApiConfig::from_values(values, self.problems);
         let advertise = values.opt_address(key!("advertise"))?;
         let listen = self.accept(key!("advertise"), default_listen(&advertise))?;

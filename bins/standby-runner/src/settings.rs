@@ -343,6 +343,14 @@ const RUN: Subcommand = Subcommand {
         .value_name("PATH|NAME"),
         health::CHECK_CMD,
         health::CHECK_URL,
+        Setting::new(
+            "check.fails-on",
+            Kind::Choice(&["no-success", "server-error"]),
+            "Whether every response but 2xx fails the check of a URL, or only 5xx other than 503",
+        )
+        .flag("check-fails-on")
+        .group("Health check")
+        .default("no-success"),
         health::CHECK_INTERVAL,
         health::CHECK_FAILURES,
         // A recovery after a crash can take minutes, and a restart would only begin it again.

@@ -5,7 +5,7 @@
 pub enum HealthCheck {
     /// Healthy if `sh -c LINE` exits with 0.
     Command(String),
-    /// Healthy if the response is 2xx.
+    /// Healthy if the response is 2xx, unless [`HttpUrl::fails_on`] says otherwise.
     Url(HttpUrl),
 }
 
@@ -18,6 +18,28 @@ pub struct HttpUrl {
     pub authority: String,
     /// Path and query.
     pub path: String,
+    /// Which responses fail the check.
+    pub fails_on: FailsOn,
+}
+
+/// Which responses fail the check of a URL. A server that takes the request and stays silent always does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FailsOn {
+    /// All but 2xx.
+    NoSuccess,
+    /// Only 5xx, for a page that was not made for a check. Its owner may put it behind a login or a redirect, have
+    /// the server hang up on an unknown host name, turn on a maintenance mode, which responds with 503, or have a
+    /// firewall admit only the real clients.
+    ServerError,
+}
+
+impl FailsOn {
+    pub(super) fn accepts(self, status: http::StatusCode) -> bool {
+        match self {
+            Self::NoSuccess => status.is_success(),
+            Self::ServerError => !status.is_server_error() || status == http::StatusCode::SERVICE_UNAVAILABLE,
+        }
+    }
 }
 
 impl HttpUrl {
@@ -50,7 +72,7 @@ impl HttpUrl {
         };
 
         let path = uri.path_and_query().map_or("/", |path| path.as_str());
-        Ok(Self { uses_tls, authority, path: path.to_owned() })
+        Ok(Self { uses_tls, authority, path: path.to_owned(), fails_on: FailsOn::NoSuccess })
     }
 }
 
@@ -64,6 +86,16 @@ impl std::fmt::Display for HttpUrl {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_redirect_a_login_or_maintenance_is_no_server_error() {
+        let accepted = |rule: FailsOn| {
+            let codes = [200, 301, 401, 404, 500, 502, 503, 504].into_iter();
+            Vec::from_iter(codes.filter(|code| rule.accepts((*code).try_into().unwrap())))
+        };
+        assert_eq!(accepted(FailsOn::NoSuccess), [200u16]);
+        assert_eq!(accepted(FailsOn::ServerError), [200, 301, 401, 404, 503]);
+    }
 
     #[test]
     fn urls_are_read_with_their_port_and_query() {

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 pub use crate::settings::{CHECK_CMD, CHECK_FAILURES, CHECK_INTERVAL, CHECK_START, CHECK_URL};
-pub use check::{HealthCheck, HttpUrl};
+pub use check::{FailsOn, HealthCheck, HttpUrl};
 pub use config::HealthConfig;
 pub use monitor::{HealthMonitor, problem};
 use startup::Startup;

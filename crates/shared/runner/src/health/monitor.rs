@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::check::{HealthCheck, HttpUrl};
+use super::check::{FailsOn, HealthCheck, HttpUrl};
 use super::config::HealthConfig;
 
 /// How long a check command may take to start.
@@ -135,12 +135,22 @@ async fn get(url: &HttpUrl, limit: Duration) -> Result<(), String> {
         .map_err(|error| failed(&error))?;
 
     let client = client_for(url, limit).await.map_err(|error| failed(&error))?;
-    let status = client.probe(request, limit).await.map_err(|error| failed(&error))?;
-    if status.is_success() { Ok(()) } else { Err(format!("{server} responded with {status}")) }
+    match client.probe(request, limit).await {
+        Ok(status) if url.fails_on.accepts(status) => Ok(()),
+        Ok(status) => Err(format!("{server} responded with {status}")),
+        Err(FetchError::Connect { .. } | FetchError::Broken { .. })
+            if url.fails_on == FailsOn::ServerError =>
+        {
+            Ok(())
+        }
+        Err(error) => Err(failed(&error)),
+    }
 }
 
 async fn client_for(url: &HttpUrl, limit: Duration) -> Result<Fetch, FetchError> {
-    let limits = Limits { connect: limit, ..Limits::default() };
+    // A connection that a firewall drops has to fail before the whole check does, to be told from a silent server.
+    let connect = if url.fails_on == FailsOn::ServerError { limit / 2 } else { limit };
+    let limits = Limits { connect, ..Limits::default() };
     if !url.uses_tls {
         return Fetch::new(None, limits);
     }
