@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use bytes::Bytes;
@@ -64,6 +64,10 @@ pub enum Call {
     Exec { epoch: u64 },
     /// Answered with the successor's address.
     Switchover { to: Option<String> },
+    /// A switchover in which the service is killed. Release 0.6.0 does not know it, and so does not just stop it.
+    Crash { to: Option<String> },
+    /// Has a machine try these public addresses of the caller. Answered with [`Knocks`].
+    Knock(Vec<String>),
     /// Answered with [`Details`], once all copies are compared.
     Verify,
     /// Sends the service a signal.
@@ -72,7 +76,7 @@ pub enum Call {
     Fingerprints(Vec<PathBuf>),
     /// Answered with an [`Inventory`].
     Inventory(Question),
-    /// Answered when the machine has looked at its units or its project again.
+    /// Answered when the machine has looked at its units or its project again, and at its clients' way.
     Inspect,
     /// Answered with the time at which each of the service's timers has last run.
     TimerRuns,
@@ -102,6 +106,15 @@ pub enum Call {
     ReadPassword(String),
     /// Has a machine undo what its runner did to a unit that the service no longer has.
     GiveUnitBack { unit: String, starts: bool },
+}
+
+/// What a machine has found at another's public addresses.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Knocks {
+    /// For each address that it has tried.
+    pub results: Vec<(String, Answer<()>)>,
+    /// From the primary: some recent clients, which a standby may never have seen.
+    pub clients: Vec<IpAddr>,
 }
 
 /// What a backup wants of the primary.

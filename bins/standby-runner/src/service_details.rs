@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 use service_needs::images::Images;
-use service_needs::{Finding, Needs, Owners};
+use service_needs::{Concern, Finding, Needs, Owners};
 use standby::Accepted;
 
 /// The service on one machine.
@@ -58,6 +58,10 @@ impl ServiceDetails {
     /// Whether it works, but has not done so for long enough to be judged.
     pub(crate) fn is_settling(&self) -> bool {
         self.state == ServiceState::Working && !self.is_steady
+    }
+
+    pub(crate) fn findings_of(&self, concern: Concern) -> impl Iterator<Item = &str> {
+        self.findings.iter().filter(move |finding| finding.concern == concern).map(|finding| &*finding.text)
     }
 
     pub(crate) fn is_finding(&self, warning: &str) -> bool {

@@ -14,6 +14,13 @@ use crate::protocol::{Call, Details, ServiceState, Stop};
 const ASK_AGAIN: Duration = Duration::from_millis(250);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
+/// How the service ends on the primary.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Ending {
+    Stop,
+    Kill,
+}
+
 pub(super) struct Handover {
     /// The address of the standby that the primary has chosen.
     pub(super) successor: String,
@@ -32,7 +39,12 @@ pub(super) struct Arrival {
 
 impl Handover {
     /// Has the primary hand over. It waits up to `patience` for a standby to be ready.
-    pub(super) async fn begin(group: &Group, to: Option<&str>, patience: Duration) -> anyhow::Result<Self> {
+    pub(super) async fn begin(
+        group: &Group,
+        to: Option<&str>,
+        ending: Ending,
+        patience: Duration,
+    ) -> anyhow::Result<Self> {
         let is_known = to.is_none_or(|to| group.record.copies.values().any(|address| address == to));
         let may_become_ready = is_known && group.record.copies.len() > 1;
         let _progress = standby_setup::spinner("waiting for a standby to be ready");
@@ -41,7 +53,11 @@ impl Handover {
         loop {
             let survey = group.survey_after_inspection(SHORT_INSPECTION).await;
             let preferred = takeover::successor(&survey, to).map_err(anyhow::Error::msg)?;
-            let refusal = match group.call_primary::<String>(&Call::Switchover { to: preferred }).await {
+            let call = match ending {
+                Ending::Stop => Call::Switchover { to: preferred },
+                Ending::Kill => Call::Crash { to: preferred },
+            };
+            let refusal = match group.call_primary::<String>(&call).await {
                 Ok((successor, _)) => {
                     let former = group.primary()?.to_owned();
                     return Ok(Self { successor, former, epoch: group.record.epoch, began: Instant::now() });

@@ -9,7 +9,7 @@ use rustix::process::Signal;
 
 use super::checks::copies::difference;
 use super::group::{Group, say};
-use super::handover::Handover;
+use super::handover::{Ending, Handover};
 use super::progress;
 use crate::config::Config;
 use crate::protocol::{Call, Details};
@@ -26,7 +26,7 @@ pub(crate) async fn switchover(config: &Config, values: &Values) -> anyhow::Resu
         return say(format!("{former} is the primary already."));
     }
 
-    let handover = Handover::begin(&group, to.as_deref(), WAIT_FOR_SUCCESSOR).await?;
+    let handover = Handover::begin(&group, to.as_deref(), Ending::Stop, WAIT_FOR_SUCCESSOR).await?;
     let arrival = handover.until_started(&mut group, LONGEST_SWITCHOVER).await?;
     let primary = arrival.context("the service has not started again: see `standby-runner status`")?.primary;
     handover.check_stop(&group).await.with_context(|| format!("{primary} is the primary now"))?;

@@ -11,7 +11,7 @@ use tokio::sync::{Mutex, Semaphore, oneshot};
 use tokio::task::JoinSet;
 
 use super::checks::probe;
-use super::clients::gate;
+use super::clients::{gate, trial};
 use super::primary::{adoption, backup_feed, backups, description, feed, jobs};
 use super::state::node::Node;
 use super::state::term::Term;
@@ -112,9 +112,10 @@ async fn answer_call(
             sender.answer(inventory.map_err(|error| error.to_string())).await
         }
         (Call::Inspect, _) => {
-            node.installation.inspections.inspect_now().await;
+            tokio::join!(node.installation.inspections.inspect_now(), node.rechecks.ask());
             sender.answer(Ok(())).await
         }
+        (Call::Knock(doors), _) => sender.answer(Ok(trial::knock_for_other(&node, &doors).await)).await,
         (Call::TimerRuns, _) => {
             sender.answer(Ok(threads::blocking(move || timers::last_runs(&node)).await)).await
         }
@@ -161,6 +162,7 @@ async fn answer_call(
         (Call::Switchover { to }, _) => {
             sender.answer(node.update(|machine| switch_over(machine, to.as_ref()))).await
         }
+        (Call::Crash { to }, _) => sender.answer(crash(&node, to.as_ref())).await,
         (Call::Verify, Some(term)) => {
             sender.answer(verify(&term).await.unwrap_or(Err("the primary has changed".into()))).await
         }
@@ -200,6 +202,16 @@ fn switch_over(machine: &mut Machine, to: Option<&String>) -> Answer<String> {
     })?;
     machine.switch_over(copy);
     Ok(address)
+}
+
+/// The switchover comes first, so that the service's end counts as no failure, and it is not started here again.
+fn crash(node: &Node, to: Option<&String>) -> Answer<String> {
+    let service = node.service();
+    let successor = node.update(|machine| switch_over(machine, to))?;
+
+    // A service that has ended already needs no killing.
+    let _ = service.map(|service| service.child.kill());
+    Ok(successor)
 }
 
 async fn verify(term: &Term) -> Option<Answer<Details>> {

@@ -130,6 +130,11 @@ pub(super) const DRILL: Subcommand = Subcommand {
     settings: &[
         option("start-timeout", Kind::WAIT, "How long each machine may take to start the service")
             .default("2m"),
+        option(
+            "crash",
+            Kind::Switch,
+            "Kill the service in place of stopping it, to prove that it recovers on each machine",
+        ),
         YES,
     ],
     ..subcommand("drill", "Run the service on each standby in turn, to prove that every machine can start it")

@@ -109,3 +109,22 @@ async fn a_drill_goes_on_without_a_machine_that_is_away_and_says_so() {
     let said = group.says("drill", 1, "FAILED: it was not tried, because its runner does not respond").await;
     assert_eq!(said.matches("started the service; clients waited").count(), 2, "{said}");
 }
+
+#[tokio::test]
+async fn a_drill_with_crashes_asks_first_and_gives_the_service_no_warning() {
+    testkit::needs::root();
+    let mut group = Group::new();
+    group.service = "trap 'sleep 0.2; touch stopped' TERM; python3 -S notes.py $0 $1 & wait".into();
+    let mut group = group.up().await;
+    assert_eq!(group.ask(1, "put a 1").await, "ok");
+    group.runner(1).kill9();
+
+    let refusal = group.says("drill --crash", 1, "lost for good").await;
+    assert!(refusal.contains("add --yes"), "{refusal}");
+
+    // Without one of the machines, it takes a move less.
+    let said = group.call("drill --crash --yes").await.1;
+    assert_eq!(said.matches("started the service; clients waited").count(), 2, "{said}");
+    assert_eq!(group.ask(2, "get a").await, "1");
+    assert!(!group.dir.join("stopped").exists());
+}

@@ -51,6 +51,10 @@ pub enum Concern {
     Memory,
     /// Clients from the network look local to the service.
     ClientAddress,
+    /// Clients do not get through this machine to the service.
+    Way,
+    /// The runner would not come back after a boot.
+    Boot,
     /// Data can be left behind. A concern of a later version counts as this one.
     #[serde(other)]
     Write,

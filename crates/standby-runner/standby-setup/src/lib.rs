@@ -47,6 +47,7 @@ pub use commands::protect::{
 pub use commands::recover::recover;
 pub use commands::setup::{SetupOptions, check_platform, setup};
 pub use fit::reachability::Reachability;
+pub use group_files::units::store_unit_of;
 pub use host::terminal::{ask, byte_bar, byte_counter, spinner};
 pub use host::{CopyState, Host, Runner};
 pub use indicatif::{HumanBytes, ProgressBar};

@@ -13,6 +13,7 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::{sleep, timeout};
 
 use crate::fallback::best_connection;
+use crate::knock::stop_halfway;
 use crate::network::Network;
 use crate::rebind::{PUBLIC_LOOPBACK, PrivatePort};
 use crate::return_path::{self, Family};
@@ -28,6 +29,15 @@ pub enum ClientAddress {
     Real,
     /// The address that a client on the service's own machine would have.
     Loopback,
+}
+
+/// How far a connection goes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Handshake {
+    /// The service gets it.
+    Whole,
+    /// As with [`crate::knock`]. The connection has to be dropped at once.
+    Half,
 }
 
 /// A container, as far as its network goes.
@@ -141,15 +151,34 @@ impl Destination {
     pub async fn connect(
         self: &Arc<Self>,
         client: IpAddr,
+        handshake: Handshake,
         is_allowed: impl Fn(IpAddr) -> bool,
     ) -> io::Result<TcpStream> {
         let mut attempts = attempts(self.apparent_client(client.to_canonical()), &self.targets);
         attempts.retain(|attempt| is_allowed(attempt.target));
-        best_connection(&attempts, |attempt| self.connect_in_time(attempt)).await
+        best_connection(&attempts, |attempt| self.connect_in_time(attempt, handshake)).await
     }
 
-    async fn connect_in_time(self: &Arc<Self>, attempt: Attempt) -> io::Result<TcpStream> {
-        let outcome = timeout(CONNECT_TIMEOUT, self.try_to_connect(attempt)).await;
+    /// Tries this client's way while the service does not run. A refusal shows that packets get there and back.
+    ///
+    /// # Errors
+    /// If they do not.
+    pub async fn try_way(self: &Arc<Self>, client: IpAddr) -> io::Result<()> {
+        let attempts = attempts(self.apparent_client(client.to_canonical()), &self.targets);
+        let Some(best) = attempts.first() else { return Ok(()) };
+
+        match self.connect_in_time(*best, Handshake::Half).await {
+            Err(error) if error.kind() != io::ErrorKind::ConnectionRefused => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    async fn connect_in_time(
+        self: &Arc<Self>,
+        attempt: Attempt,
+        handshake: Handshake,
+    ) -> io::Result<TcpStream> {
+        let outcome = timeout(CONNECT_TIMEOUT, self.try_to_connect(attempt, handshake)).await;
         outcome.inspect_err(|_| self.repair_return_paths())?
     }
 
@@ -161,12 +190,19 @@ impl Destination {
         self.local_client.unwrap_or(loopback)
     }
 
-    async fn try_to_connect(&self, Attempt { source, target }: Attempt) -> io::Result<TcpStream> {
+    async fn try_to_connect(
+        &self,
+        Attempt { source, target }: Attempt,
+        handshake: Handshake,
+    ) -> io::Result<TcpStream> {
         let target = SocketAddr::new(target, self.port);
         let socket = self
             .network
             .inside(|| Socket::new(Domain::for_address(target), Type::STREAM.nonblocking(), None))?;
 
+        if handshake == Handshake::Half {
+            stop_halfway(&socket)?;
+        }
         if let Some(source) = source {
             match source {
                 IpAddr::V4(_) => socket.set_ip_transparent_v4(true)?,

@@ -7,6 +7,7 @@ mod agreement;
 mod backups;
 pub(super) mod copies;
 pub(super) mod leadership;
+mod machines;
 mod service;
 mod store;
 #[cfg(test)]
@@ -58,7 +59,7 @@ pub(super) struct Work {
 type Row = (&'static str, Outcome, fn(&Facts<'_>) -> Vec<Flaw>);
 
 /// The most urgent comes first, since its first sentence is the advice.
-const CHECKS: [Row; 42] = [
+const CHECKS: &[Row] = &[
     ("copies_equal", Outcome::Failed, copies::are_equal),
     ("primary_disk_responds", Outcome::Failed, copies::primary_disk_responds),
     ("enough_copies", Outcome::Failed, copies::are_enough),
@@ -67,6 +68,7 @@ const CHECKS: [Row; 42] = [
     ("service_works", Outcome::Failed, service::works),
     ("service_reads", Outcome::Failed, service::reads_its_clients),
     ("address_follows", Outcome::Failed, service::has_its_address),
+    ("clients_get_through", Outcome::Failed, machines::let_clients_through),
     ("packages_present", Outcome::Failed, only_needs),
     ("accounts_equal", Outcome::Failed, only_needs),
     (IMAGES_CURRENT, Outcome::Failed, service::runs_its_newest_images),
@@ -91,6 +93,7 @@ const CHECKS: [Row; 42] = [
     ("needs_known", Outcome::Failed, service::needs_are_known),
     ("programs_current", Outcome::Failed, service::runs_its_installed_programs),
     ("starts_succeed", Outcome::Failed, service::has_started_everywhere),
+    ("runners_come_back", Outcome::Failed, machines::would_come_back),
     ("data_private", Outcome::Failed, service::data_is_private),
     ("backups_current", Outcome::Failed, backups::are_current),
     ("backups_sound", Outcome::Failed, backups::are_sound),
@@ -114,7 +117,7 @@ pub(super) fn run(survey: &Survey, store: &StoreMembers, inventories: &Inventori
 
     let facts = Facts { survey, primary, store, inventories };
     let mut checks = vec![check(HAS_PRIMARY, Outcome::Passed, Vec::new())];
-    for row @ (code, with_findings, _) in &CHECKS {
+    for row @ (code, with_findings, _) in CHECKS {
         let is_first = checks.iter().all(|earlier| earlier.result != Outcome::Failed);
         let findings: Vec<String> = facts.flaws(row).iter().map(|flaw| flaw.sentence(is_first)).collect();
         checks.push(check(

@@ -4,6 +4,7 @@ pub(super) mod daemons;
 pub(super) mod damage;
 pub(super) mod hang;
 pub(super) mod kept;
+pub(super) mod next_boot;
 pub(super) mod old_programs;
 pub(super) mod owners;
 pub(super) mod preflight;

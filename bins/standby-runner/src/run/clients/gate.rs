@@ -199,6 +199,8 @@ async fn admit(node: &Node, client: &Client) -> Option<Admitted> {
         return None;
     };
     let header = if node.tuning().proxy_protocol { proxy_header(client) } else { String::new() };
+    node.recent_clients.note(client.from.ip());
+
     let began = Instant::now();
     let is_check = is_health_check(node, client).await;
     loop {

@@ -2,3 +2,4 @@
 
 pub(super) mod gate;
 mod relay;
+pub(super) mod trial;

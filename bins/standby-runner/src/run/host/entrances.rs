@@ -5,19 +5,27 @@ use std::io;
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context;
 use daemon::Failure;
 use daemon::settings::Address;
+use futures_util::future::select_ok;
 use managed_service::{ContainerPort, Plan, Started, sockets};
 use tokio::io::AsyncWriteExt;
-use tokio::net::TcpStream;
-use transparent_relay::{Attachment, ClientAddress, Container, Destination, PrivatePort, Rebinding};
+use tokio::net::{TcpStream, lookup_host};
+use transparent_relay::{
+    Attachment, ClientAddress, Container, Destination, Handshake, PrivatePort, Rebinding,
+};
 
 use super::private_port::{PortGuard, Target};
 use super::processes::Processes;
 use crate::config::AddressRule;
+use crate::peer::within;
 use crate::port::{Port, loopback_addresses};
+
+/// Enough for the kernel to repeat a packet that was lost.
+pub(crate) const KNOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// One port of the running service.
 #[derive(Clone)]
@@ -71,22 +79,37 @@ impl Entrance {
         }
     }
 
-    /// Connects for this client, and sends the header.
-    pub(crate) async fn connect(&self, client: IpAddr, header: &str) -> io::Result<TcpStream> {
+    /// Tells at which of its addresses the service may get this client.
+    async fn rule_for(&self, client: IpAddr) -> impl Fn(IpAddr) -> bool {
         let is_local = client.to_canonical().is_loopback();
         let targets = match &self.admission {
             Admission::Local if !is_local => Some(Vec::new()),
             Admission::Everybody | Admission::Local => None,
             Admission::Guarded(guard) => Some(guard.targets().await),
         };
-        let is_allowed = |address: IpAddr| {
+        move |address| {
             let admits = |target: &Target| target.address == address && (is_local || target.is_for_network);
             targets.as_ref().is_none_or(|targets| targets.iter().any(admits))
-        };
+        }
+    }
 
+    /// Goes this client's way up to the service, which does not learn of it.
+    pub(crate) async fn knock(&self, client: IpAddr) -> io::Result<()> {
+        match &self.dialer {
+            Dialer::Plain(address) => knock_at(&address.to_string()).await,
+            Dialer::Redirected(destination) => {
+                destination.connect(client, Handshake::Half, self.rule_for(client).await).await.map(drop)
+            }
+        }
+    }
+
+    /// Connects for this client, and sends the header.
+    pub(crate) async fn connect(&self, client: IpAddr, header: &str) -> io::Result<TcpStream> {
         let mut socket = match &self.dialer {
             Dialer::Plain(address) => TcpStream::connect(address.to_string()).await?,
-            Dialer::Redirected(destination) => destination.connect(client, is_allowed).await?,
+            Dialer::Redirected(destination) => {
+                destination.connect(client, Handshake::Whole, self.rule_for(client).await).await?
+            }
         };
 
         // While nothing listens, the kernel may pick that very port for our end, which then talks to itself.
@@ -98,6 +121,19 @@ impl Entrance {
         socket.write_all(header.as_bytes()).await?;
         Ok(socket)
     }
+}
+
+/// A [`transparent_relay::knock`] at HOST:PORT, in which any address of a name will do.
+pub(crate) async fn knock_at(address: &str) -> io::Result<()> {
+    let knocks = async {
+        let knocks = lookup_host(address).await?.map(|address| Box::pin(transparent_relay::knock(address)));
+        let knocks = Vec::from_iter(knocks);
+        if knocks.is_empty() {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        select_ok(knocks).await.map(drop)
+    };
+    within(KNOCK_TIMEOUT, knocks).await
 }
 
 /// What can be prepared for the ports before the service runs.
@@ -201,6 +237,17 @@ impl Entrances {
         let programs = Rebinding::load(public, &private)?;
         let destination = Arc::new(Destination::rebound(private.number(), self.client_address())?);
         Ok(self.rebound.push_mut(Rebound { public, private, programs, destination }))
+    }
+
+    /// Tries this client's way to one of the ports while the service does not run here. The way into a container does
+    /// not exist then, and does not pass the machine's firewall.
+    pub(crate) async fn try_way(&self, index: usize, client: IpAddr) -> io::Result<()> {
+        match &self.prepared[index] {
+            Prepared::OnHost(Entrance { dialer: Dialer::Redirected(destination), .. }, _) => {
+                destination.try_way(client).await
+            }
+            Prepared::OnHost(..) | Prepared::InContainer(_) => Ok(()),
+        }
     }
 
     /// For the end of the runner. It blocks.

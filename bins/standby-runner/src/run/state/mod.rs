@@ -7,6 +7,8 @@ pub(super) mod board;
 mod details;
 pub(super) mod link;
 pub(super) mod node;
+pub(super) mod recent_clients;
+pub(super) mod rechecks;
 pub(super) mod starts;
 mod startup;
 pub(super) mod term;

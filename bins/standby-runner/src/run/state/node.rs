@@ -15,6 +15,8 @@ use tokio::sync::{Notify, mpsc, watch};
 
 use super::backups::BackupReports;
 use super::board::{Board, Told};
+use super::recent_clients::RecentClients;
+use super::rechecks::Rechecks;
 use super::starts::StartLog;
 use super::term::{Service, Term};
 use super::traffic::Traffic;
@@ -93,6 +95,8 @@ pub(crate) struct Node {
     pub(crate) inspecting: Arc<tokio::sync::Mutex<()>>,
     /// The clients that are passed to another machine.
     pub(crate) relayed: Traffic,
+    pub(crate) recent_clients: RecentClients,
+    pub(crate) rechecks: Rechecks,
     pub(super) problems: Mutex<BTreeMap<Topic, String>>,
     pub(crate) board: Board,
     pub(crate) starts: StartLog,
@@ -155,6 +159,8 @@ impl Node {
             holding: tokio::sync::Mutex::default(),
             inspecting: Arc::default(),
             relayed: Traffic::default(),
+            recent_clients: RecentClients::default(),
+            rechecks: Rechecks::new(),
             problems: Mutex::default(),
             board: Board::default(),
             uses,

@@ -14,6 +14,11 @@ const NEEDS_DISK: &str = "RequiresMountsFor=";
 /// The variables of the store's member, among the group's files.
 pub(crate) const STORE_ENVIRONMENT: &str = "store.env";
 
+/// The unit of a machine's member of the etcd that `setup` has made for the group with this name.
+pub fn store_unit_of(group: &str) -> String {
+    format!("standby-runner-store-{group}.service")
+}
+
 fn path_of(unit: &str) -> PathBuf {
     Path::new(DIRECTORY).join(unit)
 }
@@ -51,7 +56,7 @@ impl GroupFiles {
     }
 
     pub(crate) fn store_unit(&self) -> String {
-        format!("standby-runner-store-{}.service", self.name)
+        store_unit_of(&self.name)
     }
 
     pub(crate) fn invite_unit(&self) -> String {

@@ -31,7 +31,7 @@ pub(crate) async fn keeps_its_data_through_faults(host: &Host) {
     host.sh(SETTINGS);
     host.sh(SEED);
     host.sh("standby-runner init --config /etc/standby-runner/1.toml --from /tmp/seed");
-    host.sh("systemctl enable --now standby-runner@1 && systemctl start standby-runner@2");
+    host.sh("systemctl enable --now standby-runner@1 standby-runner@2");
     host.sh("standby-runner service install --name 3 --config /etc/standby-runner/3.toml --user www-data &&
         standby-runner service start --name 3");
     host.until(ALL_WELL).await;
