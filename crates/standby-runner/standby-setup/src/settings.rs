@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 
 use anyhow::{anyhow, bail, ensure};
@@ -109,6 +109,8 @@ struct Keys {
     #[serde(default)]
     api: ApiKeys,
     #[serde(default)]
+    check: CheckKeys,
+    #[serde(default)]
     tls: BTreeMap<String, PathBuf>,
     #[serde(flatten)]
     overrides: Overrides,
@@ -119,6 +121,11 @@ struct Keys {
 struct ApiKeys {
     address: Option<toml::Value>,
     token_file: Option<PathBuf>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+struct CheckKeys {
+    url: Option<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -274,6 +281,10 @@ impl Settings {
         self.keys.on_takeover.as_ref()
     }
 
+    pub(crate) fn check_url(&self) -> Option<&String> {
+        self.keys.check.url.as_ref()
+    }
+
     /// The numbers of the ports that the service keeps.
     pub(crate) fn port_numbers(&self) -> impl Iterator<Item = u16> {
         let kept = self.ports().iter().filter(|port| !port.contains('='));
@@ -313,6 +324,29 @@ impl Settings {
         let mut file: DocumentMut = self.text.parse()?;
         for key in overrides.settings() {
             file[key] = value(true);
+        }
+        Self::parse(&file.to_string())
+    }
+
+    /// With a check that is slow to move the service, since nobody has said that this page is meant for that.
+    pub(crate) fn with_lenient_check(&self, url: &str) -> anyhow::Result<Self> {
+        let mut file: DocumentMut = self.text.parse()?;
+        file["check"] = table();
+        file["check"]["url"] = value(url);
+        file["check"]["fails-on"] = value("server-error");
+        file["check"]["interval"] = value("10s");
+        file["check"]["failures"] = value(6);
+        Self::parse(&file.to_string())
+    }
+
+    /// With one more value of `ignore-unprotected`.
+    pub(crate) fn with_ignored(&self, subject: &str) -> anyhow::Result<Self> {
+        let mut file: DocumentMut = self.text.parse()?;
+        let setting = file.entry("ignore-unprotected").or_insert(value(Array::new()));
+        if let Some(list) = setting.as_array_mut()
+            && !list.iter().any(|entry| entry.as_str() == Some(subject))
+        {
+            list.push(subject);
         }
         Self::parse(&file.to_string())
     }
@@ -367,6 +401,17 @@ impl Settings {
     }
 }
 
+/// Where the runner listens for one value of the setting `ports`.
+pub(crate) fn listeners_of(value: &str) -> Vec<SocketAddr> {
+    let public = value.split('=').next().unwrap_or_default().trim();
+    let wildcards: [IpAddr; 2] = [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()];
+
+    match public.trim_start_matches(':').parse() {
+        Ok(port) => wildcards.map(|ip| SocketAddr::new(ip, port)).into(),
+        Err(_) => Vec::from_iter(public.parse().ok()),
+    }
+}
+
 pub(crate) fn plan_of(id: &str, service: &Service) -> anyhow::Result<Plan> {
     Plan::new(service, &Options { owner: STANDBY, id, ..Options::default() })
 }
@@ -406,5 +451,14 @@ mod tests {
 
         let with_hook = other.with("on-takeover", "true").unwrap();
         assert_eq!(with_hook.on_takeover().unwrap(), "true");
+    }
+
+    #[test]
+    fn a_port_without_an_address_is_open_in_both_versions_of_ip() {
+        let listeners = |value| Vec::from_iter(listeners_of(value).iter().map(ToString::to_string)).join(" ");
+
+        assert_eq!(listeners("80"), "0.0.0.0:80 [::]:80");
+        assert_eq!(listeners(":80 = 127.0.0.1:8080"), "0.0.0.0:80 [::]:80");
+        assert_eq!(listeners("[fd00::1]:80"), "[fd00::1]:80");
     }
 }

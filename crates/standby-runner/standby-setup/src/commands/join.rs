@@ -74,6 +74,9 @@ pub fn join(host: &Host, token: &str, options: &JoinOptions) -> anyhow::Result<(
     }
     settings =
         settings.with("secret-file", group_files.file(SECRET).display())?.with_choices(&options.choices)?;
+    if !options.is_witness {
+        settings = access::accept_closed_ports(host, settings, inviter.ip())?;
+    }
 
     let joining = Joining { group_files: &group_files, settings, earlier, inviter, offer, options };
     joining.check_place()?;

@@ -41,6 +41,11 @@ pub(crate) fn paragraphs(survey: &Survey, settings: &Settings, is_alone: bool) -
         with_reasons(of_files, &shown(settings.equal_files())),
         with_reasons(of_units, &survey.further_units),
         with_reasons(of_ports, settings.ports()),
+        list(
+            "This page will be requested every 10 s. `status` fails while it gives a server error or no response, and \
+             after a minute of that the service is restarted or moved. A redirect, a login or 503 does not count:",
+            settings.check_url(),
+        ),
         with_reasons(
             "These cron jobs may use the service's files. `status` will name those that have to follow the service, and \
              `standby-runner protect` adopts them:",

@@ -103,7 +103,11 @@ pub fn setup(host: &Host, options: &SetupOptions) -> anyhow::Result<()> {
     };
     let usual = with_api_token(&group_files, draft.into_settings()?, earlier.as_ref())?;
     let chosen = usual.with_choices(&options.choices)?.with_overrides(options.overrides)?;
-    let settings = options.reachability.add_to(chosen)?;
+    let reachable = options.reachability.add_to(chosen)?;
+    let mut settings = with_health_check(host, reachable, &survey, earlier.as_ref())?;
+    if options.is_alone {
+        settings = access::accept_closed_ports(host, settings, addresses.ip())?;
+    }
 
     check(&group_files, &settings, earlier.as_ref(), &survey)?;
     if !options.ignores_firewall {
@@ -138,6 +142,26 @@ fn with_api_token(
         return Ok(settings);
     }
     settings.with("api.token-file", group_files.file(API_TOKEN).display())
+}
+
+/// A repeated `setup` keeps what the first has decided, since machines may have joined with that.
+fn with_health_check(
+    host: &Host,
+    settings: Settings,
+    survey: &Survey,
+    earlier: Option<&Settings>,
+) -> anyhow::Result<Settings> {
+    let is_wanted = |url: &&String| {
+        let question = format!(
+            "The service speaks HTTP. Check its health at {url}, and restart or move it if that fails?"
+        );
+        host.operator.ask(&question).unwrap_or(true)
+    };
+    let url = match earlier {
+        Some(earlier) => earlier.check_url(),
+        None => survey.page_to_check.as_ref().filter(is_wanted),
+    };
+    url.map_or(Ok(settings.clone()), |url| settings.with_lenient_check(url))
 }
 
 /// The unit that serves the token makes the switch, so that goes on if this command is interrupted.

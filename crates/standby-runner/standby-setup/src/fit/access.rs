@@ -1,11 +1,13 @@
 //! Keeps a command from changing which clients the firewall lets reach the service.
 
+use std::net::{IpAddr, SocketAddr};
+
 use anyhow::{bail, ensure};
 use firewall::{Admission, Judgement};
 use terminal_text::word;
 
 use crate::host::Host;
-use crate::settings::Settings;
+use crate::settings::{Settings, listeners_of};
 
 /// Nobody would read more before pasting them.
 const MOST_COMMANDS: usize = 100;
@@ -29,6 +31,32 @@ pub(crate) fn check_is_like(
         );
     }
     check(host, settings, model)
+}
+
+/// `status` has the machines connect to each other's ports. A port that is closed to this machine before it is in the
+/// group is meant for other clients, and must not fail that check. `server` has the service's ports now.
+pub(crate) fn accept_closed_ports(
+    host: &Host,
+    mut settings: Settings,
+    server: IpAddr,
+) -> anyhow::Result<Settings> {
+    let of_server = settings.for_machine(server)?;
+    for port in of_server.ports().iter().filter_map(|value| port_at(value, server)) {
+        let connects = || host.network.connects(SocketAddr::new(server, port));
+        if !connects() && !connects() {
+            host.say(format!("Port {port} of {server} is closed to this machine, so `status` will not check that it is open."));
+            settings = settings.with_ignored(&port.to_string())?;
+        }
+    }
+    Ok(settings)
+}
+
+/// The number of a value of the setting `ports`, if that takes clients at this address.
+fn port_at(value: &str, ip: IpAddr) -> Option<u16> {
+    let takes = |listener: &SocketAddr| {
+        listener.ip() == ip || listener.ip().is_unspecified() && listener.is_ipv4() == ip.is_ipv4()
+    };
+    listeners_of(value).into_iter().find(takes).map(|listener| listener.port())
 }
 
 fn check(host: &Host, settings: &Settings, model: Option<&Admission>) -> anyhow::Result<()> {

@@ -1,6 +1,6 @@
 //! Reads this machine's firewall and routes. It changes nothing.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::{env, fs};
 
@@ -9,10 +9,12 @@ use firewall::{Admission, Exposure, Family, Firewall, Frontends, IptablesListing
 use managed_service::{Service, Tool};
 use transparent_relay::PrivatePort;
 
-use crate::settings::Settings;
+use crate::settings::{Settings, listeners_of};
 
 /// The search path of a user who has become root with `su` lacks these.
 const ADMINISTRATORS_DIRECTORIES: [&str; 3] = ["/usr/local/sbin", "/usr/sbin", "/sbin"];
+/// nft prints about 300 bytes for each banned address.
+const LARGEST_LISTING: u64 = 64 << 20;
 
 pub(super) fn judge(settings: &Settings, model: Option<&Admission>) -> anyhow::Result<Judgement> {
     let private_ports = listens_on_host(settings).then_some(PrivatePort::RANGE);
@@ -51,17 +53,6 @@ fn exposure_of(settings: &Settings) -> anyhow::Result<Exposure> {
     })
 }
 
-/// Where the runner listens for one value of the setting `ports`.
-fn listeners_of(value: &str) -> Vec<SocketAddr> {
-    let public = value.split('=').next().unwrap_or_default().trim();
-    let wildcards: [IpAddr; 2] = [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()];
-
-    match public.trim_start_matches(':').parse() {
-        Ok(port) => wildcards.map(|ip| SocketAddr::new(ip, port)).into(),
-        Err(_) => Vec::from_iter(public.parse().ok()),
-    }
-}
-
 fn families_of(exposure: &Exposure) -> Vec<Family> {
     let has_version_4 = exposure.listeners.iter().any(SocketAddr::is_ipv4);
     let has_version_6 =
@@ -98,7 +89,7 @@ fn list_iptables(family: Family) -> anyhow::Result<Vec<IptablesListing>> {
 
         let saved = match installed(&format!("{program}-save")) {
             Some(save) if is_nftables => list_nftables(&save)?,
-            Some(save) if has_legacy_tables(family) => Some(save.output()?),
+            Some(save) if has_legacy_tables(family) => Some(save.output_up_to(LARGEST_LISTING)?),
             // It could take the first rule.
             Some(_) => Some(String::new()),
             None if !is_nftables && has_legacy_tables(family) => bail!("{program}-save is not installed"),
@@ -114,7 +105,7 @@ fn list_iptables(family: Family) -> anyhow::Result<Vec<IptablesListing>> {
 
 /// `None` if the kernel has no nftables.
 fn list_nftables(program: &Tool) -> anyhow::Result<Option<String>> {
-    match program.output() {
+    match program.output_up_to(LARGEST_LISTING) {
         Err(error) if error.to_string().contains("not supported") => Ok(None),
         listed => listed.map(Some),
     }
@@ -130,18 +121,4 @@ fn installed(program: &str) -> Option<Tool> {
     let directories = env::split_paths(&search_path).chain(ADMINISTRATORS_DIRECTORIES.map(Into::into));
     let file = directories.map(|directory| directory.join(program)).find(|file| file.is_file())?;
     Some(Tool::new(file.to_str()?))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_port_without_an_address_is_open_in_both_versions_of_ip() {
-        let listeners = |value| Vec::from_iter(listeners_of(value).iter().map(ToString::to_string)).join(" ");
-
-        assert_eq!(listeners("80"), "0.0.0.0:80 [::]:80");
-        assert_eq!(listeners(":80 = 127.0.0.1:8080"), "0.0.0.0:80 [::]:80");
-        assert_eq!(listeners("[fd00::1]:80"), "[fd00::1]:80");
-    }
 }

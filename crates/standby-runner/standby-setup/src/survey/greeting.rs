@@ -18,6 +18,8 @@ const FTP_PORTS: [u16; 2] = [21, 990];
 pub(super) enum Protocol {
     Ssh,
     Ftp,
+    /// It waits for its client to speak first, as a web server does.
+    Silent,
     Other,
 }
 
@@ -58,7 +60,7 @@ fn protocol_at(mut address: SocketAddr) -> Protocol {
 
 /// `exchange` sends a request, which may be empty, and returns what arrives next.
 fn recognise(mut exchange: impl FnMut(&str) -> Option<String>) -> Protocol {
-    let greeting = exchange("").unwrap_or_default();
+    let Some(greeting) = exchange("") else { return Protocol::Silent };
     if greeting.starts_with("SSH-") {
         return Protocol::Ssh;
     }
@@ -109,7 +111,7 @@ mod tests {
         assert_eq!(protocol(&["220-Welcome", "220 \r\n211-Features:"]), Protocol::Ftp);
         assert_eq!(protocol(&["220 Welcome", "502 5.5.2 Error"]), Protocol::Other);
         assert_eq!(protocol(&["220 FTP.example.org ESMTP"]), Protocol::Other);
-        assert_eq!(protocol(&[]), Protocol::Other);
+        assert_eq!(protocol(&[]), Protocol::Silent);
     }
 
     #[test]

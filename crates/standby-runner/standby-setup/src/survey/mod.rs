@@ -10,6 +10,7 @@
 //! | `neighbours`, `connections`, `cron` | the other units of a service; those that it is a client of; its cron jobs |
 //! | `units`, `project` | puts that together for units; for a compose project |
 //! | `ports` | keeps each port as open as it was |
+//! | `web` | finds a page for a health check |
 //! | `greeting`, `host_name`, `containers` | refuses what cannot work in a group |
 
 mod connections;
@@ -30,6 +31,7 @@ mod tests;
 mod units;
 mod usage;
 mod users;
+mod web;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -43,7 +45,7 @@ use service_needs::trees::size_of;
 
 use connections::Connections;
 use files::{Files, Kind, LocalFiles};
-use greeting::Server;
+use greeting::{Protocol, Server};
 use host_name::HostName;
 use machine::Machine;
 use neighbours::Neighbour;
@@ -85,6 +87,8 @@ pub(crate) struct Survey {
     pub(crate) ports: Vec<String>,
     /// The port of its main clients, if they use UDP.
     pub(crate) main_udp_port: Option<u16>,
+    /// A URL that could serve as its health check.
+    pub(crate) page_to_check: Option<String>,
     /// Files in shared directories, which `join` copies.
     pub(crate) equal_files: Vec<PathBuf>,
     /// The units that move with the service, beside the named ones.
@@ -125,7 +129,7 @@ impl Survey {
         };
 
         let usage = Usage::observe(describe(subject.service)?);
-        check_can_move(&usage, &packages)?;
+        let protocols = check_can_move(&usage, &packages)?;
 
         let mut survey = Self::default();
         let (findings, usage) = match subject.service {
@@ -150,6 +154,8 @@ impl Survey {
         let random = proc_info::random_ports();
         let is_fixed = |port| ports::is_fixed(port, &random, &usage, &findings.settings);
         Sockets::observe(&usage).add_to(&mut survey, subject.own_ip, subject.ask, &is_fixed);
+        let is_silent = |port| protocols.get(&port) == Some(&Protocol::Silent);
+        survey.page_to_check = web::page_to_check(&survey.ports, is_silent);
 
         survey.add_files(findings);
         for path in files.unreadable().into_iter().take(MOST_UNREADABLE_PATHS) {
@@ -232,7 +238,7 @@ fn belongings_of_units(
 
     let inspect = |neighbour: &Neighbour| {
         let usage = Usage::observe(describe(&Service::Units(neighbour.names()))?);
-        check_can_move(&usage, machine.packages).map(|()| usage)
+        check_can_move(&usage, machine.packages).map(|_| usage)
     };
     Ok(Inquiry { machine: &machine, usage, neighbours: &neighbours, chosen, ignored, ask, inspect: &inspect }
         .belongings())
@@ -255,7 +261,8 @@ fn neighbours_of(usage: &Usage) -> anyhow::Result<Vec<Neighbour>> {
     Ok(OtherService::all()?.into_iter().filter(is_neighbour).map(observe).collect())
 }
 
-fn check_can_move(usage: &Usage, packages: &Packages) -> anyhow::Result<()> {
+/// Returns what it has found at each port.
+fn check_can_move(usage: &Usage, packages: &Packages) -> anyhow::Result<BTreeMap<u16, Protocol>> {
     let ties = &usage.description.ties_to_machine;
     ensure!(ties.is_empty(), "{}", ties.join("; also, "));
 
@@ -268,7 +275,9 @@ fn check_can_move(usage: &Usage, packages: &Packages) -> anyhow::Result<()> {
         runs_as_root: !description.units.is_empty() && usage.runs_as_root(),
         has_packaged_unit: !packages.families_of_units(&description.unit_files).is_empty(),
     };
-    greeting::check(&greeting::protocols(sockets.listeners.iter().copied()), server)
+    let protocols = greeting::protocols(sockets.listeners.iter().copied());
+    greeting::check(&protocols, server)?;
+    Ok(protocols)
 }
 
 fn real_directory(directory: &Path) -> anyhow::Result<PathBuf> {
