@@ -1,7 +1,7 @@
 //! Runs the [errands](Errand) of `protect`, if the group's record permits them.
 
 use anyhow::{Context, ensure};
-use service_needs::{Errand, Password, guard};
+use service_needs::{Errand, Password, guard_job};
 
 use super::state::node::Node;
 use crate::commands::call_machine;
@@ -28,7 +28,7 @@ pub(super) async fn run(node: &Node, errand: Errand) -> anyhow::Result<()> {
         }
         Errand::GuardJob { file } => {
             let coverage = node.coverage();
-            threads::blocking(move || guard::add(&file, &coverage)).await
+            threads::blocking(move || guard_job(&file, &coverage)).await
         }
     }
 }

@@ -7,14 +7,12 @@ use std::fmt;
 use std::path::{Component, Path, PathBuf};
 use std::str::FromStr;
 
-use managed_service::sockets::Endpoint;
 use managed_service::{Findings, Service, caches, pattern, places};
 use standby::Amendments;
 use terminal_text::operand;
 
 use crate::hazards::Overrides;
 use crate::machine::accounts::AccountKind;
-use crate::uses::Daemon;
 
 /// Only root can enter it, since the directories above the service's own may be what kept other users out.
 pub const PRIVATE_MOUNTS: &str = "/run/standby-runner";
@@ -57,14 +55,6 @@ impl BlindSpot {
 }
 
 impl Subject {
-    pub(crate) fn of_daemon(daemon: &Daemon) -> Self {
-        match (&daemon.unit, &daemon.endpoint) {
-            (Some(unit), _) => Self::Unit(unit.clone()),
-            (None, Endpoint::Path(path)) => Self::Path(path.clone()),
-            (None, Endpoint::Port(number)) => Self::Port(*number),
-        }
-    }
-
     /// What a command takes for it, before quoting. Unlike its text, this has the exact bytes of a path.
     pub(crate) fn argument(&self) -> OsString {
         match self {

@@ -74,7 +74,7 @@ impl Gap {
                 Subject::Port(*number)
             }
             Self::Udp(number) => Subject::UdpPort(*number),
-            Self::Daemon(daemon) => Subject::of_daemon(daemon),
+            Self::Daemon(daemon) => daemon.subject(),
             Self::Unknown(spot) => Subject::Unknown(*spot),
         }
     }

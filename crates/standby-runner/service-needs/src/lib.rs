@@ -7,7 +7,7 @@
 //! | module | what it does |
 //! | --- | --- |
 //! | `kinds` | one module for each kind of need: how it is noticed, looked up and compared |
-//! | `recorder`, `uses` | keeps what the service has used; what it can be seen to do |
+//! | `recorder`, `uses`, `installed_files` | keeps what the service has used; what it can be seen to do; which package has a file |
 //! | `coverage` | what is mirrored, and what else the owner has settled |
 //! | [`gaps`], `hazards` | what one machine can tell by itself is not protected; what no runner can protect |
 //! | [`images`], `owners` | what keeps a standby from starting the service, as a switchover has to know at once |
@@ -25,6 +25,7 @@ mod flaw;
 pub mod gaps;
 mod hazards;
 pub mod images;
+mod installed_files;
 mod jobs;
 mod kinds;
 mod machine;
@@ -36,7 +37,7 @@ pub use coverage::{BlindSpot, Coverage, Declared, PRIVATE_MOUNTS, Subject, priva
 pub use finding::{Concern, Errand, FileCopy, Finding, Remedy};
 pub use flaw::Flaw;
 pub use hazards::{Hazard, Overrides};
-pub use jobs::{Visitor, cron, guard};
+pub use jobs::{Visitor, cron, guard, guard_job};
 pub use kinds::{Group, HOSTS, Inventory, Member, Needs, Question, Stocktaker, Touched};
 pub use machine::accounts::{Account, AccountKind, DYNAMIC_IDS, Profile, ids_of_process};
 pub use machine::container_files::ContainerFiles;

@@ -9,11 +9,11 @@ use managed_service::{Service, places};
 use crate::coverage::{BlindSpot, Coverage, directory_to_share};
 use crate::finding::Finding;
 use crate::gaps::{self, Gap};
+use crate::installed_files::{InstalledFiles, OwnPackages, Versions};
 use crate::jobs::{Placement, Schedule, Visitor};
 use crate::kinds::Touched;
 use crate::machine::links::LinkSearch;
 use crate::machine::logs::{self, KnownLogs};
-use crate::machine::packages::{InstalledFiles, OwnPackages, Versions};
 use crate::uses::Use;
 
 const REVIEW_EVERY: Duration = Duration::from_secs(1);

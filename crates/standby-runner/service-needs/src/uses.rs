@@ -7,6 +7,7 @@ use std::sync::Arc;
 use managed_service::sockets::Endpoint;
 use serde::{Deserialize, Serialize};
 
+use crate::coverage::Subject;
 use crate::jobs::{Job, JobId, Visitor};
 use crate::machine::accounts::AccountKind;
 
@@ -65,4 +66,15 @@ pub struct Daemon {
     pub unit: Option<String>,
     /// It has files that a failover would leave behind.
     pub keeps_data: bool,
+}
+
+impl Daemon {
+    /// What `ignore` takes for it.
+    pub(crate) fn subject(&self) -> Subject {
+        match (&self.unit, &self.endpoint) {
+            (Some(unit), _) => Subject::Unit(unit.clone()),
+            (None, Endpoint::Path(path)) => Subject::Path(path.clone()),
+            (None, Endpoint::Port(number)) => Subject::Port(*number),
+        }
+    }
 }

@@ -28,6 +28,8 @@ mod host;
 mod installed;
 mod linux;
 mod offer;
+#[cfg(test)]
+mod planted_links;
 mod settings;
 #[cfg(test)]
 mod simulation;

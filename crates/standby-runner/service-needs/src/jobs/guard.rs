@@ -12,8 +12,7 @@ use daemon::durable;
 use managed_service::Tool;
 use terminal_text::word;
 
-use super::{JobId, Schedule, cron, name_of};
-use crate::coverage::Coverage;
+use super::{JobId, cron, name_of};
 use crate::machine::single_file::{Content, REPLACED_FILES, SingleFile};
 use crate::machine::trees::walk;
 
@@ -47,17 +46,9 @@ pub(super) fn is_for_shell(script: &str) -> bool {
     interpreter.split_whitespace().any(|word| ["sh", "bash", "dash"].contains(&name_of(word)))
 }
 
-/// Guards the job that gets this file with it. It blocks.
-///
-/// # Errors
-/// If this machine has no such job, or a file cannot be written.
-pub fn add(guard_file: &Path, coverage: &Coverage) -> anyhow::Result<()> {
-    let mut schedule = Schedule::default();
-    schedule.refresh(coverage);
-    let job = schedule.jobs.iter().find(|job| job.guard_file.as_deref() == Some(guard_file));
-    let mount = &coverage.mount;
-
-    match &job.context("the job has changed just now: run this again")?.id {
+/// It blocks.
+pub(super) fn add(job: &JobId, guard_file: &Path, mount: &Path) -> anyhow::Result<()> {
+    match job {
         JobId::Unit(_) => {
             durable::write_with_directories(guard_file, condition_of(mount).as_bytes(), 0o644)?;
             reload_units()

@@ -15,6 +15,7 @@ mod visitor;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use anyhow::Context;
 use serde::{Deserialize, Serialize};
 use terminal_text::word;
 
@@ -106,6 +107,18 @@ impl Job {
             JobId::Script(file) => format!("The cron job {}", word(file)),
         }
     }
+}
+
+/// Gives the job that gets this file its [`guard`]. It blocks.
+///
+/// # Errors
+/// If this machine has no such job, or a file cannot be written.
+pub fn guard_job(guard_file: &Path, coverage: &Coverage) -> anyhow::Result<()> {
+    let mut schedule = Schedule::default();
+    schedule.refresh(coverage);
+
+    let job = schedule.jobs.iter().find(|job| job.guard_file.as_deref() == Some(guard_file));
+    guard::add(&job.context("the job has changed just now: run this again")?.id, guard_file, &coverage.mount)
 }
 
 fn name_of(program: &str) -> &str {

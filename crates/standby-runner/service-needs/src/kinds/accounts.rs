@@ -12,8 +12,8 @@ use super::{Check, Group, Here, Kind, Needs, passwords};
 use crate::coverage::{Coverage, Subject};
 use crate::finding::Remedy;
 use crate::flaw::Flaw;
+use crate::installed_files::Versions;
 use crate::machine::accounts::{Account, AccountKind, MISSING};
-use crate::machine::packages::Versions;
 use crate::uses::Use;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -10,10 +10,10 @@ use terminal_text::word;
 
 use super::bounds::insert_name;
 use super::{Check, Group, Here, Kind, Needs};
-use crate::coverage::{Coverage, Subject};
+use crate::coverage::Coverage;
 use crate::flaw::Flaw;
 use crate::gaps::Gap;
-use crate::machine::packages::Versions;
+use crate::installed_files::Versions;
 use crate::uses::{Daemon, Use};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -66,7 +66,7 @@ impl Kind for Daemons {
     }
 
     fn needs(&self, coverage: &Coverage) -> Self {
-        let is_open = |daemon: &&Daemon| !daemon.keeps_data && !coverage.ignores(&Subject::of_daemon(daemon));
+        let is_open = |daemon: &&Daemon| !daemon.keeps_data && !coverage.ignores(&daemon.subject());
         Self { called: self.listening.iter().filter(is_open).cloned().collect(), ..Self::default() }
     }
 
@@ -100,7 +100,7 @@ fn daemons_listen(group: &Group) -> Vec<Flaw> {
                 "The service calls {} at {endpoint}, where nothing listens on {}: install and enable that daemon there, or {}.",
                 daemon.unit.as_ref().map_or("a daemon".to_owned(), word),
                 machine.address,
-                Subject::of_daemon(daemon).way_to_accept()
+                daemon.subject().way_to_accept()
             )));
         }
     }

@@ -26,8 +26,8 @@ use crate::coverage::Coverage;
 use crate::finding::Remedy;
 use crate::flaw::Flaw;
 use crate::gaps::Gap;
+use crate::installed_files::Versions;
 use crate::machine::fingerprints::Fingerprints;
-use crate::machine::packages::Versions;
 use crate::uses::Use;
 pub use host_names::HOSTS;
 

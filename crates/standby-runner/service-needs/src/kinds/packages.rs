@@ -11,7 +11,7 @@ use super::bounds::insert_name;
 use super::{Check, Group, Here, Kind, Member, Needs};
 use crate::coverage::{Coverage, Subject};
 use crate::flaw::Flaw;
-use crate::machine::packages::Versions;
+use crate::installed_files::Versions;
 use crate::uses::Use;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

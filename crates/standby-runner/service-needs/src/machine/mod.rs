@@ -7,7 +7,6 @@ pub(crate) mod fingerprints;
 pub(crate) mod links;
 pub(crate) mod logs;
 pub mod mentions;
-pub(crate) mod packages;
 pub(crate) mod passwords;
 pub mod regular_file;
 pub mod single_file;

@@ -16,7 +16,7 @@ use super::versions::FileState;
 use super::{Check, Here, Kind, Needs};
 use crate::coverage::Coverage;
 use crate::gaps::Gap;
-use crate::machine::packages::Versions;
+use crate::installed_files::Versions;
 use crate::machine::{authorities, is_gone, logs};
 use crate::uses::Use;
 
