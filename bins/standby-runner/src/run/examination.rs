@@ -51,15 +51,16 @@ fn examine_here(
     check_directories(node, &new, bytes)?;
     check_ports(node, &resolved, is_primary)?;
     check_units(node, &resolved)?;
-    if is_primary {
-        resolved.units.iter().try_for_each(|unit| check_hazards(node, unit))?;
-        resolved.units.iter().try_for_each(|unit| check_data_follows(node, unit))?;
-    }
 
     let mut running_units = Vec::new();
     for unit in &resolved.units {
         let parts = plan_of(node, &Service::Units(vec![unit.clone()]))?.running_parts()?;
         running_units.extend((!parts.is_empty()).then(|| unit.clone()));
+    }
+
+    for unit in resolved.units.iter().filter(|unit| is_primary || running_units.contains(unit)) {
+        check_hazards(node, unit)?;
+        check_data_follows(node, unit)?;
     }
 
     let touched = node.board.read().touched.unwrap_or_default();
@@ -216,8 +217,9 @@ pub(super) fn plan_of(node: &Node, service: &Service) -> anyhow::Result<Plan> {
 
 fn check_hazards(node: &Node, unit: &str) -> anyhow::Result<()> {
     let description = plan_of(node, &Service::Units(vec![unit.to_owned()]))?.describe()?;
-    let overrides = node.declared.borrow().overrides;
+    ensure!(description.ties_to_machine.is_empty(), "{}", description.ties_to_machine.join("; also, "));
 
+    let overrides = node.declared.borrow().overrides;
     let open = Hazard::of_service(&description).into_iter().find(|hazard| !overrides.accept(hazard));
     open.map_or(Ok(()), |hazard| bail!(gaps::of_hazard(&hazard).text))
 }

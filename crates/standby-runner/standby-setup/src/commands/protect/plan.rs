@@ -35,18 +35,13 @@ impl Plan {
         let machines = group.machines()?;
         let account_steps = steps_for_accounts(group, wish)?;
         let mut examine = |machine: &str, wanted: &Amendments, bytes| {
-            let examined = group.examine(machine, wanted, bytes);
+            let wanted = Amendments { units: wish.units_that_are_on(machine), ..wanted.clone() };
+            let examined = group.examine(machine, &wanted, bytes);
             examined.with_context(|| format!("nothing was changed, because of {machine}"))
         };
 
-        // No machine can judge a unit whose file it has yet to get. A runner that cannot start with it says so later.
-        let mut wanted = wish.additions.clone();
-        let awaited: Vec<String> =
-            wanted.units.extract_if(.., |unit| wish.copies.keys().any(|file| file.ends_with(unit))).collect();
-
-        let of_primary = examine(&machines.primary, &wanted, 0)?;
-        let mut additions = of_primary.resolved.clone();
-        additions.units.extend(awaited.iter().cloned());
+        let of_primary = examine(&machines.primary, &wish.additions, 0)?;
+        let mut additions = Amendments { units: wish.additions.units.clone(), ..of_primary.resolved.clone() };
         check_all_respond(&machines, &additions)?;
 
         let mut running_units = vec![(machines.primary.clone(), of_primary.running_units.clone())];
@@ -56,13 +51,6 @@ impl Plan {
             check_nothing_is_hidden(&machines.primary, &of_primary, standby, &of_standby)?;
             left_behind.extend(versions_left_behind(standby, &of_standby));
             running_units.push((standby.clone(), of_standby.running_units));
-        }
-
-        for (machine, running) in &mut running_units {
-            let has_unit = |unit: &&String| {
-                wish.copies.iter().any(|(file, copy)| file.ends_with(unit) && copy.source == *machine)
-            };
-            running.extend(awaited.iter().filter(has_unit).cloned());
         }
 
         let from_primary = FileCopy { source: machines.primary.clone(), is_removal: false };

@@ -45,6 +45,14 @@ impl Wish {
         Self { errands: errands.collect(), ..Self::default() }
     }
 
+    /// Without those whose files this machine has yet to get, and which it therefore cannot judge.
+    pub(super) fn units_that_are_on(&self, machine: &str) -> BTreeSet<String> {
+        let is_awaited = |unit: &String| {
+            self.copies.iter().any(|(file, copy)| file.ends_with(unit) && copy.source != machine)
+        };
+        self.additions.units.iter().filter(|unit| !is_awaited(unit)).cloned().collect()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.additions.is_empty()
             && self.copies.is_empty()
