@@ -8,9 +8,10 @@ const VOLATILE: [&str; 9] =
     ["/run", "/var/run", "/var/lock", "/tmp", "/var/tmp", "/proc", "/sys", "/dev", "/var/log"];
 
 /// Each machine has its own version of these, and of what lies below them.
-const OF_THE_MACHINE: [&str; 26] = [
+const OF_THE_MACHINE: [&str; 28] = [
     "/etc/.pwd.lock",
     "/etc/NetworkManager",
+    "/etc/credstore.encrypted",
     "/etc/debian_version",
     "/etc/fstab",
     "/etc/group",
@@ -34,6 +35,7 @@ const OF_THE_MACHINE: [&str; 26] = [
     "/var/lib/dbus/machine-id",
     "/var/lib/dpkg",
     "/var/lib/standby-runner",
+    "/var/lib/systemd/credential.secret",
     "/var/log/journal",
 ];
 
