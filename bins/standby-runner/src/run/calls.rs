@@ -162,7 +162,7 @@ async fn answer_call(
         (Call::Switchover { to }, _) => {
             sender.answer(node.update(|machine| switch_over(machine, to.as_ref()))).await
         }
-        (Call::Crash { to }, _) => sender.answer(crash(&node, to.as_ref())).await,
+        (Call::Crash { to }, _) => sender.answer(crash(&node, to.as_ref()).await).await,
         (Call::Verify, Some(term)) => {
             sender.answer(verify(&term).await.unwrap_or(Err("the primary has changed".into()))).await
         }
@@ -204,13 +204,21 @@ fn switch_over(machine: &mut Machine, to: Option<&String>) -> Answer<String> {
     Ok(address)
 }
 
-/// The switchover comes first, so that the service's end counts as no failure, and it is not started here again.
-fn crash(node: &Node, to: Option<&String>) -> Answer<String> {
-    let service = node.service();
+/// The machine resigns first, or the service's end would count as a failure, and it would be started here again.
+async fn crash(node: &Node, to: Option<&String>) -> Answer<String> {
     let successor = node.update(|machine| switch_over(machine, to))?;
+    let Some(service) = node.service() else { return Ok(successor) };
+
+    // The orderly stop waits for this as for a request under way, and so sends no signal before the kill.
+    let request = service.traffic.open();
+    request.asked();
+
+    let resigned = node.until(|plan| plan.resign.is_some() || plan.lead.is_none());
+    let late = |_| "the store has not taken the switchover in time: see `standby-runner status`".to_owned();
+    tokio::time::timeout(node.run.timing.expiry, resigned).await.map_err(late)?;
 
     // A service that has ended already needs no killing.
-    let _ = service.map(|service| service.child.kill());
+    let _ = service.child.kill();
     Ok(successor)
 }
 
