@@ -278,6 +278,10 @@ async fn until_unhealthy(node: &Node, term: &Term, service: &Service) -> anyhow:
         tokio::select! {
             biased;
             _ = requests.changed() => {}
+            // Without enough standbys, the response to a check waits like any other. That is not the service's fault.
+            _ = node.until(|plan| !plan.mount) => {
+                node.until(|plan| plan.mount).await;
+            }
             () = until_check_counts(node, term, service, activity) => {
                 return anyhow!("the service failed its health check: the runner's log says how");
             }
