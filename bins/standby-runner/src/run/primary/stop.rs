@@ -57,7 +57,7 @@ pub(super) async fn stop(node: &Node, term: &Term, Service { child, traffic, ove
         // Its last answers may be at the gate. But some services do not exit until their clients have gone.
         let _ = timeout(node.run.timing.grace, async {
             child.wait().await;
-            traffic.settle().await;
+            traffic.settle_after_exit().await;
         })
         .await;
         over.cancel();

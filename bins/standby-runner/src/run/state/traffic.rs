@@ -12,6 +12,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 const QUIET: Duration = Duration::from_millis(50);
 /// A connection this young may need several turns for one request, as TLS and logins do.
 const YOUNG: Duration = Duration::from_millis(500);
+/// A connection that waits in a socket of systemd's is never closed by the service.
+const LAST_CLOSE: Duration = Duration::from_millis(250);
 const LOOK_EVERY: Duration = Duration::from_millis(2);
 
 /// A set of connections.
@@ -73,6 +75,17 @@ impl Traffic {
         while self.0.open.lock().values().any(|activity| activity.has_request_from_before(now)) {
             sleep(LOOK_EVERY).await;
         }
+    }
+
+    /// Like [`Self::settle`], once the service has exited. Its closes have been sent then, but may not have been read.
+    pub(crate) async fn settle_after_exit(&self) {
+        let began = Instant::now();
+        while began.elapsed() < LAST_CLOSE
+            && self.0.open.lock().values().any(|activity| activity.turn != Turn::Closed)
+        {
+            sleep(LOOK_EVERY).await;
+        }
+        self.settle().await;
     }
 
     /// Like [`Self::settle`], for `limit` at most. A connection that has already been silent for that long is a
