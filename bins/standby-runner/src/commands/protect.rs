@@ -112,7 +112,12 @@ pub(crate) async fn ignore(config: &Config, host: Host, values: &Values, name: &
             Ok(())
         } else {
             group.amend(&|amendments| amendments.add(&ignored))?;
-            say(format!("{subject} stays behind in a failover, and `status` now accepts that."))
+            say(match subject {
+                Subject::ClosedPort(number) => {
+                    format!("`status` no longer checks that port {number} is open.")
+                }
+                _ => format!("{subject} stays behind in a failover, and `status` now accepts that."),
+            })
         }
     };
     change_group(config, host, steps).await.map(drop)

@@ -27,6 +27,8 @@ pub enum Subject {
     /// For TCP and UDP.
     Port(u16),
     UdpPort(u16),
+    /// A public port that the firewall closes to the group's own machines.
+    ClosedPort(u16),
     Unit(String),
     Package(String),
     Account(AccountKind, String),
@@ -88,6 +90,12 @@ impl FromStr for Subject {
             Some(("package", name)) => return Ok(Self::Package(name.to_owned())),
             Some(("user", name)) => return Ok(Self::Account(AccountKind::User, name.to_owned())),
             Some(("group", name)) => return Ok(Self::Account(AccountKind::Group, name.to_owned())),
+            Some(("closed", number)) => {
+                return number
+                    .parse()
+                    .map(Self::ClosedPort)
+                    .map_err(|_| format!("'{text}' names no port: write one, as in closed:8080"));
+            }
             Some(("unknown", name)) => {
                 let spot = BlindSpot::ALL.into_iter().find(|spot| spot.name() == name);
                 let mistake =
@@ -120,6 +128,7 @@ impl fmt::Display for Subject {
             Self::Path(path) => path.display().fmt(f),
             Self::Port(number) => number.fmt(f),
             Self::UdpPort(number) => write!(f, "{number}/udp"),
+            Self::ClosedPort(number) => write!(f, "closed:{number}"),
             Self::Unit(name) => f.write_str(name),
             Self::Package(name) => write!(f, "package:{name}"),
             Self::Account(kind, name) => write!(f, "{kind}:{name}"),
@@ -212,7 +221,11 @@ impl Coverage {
         let is_protected = |subject: &Subject| match subject {
             Subject::Path(path) => self.settles_path(path),
             Subject::Port(number) => self.ports.contains(number),
-            Subject::UdpPort(_) | Subject::Package(_) | Subject::Account(..) | Subject::Unknown(_) => false,
+            Subject::UdpPort(_)
+            | Subject::ClosedPort(_)
+            | Subject::Package(_)
+            | Subject::Account(..)
+            | Subject::Unknown(_) => false,
             Subject::Unit(name) => matches!(&self.service, Service::Units(units) if units.contains(name)),
         };
         self.declared.undecided.iter().filter(move |subject| !is_protected(subject) && !self.ignores(subject))

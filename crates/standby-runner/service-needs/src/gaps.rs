@@ -279,7 +279,7 @@ pub(crate) fn of_undecided(subject: &Subject, is_file: impl Fn(&Path) -> bool) -
     let flag = match subject {
         Subject::Path(path) if is_file(path) => "--file",
         Subject::Path(_) => "--dir",
-        Subject::Port(_) | Subject::UdpPort(_) => "--port",
+        Subject::Port(_) | Subject::UdpPort(_) | Subject::ClosedPort(_) => "--port",
         Subject::Unit(_) | Subject::Package(_) | Subject::Account(..) | Subject::Unknown(_) => "--unit",
     };
     let name = word(subject.argument());

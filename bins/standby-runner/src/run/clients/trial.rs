@@ -96,7 +96,7 @@ fn observations(node: &Node, outcome: &Outcome) -> Observations {
     for (door, error) in outcome.closed.iter().filter(|(door, _)| !may_be_closed(node, door.port())) {
         texts.push(format!(
             "a connection to {door} fails ({error}): open that port in the firewall, or if it is closed only to the \
-             group's own machines, accept that with `standby-runner ignore {}`",
+             group's own machines, accept that with `standby-runner ignore closed:{}`",
             door.port()
         ));
     }
@@ -111,7 +111,7 @@ fn observations(node: &Node, outcome: &Outcome) -> Observations {
 }
 
 fn may_be_closed(node: &Node, port: u16) -> bool {
-    node.coverage().declared.ignored.contains(&Subject::Port(port))
+    node.coverage().declared.ignored.contains(&Subject::ClosedPort(port))
 }
 
 /// Those of this machine's public addresses at which nobody who has tried was let in.

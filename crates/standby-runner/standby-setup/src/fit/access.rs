@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use anyhow::{bail, ensure};
 use firewall::{Admission, Judgement};
+use service_needs::Subject;
 use terminal_text::word;
 
 use crate::host::Host;
@@ -45,7 +46,7 @@ pub(crate) fn accept_closed_ports(
         let connects = || host.network.connects(SocketAddr::new(server, port));
         if !connects() && !connects() {
             host.say(format!("Port {port} of {server} is closed to this machine, so `status` will not check that it is open."));
-            settings = settings.with_ignored(&port.to_string())?;
+            settings = settings.with_ignored(&Subject::ClosedPort(port).to_string())?;
         }
     }
     Ok(settings)
