@@ -10,7 +10,7 @@ use super::Deployment;
 use super::definition::Definition;
 use super::needs::{VolumeLink, mirrored_volumes};
 use super::project::Reading;
-use super::storage::is_of_each_machine;
+use super::storage::{is_of_each_machine, is_time_zone};
 use crate::engine::{self, Image};
 use crate::places;
 
@@ -44,7 +44,9 @@ impl Deployment {
     pub(crate) fn single_files(&self, reading: &Reading) -> BTreeSet<PathBuf> {
         let mut files = self.project.sources();
         files.extend(reading.host_files());
-        files.retain(|file| file.is_file() && !is_of_each_machine(file) && !places::is_installed(file));
+        files.retain(|file| {
+            is_time_zone(file) || file.is_file() && !is_of_each_machine(file) && !places::is_installed(file)
+        });
         files
     }
 

@@ -6,8 +6,8 @@ use crate::places;
 
 /// The numbers by which `statfs` names NFS, SMB in its three versions, Ceph and 9P.
 const NETWORK_FILE_SYSTEMS: [u32; 6] = [0x6969, 0x517b, 0xff53_4d42, 0xfe53_4d42, 0x00c3_6400, 0x0102_1997];
-/// Containers often borrow it, together with `/etc/localtime`.
-const TIME_ZONE: &str = "/etc/timezone";
+/// Containers often borrow these, and seldom bother to mount them read-only.
+const TIME_ZONE: [&str; 2] = ["/etc/localtime", "/etc/timezone"];
 
 /// A path of the host that a container has.
 #[derive(Debug)]
@@ -83,7 +83,11 @@ impl HostPath {
 
 /// Whether no service's data can be here.
 pub(super) fn is_of_each_machine(path: &Path) -> bool {
-    places::is_volatile(path) || places::belongs_to_machine(path) || path == Path::new(TIME_ZONE)
+    places::is_volatile(path) || places::belongs_to_machine(path) || is_time_zone(path)
+}
+
+pub(super) fn is_time_zone(path: &Path) -> bool {
+    TIME_ZONE.iter().any(|file| path == Path::new(file))
 }
 
 /// One file is no reason to take a person's whole home along, with the keys to the machine in it.

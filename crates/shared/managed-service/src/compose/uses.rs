@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use serde_json::{Map, Value};
 
 use super::definition::{Definition, tcp_mapping};
+use super::storage::is_time_zone;
 
 type Service = Map<String, Value>;
 
@@ -118,8 +119,10 @@ impl Definition {
     pub(super) fn host_files(&self) -> BTreeSet<PathBuf> {
         let mut files = BTreeSet::new();
         for (_, service) in self.starting() {
-            for mount in mounts(service).into_iter().filter(|mount| mount.is_read_only) {
-                if let Source::Host(path) = mount.source {
+            for mount in mounts(service) {
+                if let Source::Host(path) = mount.source
+                    && (mount.is_read_only || is_time_zone(&path))
+                {
                     files.insert(path);
                 }
             }
