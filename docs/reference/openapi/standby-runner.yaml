@@ -258,6 +258,11 @@ components:
                 - unhealthy
                 - paused
                 - stopped
+            stopped_units:
+              type: array
+              description: The units that somebody has stopped, and that stay so.
+              items:
+                type: string
             failure:
               type: string
               nullable: true
@@ -306,6 +311,9 @@ components:
                       - daemon
                       - old_program
                       - amendment
+                      - privacy
+                      - way
+                      - boot
                   text:
                     type: string
                   remedies:
@@ -546,6 +554,52 @@ components:
           description: Those of the packages that are the service itself, and not a library.
           items:
             type: string
+        logins:
+          type: array
+          description: The users whose passwords it checks.
+          items:
+            type: string
+        jobs:
+          type: array
+          description: The units and cron jobs that use its files without being a part of it.
+          items:
+            type: object
+            properties:
+              id:
+                type: object
+                description: One of `unit` with its name, `script` with its path, and `line` with a table and a checksum.
+                additionalProperties: true
+              placement:
+                type: string
+                description: On which machines it is meant to run.
+                enum:
+                  - own
+                  - packaged
+                  - housekeeping
+                  - guarded
+              triggers:
+                type: array
+                description: The timers, sockets and paths that start it.
+                items:
+                  type: string
+              files:
+                type: array
+                description: Its own units, scripts and programs.
+                items:
+                  type: string
+              guard_file:
+                type: string
+                nullable: true
+                description: The file that `protect` writes so that it runs only on the primary.
+        takes_units:
+          type: boolean
+          description: It consists of units, so another can become a part of it.
+        strays:
+          type: object
+          description: The paths that were changed on this standby, each with the service's version if that belongs there.
+          additionalProperties:
+            type: string
+            nullable: true
     Backup:
       type: object
       required:
