@@ -218,6 +218,7 @@ async fn crash(node: &Node, to: Option<&String>) -> Answer<String> {
     tokio::time::timeout(node.run.timing.expiry, resigned).await.map_err(late)?;
 
     // A service that has ended already needs no killing.
+    *service.is_killed_on_request.lock() = true;
     let _ = service.child.kill();
     Ok(successor)
 }

@@ -127,4 +127,5 @@ async fn a_drill_with_crashes_asks_first_and_gives_the_service_no_warning() {
     assert_eq!(said.matches("started the service; clients waited").count(), 2, "{said}");
     assert_eq!(group.ask(2, "get a").await, "1");
     assert!(!group.dir.join("stopped").exists());
+    assert!(!group.runner(0).log().concat().contains("stop-grace"));
 }

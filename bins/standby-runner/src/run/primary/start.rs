@@ -57,6 +57,7 @@ pub(super) async fn start(
         traffic: Traffic::default(),
         refuses: false.into(),
         readiness: Readiness::default(),
+        is_killed_on_request: false.into(),
         over: CancellationToken::new(),
     };
     used_files::follow(node.clone(), file_events, service.processes.clone(), service.over.clone());

@@ -36,7 +36,8 @@ impl Occasion {
     }
 }
 
-pub(super) async fn stop(node: &Node, term: &Term, Service { child, traffic, over, .. }: &Service) {
+pub(super) async fn stop(node: &Node, term: &Term, service: &Service) {
+    let Service { child, traffic, over, is_killed_on_request, .. } = service;
     let plan = node.plan();
     let occasion = Occasion::of(&plan, *term.is_turn_wanted.borrow());
     *node.stop.lock() = Some(Stop::Running);
@@ -70,7 +71,7 @@ pub(super) async fn stop(node: &Node, term: &Term, Service { child, traffic, ove
 
     // The guard kills it by itself if the lease ends meanwhile.
     let has_died_by_force = is_time_up || exit.status == Status::Signal(Signal::KILL.as_raw());
-    let was_killed = occasion == Occasion::Planned && has_died_by_force;
+    let was_killed = occasion == Occasion::Planned && has_died_by_force && !*is_killed_on_request.lock();
     if was_killed {
         tracing::warn!("the service was killed before it had stopped: {}", Stop::ADVICE);
     }

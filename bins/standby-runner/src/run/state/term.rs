@@ -84,6 +84,8 @@ pub(crate) struct Service {
     /// The last attempt to connect to it has failed.
     pub(crate) refuses: Mutex<bool>,
     pub(crate) readiness: Readiness,
+    /// `drill --crash` has killed it, so its end says nothing about the time that a stop needs.
+    pub(crate) is_killed_on_request: Mutex<bool>,
     /// Ends its connections.
     pub(crate) over: CancellationToken,
 }
