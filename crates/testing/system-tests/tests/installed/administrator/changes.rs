@@ -29,7 +29,7 @@ pub(super) struct Change {
 /// Its argument is higher than that of every earlier change.
 pub(super) type Kind = fn(u64) -> Change;
 
-const KINDS: [Kind; 17] = [
+const KINDS: [Kind; 19] = [
     site_with_a_log,
     setting,
     module,
@@ -47,15 +47,19 @@ const KINDS: [Kind; 17] = [
     time_zone,
     authority,
     deploy,
+    closed_port,
+    closed_loopback,
 ];
 
 /// These are also made on a standby.
-const MISPLACED: [Kind; 5] = [
+const MISPLACED: [Kind; 7] = [
     |number| misplaced(page(number)),
     |number| misplaced(timer(number)),
     |number| misplaced(cron_job(number)),
     |number| misplaced(password(number)),
     |number| misplaced(time_zone(number)),
+    |number| misplaced(closed_port(number)),
+    |number| misplaced(closed_loopback(number)),
 ];
 
 /// Each kind once, and some twice.
@@ -259,4 +263,20 @@ fn authority(number: u64) -> Change {
     let probe =
         format!("update-ca-certificates; openssl verify -CAfile /etc/ssl/certs/ca-certificates.crt {source}");
     change(&name, &commands, &probe)
+}
+
+/// It has no probe of its own, since the story sends a client to each machine.
+fn firewall(rule: &str) -> Change {
+    change("firewall", &format!("iptables --insert INPUT {rule} --jump DROP"), "true")
+}
+
+fn closed_port(_number: u64) -> Change {
+    firewall("--in-interface eth0 --protocol tcp --dport 80")
+}
+
+/// It knows loopback only by its addresses, and trusts the machines.
+fn closed_loopback(_number: u64) -> Change {
+    firewall(
+        "--in-interface lo --protocol tcp --syn ! --source 127.0.0.0/8 --match iprange ! --src-range 10.0.0.1-10.0.0.3",
+    )
 }

@@ -1,5 +1,5 @@
-//! An administrator changes the primary at random, and by mistake a standby, and does what `status` advises. Whenever that exits with 0, a drill
-//! must pass, and each change must be in force on each machine.
+//! An administrator changes the primary at random, and by mistake a standby, and does what `status` advises. Whenever
+//! that exits with 0, a drill must pass, each change must be in force on each machine, and each must serve a client.
 
 mod changes;
 
@@ -122,6 +122,8 @@ impl<'a> Administrator<'a> {
             }
             if let Some(command) = command {
                 self.obey(command, advice);
+            } else if advice.contains("accept all that arrives on the interface lo") {
+                self.first_named_in(advice).sh("iptables --insert INPUT --in-interface lo --jump ACCEPT");
             }
             sleep(PAUSE).await;
         }
@@ -142,6 +144,10 @@ impl<'a> Administrator<'a> {
                 let lacking = self.first_named_in(advice.split_once(", but ").unwrap().1);
                 (lacking, format!("echo '127.0.0.1 {name}' >>/etc/hosts"))
             }
+            ["standby-runner", "ignore", "closed:80"] => (
+                self.first_named_in(advice),
+                "iptables --insert INPUT --protocol tcp --dport 80 --jump ACCEPT".to_owned(),
+            ),
             ["standby-runner", "ignore", path] if advice.contains("was changed on the standby") => {
                 match self.misplaced.pop() {
                     Some(commands) => (self.primary(), commands),
@@ -170,6 +176,11 @@ impl<'a> Administrator<'a> {
         route.extend(self.rng.percent(60).then(|| route[0]));
         for machine in route {
             machine.until("standby-runner switchover --to $HERE:7160").await;
+            for entrance in &self.lab.machines {
+                self.lab
+                    .client
+                    .sh(&format!("timeout 20 busybox wget -q -O /dev/null http://{}/", entrance.ipv4()));
+            }
             for (subject, probe) in &self.probes {
                 let output = machine.run(probe);
                 assert!(
