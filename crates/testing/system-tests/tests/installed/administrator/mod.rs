@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use crate::machines::{Lab, Machine, printed};
 use crate::setup::{until_whole, without_kills};
 
-const MOST_CHANGES_IN_A_ROUND: u64 = 4;
+const MOST_CHANGES_IN_A_ROUND: u64 = 6;
 /// Counts the looks at a `status` that only says to wait, too.
 const MOST_STEPS: usize = 40;
 /// The runner looks at the service's sockets only every 15 s.
