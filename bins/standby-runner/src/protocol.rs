@@ -76,7 +76,7 @@ pub enum Call {
     Fingerprints(Vec<PathBuf>),
     /// Answered with an [`Inventory`].
     Inventory(Question),
-    /// Answered when the machine has looked at its units or its project again, and at its clients' way.
+    /// Answered when the machine has looked at its units or its project again, at its jobs and its clients' way.
     Inspect,
     /// Answered with the time at which each of the service's timers has last run.
     TimerRuns,

@@ -10,7 +10,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{Mutex, Semaphore, oneshot};
 use tokio::task::JoinSet;
 
-use super::checks::probe;
+use super::checks::{probe, usage};
 use super::clients::{gate, trial};
 use super::primary::{adoption, backup_feed, backups, description, feed, jobs};
 use super::state::node::Node;
@@ -112,7 +112,11 @@ async fn answer_call(
             sender.answer(inventory.map_err(|error| error.to_string())).await
         }
         (Call::Inspect, _) => {
-            tokio::join!(node.installation.inspections.inspect_now(), node.rechecks.ask());
+            tokio::join!(
+                node.installation.inspections.inspect_now(),
+                node.rechecks.ask(),
+                usage::until_recorded(&node)
+            );
             sender.answer(Ok(())).await
         }
         (Call::Knock(doors), _) => sender.answer(Ok(trial::knock_for_other(&node, &doors).await)).await,

@@ -125,7 +125,7 @@ impl Recorder {
         }
         self.sort_out_logs(self.touched.files.logs.len() > known_logs, here);
 
-        if now >= self.due.review {
+        if now >= self.due.review || here.is_urgent {
             self.review(coverage);
             self.save();
         } else if has_strays || self.has_unsaved_gap(coverage) {
