@@ -99,11 +99,19 @@ impl Loan {
         Ok(loan)
     }
 
-    /// The link that enables a timer would start it only at the next boot.
+    /// The link that enables a timer, or its removal, would count only from the next boot on.
     fn keep(&self) -> anyhow::Result<()> {
-        let timer = self.path.strip_prefix(ENABLED_TIMERS).ok().filter(|_| self.path.exists());
-        let Some(timer) = timer.and_then(Path::to_str) else { return Ok(()) };
-        Tool::new("systemctl").with(["start", "--", timer]).output().map(drop)
+        let timer = self.path.strip_prefix(ENABLED_TIMERS).ok().and_then(Path::to_str);
+        let Some(timer) = timer else { return Ok(()) };
+        let systemctl = |verb| Tool::new("systemctl").with([verb, "--", timer]).output().map(drop);
+
+        if self.path.exists() {
+            systemctl("start")
+        } else if systemctl("is-active").is_ok() {
+            systemctl("stop")
+        } else {
+            Ok(())
+        }
     }
 
     fn give_back(&self) -> anyhow::Result<()> {

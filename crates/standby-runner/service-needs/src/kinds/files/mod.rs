@@ -32,6 +32,9 @@ pub struct Files {
     /// Files that were read and are gone, with the time at which that was seen, in milliseconds since 1970. Another
     /// machine may still have them, and the service would read them there.
     removed: BTreeMap<PathBuf, i64>,
+    /// The files that the owner has named and that this machine has had, such as those of a job. One that is gone has
+    /// that time. The service need not read them.
+    named_files: BTreeMap<PathBuf, Option<i64>>,
     listed: BTreeSet<PathBuf>,
     /// What it has written in `/var/log`, as long as that may be its data.
     pub(crate) logs: BTreeSet<PathBuf>,
@@ -91,6 +94,7 @@ impl Kind for Files {
 
     fn review(&mut self, coverage: &Coverage, now: i64) {
         self.review_reads(coverage, now);
+        self.review_named(coverage, now);
         self.review_writes(coverage);
 
         self.in_containers.retain(|_, file| !coverage.ignores_path(file));
@@ -141,7 +145,7 @@ impl Kind for Files {
     }
 
     fn answer(&self, question: &Paths, here: &mut Here<'_>) -> io::Result<States> {
-        Ok(states::of(question, &self.removed, here))
+        Ok(states::of(question, &self.removals(), here))
     }
 }
 
@@ -210,6 +214,24 @@ impl Files {
             let oldest = self.removed.iter().min_by_key(|(_, time)| **time).map(|(file, _)| file.clone());
             self.removed.retain(|file, _| Some(file) != oldest.as_ref());
         }
+    }
+
+    fn review_named(&mut self, coverage: &Coverage, now: i64) {
+        let earlier = std::mem::take(&mut self.named_files);
+
+        for file in coverage.equal_files().filter(|file| !coverage.is_mirrored(file)) {
+            if !is_gone(file) {
+                self.named_files.insert(file.clone(), None);
+            } else if let Some(removed) = earlier.get(file) {
+                self.named_files.insert(file.clone(), removed.or(Some(now)));
+            }
+        }
+    }
+
+    /// When each file was found to be gone.
+    fn removals(&self) -> BTreeMap<PathBuf, i64> {
+        let named = self.named_files.iter().filter_map(|(file, time)| Some((file.clone(), (*time)?)));
+        named.chain(self.removed.clone()).collect()
     }
 
     fn review_writes(&mut self, coverage: &Coverage) {
@@ -285,6 +307,25 @@ mod tests {
         top.write("settings", "");
         touched.review(&coverage(&[]), 9);
         assert!(touched.removed.is_empty() && touched.read.contains(&file));
+    }
+
+    #[test]
+    fn the_removal_of_a_file_that_protect_has_copied_is_remembered() {
+        let top = testkit::TempDir::new();
+        let job = top.write("job", "");
+        let mut coverage = coverage(&[]);
+        coverage.declared.added_files = [job.clone(), top.join("never-here")].into();
+
+        let mut files = Files::default();
+        files.review(&coverage, 1);
+        fs::remove_file(&job).unwrap();
+        files.review(&coverage, 2);
+        files.review(&coverage, 3);
+        assert_eq!(files.removals(), [(job, 2)].into());
+
+        top.write("job", "");
+        files.review(&coverage, 4);
+        assert!(files.removals().is_empty());
     }
 
     #[test]
