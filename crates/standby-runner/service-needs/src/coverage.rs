@@ -117,7 +117,7 @@ impl FromStr for Subject {
             None => text.parse().map(Self::Port),
         };
         port.map_err(|_| {
-            format!("'{text}' is neither an absolute path nor a pattern, a port or a unit: write one, as in /srv/cache, '*.log', 8080, 53/udp or backup.timer")
+            format!("'{text}' is neither an absolute path nor a pattern, a port or a unit: write one, as in /srv/cache, '*.log', 8080, 53/udp, backup.timer or user:ann")
         })
     }
 }

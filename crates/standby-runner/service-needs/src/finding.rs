@@ -149,7 +149,7 @@ impl fmt::Display for Errand {
                 write!(out, "{user} gets the password, lock and expiry of {source}")
             }
             Self::GuardJob { file } => {
-                write!(out, "a job gets {}, which lets it run only on the primary", file.display())
+                write!(out, "{} gets a test, so that its job runs only on the primary", file.display())
             }
         }
     }

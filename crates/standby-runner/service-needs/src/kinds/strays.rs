@@ -55,15 +55,18 @@ fn are_untouched(group: &Group) -> Vec<Flaw> {
     for (index, member) in group.members.iter().enumerate() {
         for (path, model) in &member.needs.strays.strays {
             let undo = match model {
-                Some(model) => format!("give it the service's version, which is {} there", word(model)),
-                None => "move it out of that directory there".to_owned(),
+                Some(model) => format!(
+                    "replace it with the service's version, which is {} there if the service has one",
+                    word(model)
+                ),
+                None => "move it out of its directory".to_owned(),
             };
             // The mount covers it now.
             let first = if index == 0 { "run `standby-runner switchover` to see it, " } else { "" };
 
             flaws.push(Flaw::stated(format!(
                 "{} was changed on the standby {}, where the service does not see it: {first}make that change on the \
-                 primary if you want it, and then {undo}, or {}.",
+                 primary if you want it, and then, on the standby, {undo}, or {}.",
                 word(path),
                 member.address,
                 Subject::Path(path.clone()).way_to_accept()
