@@ -591,6 +591,10 @@ components:
                 type: string
                 nullable: true
                 description: The file that `protect` writes so that it runs only on the primary.
+              twin:
+                type: string
+                nullable: true
+                description: The table of an adopted cron job with the same command.
         takes_units:
           type: boolean
           description: It consists of units, so another can become a part of it.

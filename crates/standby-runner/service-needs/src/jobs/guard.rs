@@ -3,6 +3,7 @@
 //! The job is then the same on all machines, and asks the kernel each time. So nothing has to be switched in a
 //! failover, and a machine that boots after one does not run it. Unlike `exec`, this needs no root.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -12,15 +13,18 @@ use daemon::durable;
 use managed_service::Tool;
 use terminal_text::word;
 
-use super::{JobId, cron, name_of};
+use super::{JobId, OWN_PROGRAMS, OWN_UNITS, cron, name_of};
+use crate::machine::mentions::active_lines;
 use crate::machine::single_file::{Content, REPLACED_FILES, SingleFile};
 use crate::machine::trees::walk;
 
 /// The first line of each file that is written here.
 pub(super) const HEADING: &str =
     "# Written by `standby-runner protect`, so that this job runs only on the primary.\n";
+/// It stands between the test and a command.
+const OR_SKIP: &str = " || exit 0; ";
+const LARGEST_SCRIPT: u64 = 1 << 20;
 const DROP_IN: &str = "zz-muster-primary.conf";
-const OWN_UNITS: &str = "/etc/systemd/system";
 /// A timer is enabled by a link in this directory.
 pub const ENABLED_TIMERS: &str = "/etc/systemd/system/timers.target.wants";
 
@@ -30,7 +34,12 @@ pub(super) fn test_of(mount: &Path) -> String {
 }
 
 fn guard_of(mount: &Path) -> String {
-    format!("{} || exit 0; ", test_of(mount))
+    format!("{}{OR_SKIP}", test_of(mount))
+}
+
+/// What follows the guard in a line.
+pub(super) fn command_in(line: &str) -> Option<&str> {
+    line.split_once(OR_SKIP).map(|(_, command)| command)
 }
 
 fn condition_of(mount: &Path) -> String {
@@ -69,9 +78,7 @@ pub(super) fn add(job: &JobId, guard_file: &Path, mount: &Path) -> anyhow::Resul
 /// # Errors
 /// If a file cannot be written.
 pub fn remove_all(mount: &Path) -> anyhow::Result<()> {
-    let places: Vec<PathBuf> = cron::places().chain([Path::new(OWN_UNITS)]).map(Into::into).collect();
-
-    for (file, _) in walk(&places).filter(|(_, found)| found.is_file()) {
+    for file in files_of_jobs(&[]) {
         let Ok(text) = read(&file) else { continue };
         if text == condition_of(mount) {
             fs::remove_file(&file).with_context(|| format!("cannot remove {}", file.display()))?;
@@ -81,6 +88,22 @@ pub fn remove_all(mount: &Path) -> anyhow::Result<()> {
         }
     }
     Ok(())
+}
+
+/// The jobs and scripts that call `standby-runner exec`, which needs a group. It blocks.
+pub fn callers_of_exec() -> Vec<PathBuf> {
+    let calls_exec = |file: &PathBuf| {
+        let text = text_file::read(file, LARGEST_SCRIPT).unwrap_or_default();
+        active_lines(&text).any(|line| line.contains("standby-runner exec"))
+    };
+    files_of_jobs(&OWN_PROGRAMS).into_iter().filter(calls_exec).collect()
+}
+
+fn files_of_jobs(further_places: &[&str]) -> BTreeSet<PathBuf> {
+    let mut places: Vec<PathBuf> = cron::places().map(Into::into).collect();
+    places.extend(further_places.iter().chain([&OWN_UNITS]).map(Into::into));
+
+    walk(&places).filter(|(_, found)| found.is_file()).map(|(file, _)| file).collect()
 }
 
 fn guarded_script(script: &str, mount: &Path) -> String {

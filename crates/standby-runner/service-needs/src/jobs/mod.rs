@@ -24,6 +24,9 @@ use crate::machine::mentions::paths_in;
 pub(crate) use schedule::Schedule;
 pub use visitor::Visitor;
 
+const OWN_UNITS: &str = "/etc/systemd/system";
+const OWN_PROGRAMS: [&str; 2] = ["/usr/local/sbin", "/usr/local/bin"];
+
 /// It is equal on all machines that have the job.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -60,6 +63,8 @@ pub struct Job {
     pub(crate) files: BTreeSet<PathBuf>,
     /// The file that it gets with a [`guard`], if it can get one.
     pub(crate) guard_file: Option<PathBuf>,
+    /// The table of an adopted cron job with the same command, as after a deploy has installed a changed crontab.
+    pub(crate) twin: Option<PathBuf>,
     /// Its command as it stands in a table of cron.
     #[serde(skip)]
     line: String,
@@ -139,6 +144,7 @@ pub(crate) mod tests {
             triggers: Vec::new(),
             files: BTreeSet::new(),
             guard_file: Some("/etc/cron.d/nightly-00000001".into()),
+            twin: None,
             line: line.to_owned(),
             commands: simple_commands(line),
         }

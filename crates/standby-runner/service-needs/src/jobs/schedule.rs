@@ -9,17 +9,15 @@ use managed_service::dpkg::Dpkg;
 use managed_service::{Options, OtherService, Plan, Service, commands_behind, places};
 use md5::{Digest, Md5};
 
-use super::{Job, JobId, Placement, Visitor, cron, guard, name_of};
+use super::{Job, JobId, OWN_PROGRAMS, OWN_UNITS, Placement, Visitor, cron, guard, name_of};
 use crate::coverage::Coverage;
 use crate::machine::trees::walk;
 
-const OWN_UNITS: &str = "/etc/systemd/system";
 /// It has a name for each unit that is active. A machine without systemd lacks it.
 const ACTIVE_UNITS: &str = "/run/systemd/units";
 /// These work in the service's directories on its behalf, or on that of a person.
 const AGENTS: [&str; 7] = ["standby-runner", "docker.", "containerd.", "ssh.", "sshd.", "user@", "getty@"];
 const INTERPRETERS: [&str; 7] = ["sh", "bash", "python", "perl", "php", "node", "ruby"];
-const OWN_PROGRAMS: [&str; 2] = ["/usr/local/sbin", "/usr/local/bin"];
 const LARGEST_TABLE: u64 = 1 << 20;
 const MOST_FILES: usize = 5000;
 
@@ -131,7 +129,16 @@ fn job_of_unit(OtherService { unit, triggers, description }: OtherService, cover
     });
 
     let guard_file = has_timer.then_some(guard_file);
-    Job { id: JobId::Unit(unit), placement, triggers, files, guard_file, line: String::new(), commands }
+    Job {
+        id: JobId::Unit(unit),
+        placement,
+        triggers,
+        files,
+        guard_file,
+        twin: None,
+        line: String::new(),
+        commands,
+    }
 }
 
 fn files_of_triggers(triggers: &[String]) -> BTreeSet<PathBuf> {
@@ -166,7 +173,7 @@ fn cron_jobs(coverage: &Coverage) -> Vec<Job> {
                 false => Placement::Own,
             };
             let files = programs_in(&commands, coverage);
-            Job { id, placement, triggers: Vec::new(), files, guard_file, line, commands }
+            Job { id, placement, triggers: Vec::new(), files, guard_file, twin: None, line, commands }
         };
 
         if cron::SCRIPTS.iter().any(|place| file.starts_with(place)) {
@@ -184,7 +191,23 @@ fn cron_jobs(coverage: &Coverage) -> Vec<Job> {
             jobs.push(job);
         }
     }
-    jobs
+
+    let with_twin = |job: &Job| Job { twin: twin_of(job, &jobs), ..job.clone() };
+    jobs.iter().map(with_twin).collect()
+}
+
+/// A line that has come back unchanged has none: it moves to the table that it had.
+fn twin_of(job: &Job, all: &[Job]) -> Option<PathBuf> {
+    let tables: Vec<&PathBuf> = all
+        .iter()
+        .filter(|other| {
+            other.placement == Placement::Guarded && guard::command_in(&other.line) == Some(&job.line)
+        })
+        .filter_map(|other| if let JobId::Line(table, _) = &other.id { Some(table) } else { None })
+        .collect();
+
+    let is_back = job.guard_file.as_ref().is_some_and(|own| tables.contains(&own));
+    tables.first().copied().filter(|_| !is_back).cloned()
 }
 
 /// A script among the service's files is not read, since the runner must not wait for its own mount.
@@ -221,4 +244,24 @@ fn programs_in(commands: &[Vec<String>], coverage: &Coverage) -> BTreeSet<PathBu
     }
     programs.retain(|program| name_of(&program.to_string_lossy()) != "standby-runner");
     programs
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::jobs::tests::cron_job;
+
+    #[test]
+    fn a_line_has_a_twin_if_its_command_was_adopted_into_another_table() {
+        let twin = |table: &str, command: &str| {
+            let mut adopted = cron_job(&format!("findmnt /run/a >/dev/null || exit 0; {command}"));
+            adopted.id = JobId::Line(table.into(), 2);
+            adopted.placement = Placement::Guarded;
+            twin_of(&cron_job("pack"), &[adopted])
+        };
+
+        assert_eq!(twin("/etc/cron.d/other", "pack"), Some("/etc/cron.d/other".into()));
+        assert_eq!(twin("/etc/cron.d/other", "pack all"), None);
+        assert_eq!(twin("/etc/cron.d/nightly-00000001", "pack"), None);
+    }
 }

@@ -79,7 +79,9 @@ impl Kind for Jobs {
                 .any(|subject| coverage.ignores(subject) || coverage.declared.undecided.contains(subject));
             // From then on it is compared like any file, so that it can also be changed or removed everywhere.
             let was_copied = job.placement == Placement::Guarded
-                && coverage.equal_files().any(|file| job.files.contains(file));
+                && coverage
+                    .equal_files()
+                    .any(|file| job.files.contains(file) || job.guard_file.as_ref() == Some(file));
             is_accepted || was_copied
         };
 
@@ -132,6 +134,15 @@ fn follow_the_service(group: &Group) -> Vec<Flaw> {
 /// The advice, and the steps of `protect`.
 fn adoption(member: &Member, job: &Job) -> (String, Vec<Remedy>) {
     let by_protect = "run `standby-runner protect`".to_owned();
+
+    // Only its owner knows whether it replaces the other.
+    if let Some(twin) = &job.twin {
+        let advice = format!(
+            "its command is also in {}, so to keep it from running twice, set its times there and remove this line",
+            word(twin)
+        );
+        return (advice, Vec::new());
+    }
 
     match (&job.id, &job.guard_file) {
         // It may be an agent that manages this machine, and so has to run on each.
@@ -232,6 +243,13 @@ mod tests {
 
         assert!(matches!(copy, Remedy::Copy { copy, .. } if copy.source == "m0"));
         assert!(added.iter().all(|remedy| *remedy == Remedy::Unit { name: "pack.timer".into() }));
+    }
+
+    #[test]
+    fn a_command_that_was_adopted_with_other_times_is_not_adopted_again() {
+        let mut job = cron_job("pack");
+        job.twin = Some("/etc/cron.d/nightly-00000002".into());
+        assert!(remedies(&job, true).is_empty());
     }
 
     #[test]

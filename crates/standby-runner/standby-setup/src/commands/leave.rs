@@ -394,6 +394,17 @@ impl Leaving<'_> {
         }
         self.state_dir().name_what_is_kept()?;
 
+        let remedy = match departure.outcome {
+            Outcome::Retired => "Remove those that were for this service",
+            Outcome::Untouched | Outcome::Restored => {
+                "Let those that are for this service run their commands directly"
+            }
+        };
+        self.host.say_list(
+            &format!("These jobs call `standby-runner exec`, which fails without the group. {remedy}:"),
+            self.host.service.callers_of_exec().iter().map(terminal_text::word),
+        );
+
         if departure.is_forced && departure.outcome != Outcome::Restored {
             self.host.say(format!(
                 "If the group goes on, run `standby-runner remove {}` on one of its machines, or \

@@ -70,6 +70,9 @@ pub(crate) trait Installation: Send + Sync {
     /// Starts the service as it was installed, now and at each boot.
     fn resume_alone(&self, settings: &Settings) -> anyhow::Result<()>;
 
+    /// The files of jobs that call `standby-runner exec`.
+    fn callers_of_exec(&self) -> Vec<PathBuf>;
+
     /// Keeps the service stopped, also after a boot.
     fn retire(&self, settings: &Settings) -> anyhow::Result<()>;
 }

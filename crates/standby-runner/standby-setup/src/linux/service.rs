@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
+use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
 use managed_service::{OpenFiles, Service, sockets};
@@ -82,6 +83,10 @@ impl Installation for InstalledService {
     fn resume_alone(&self, settings: &Settings) -> anyhow::Result<()> {
         guard::remove_all(&private_mount(settings.id()))?;
         settings.plan()?.resume_alone()
+    }
+
+    fn callers_of_exec(&self) -> Vec<PathBuf> {
+        guard::callers_of_exec()
     }
 
     fn retire(&self, settings: &Settings) -> anyhow::Result<()> {

@@ -165,6 +165,10 @@ impl Installation for Process {
         Ok(true)
     }
 
+    fn callers_of_exec(&self) -> Vec<PathBuf> {
+        Vec::new()
+    }
+
     fn resume_alone(&self, _settings: &Settings) -> anyhow::Result<()> {
         self.systemctl(&["enable", SERVICE])?;
         self.remove_fence();
