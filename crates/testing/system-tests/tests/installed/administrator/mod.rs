@@ -19,6 +19,9 @@ const MOST_STEPS: usize = 40;
 /// The runner looks at the service's sockets only every 15 s.
 const TIME_TO_NOTICE: Duration = Duration::from_secs(17);
 const PAUSE: Duration = Duration::from_secs(2);
+/// The story has no faults, and in half an hour a busy host may stall for longer than the usual lease.
+const LENGTHEN_LEASE: &str = "mkdir /etc/systemd/system/standby-runner@.service.d
+printf '[Service]\\nEnvironment=STANDBY_RUNNER_EXPIRY=20s\\n' >/etc/systemd/system/standby-runner@.service.d/lease.conf";
 
 struct Administrator<'a> {
     lab: &'a Lab,
@@ -36,6 +39,7 @@ async fn whenever_status_passes_each_machine_runs_the_service_with_all_changes()
     let lab = Lab::with_more(3, "muster/website-test", include_str!("../website.Dockerfile")).await;
     let [first, second, third] = &lab.machines[..] else { unreachable!() };
     first.sh(changes::OFFER_PACKAGES);
+    lab.on_each(LENGTHEN_LEASE);
     lab.on_each(changes::PREPARE_EACH);
 
     let join = without_kills(first, "standby-runner setup --unit nginx --address $HERE --yes");
