@@ -14,7 +14,6 @@ use super::envelope::{Content, Reply};
 use super::fault::Fault;
 use super::missing_nodes;
 use crate::sequencer::nodes::Nodes;
-use crate::upstream::dictionary;
 
 #[derive(Serialize)]
 struct AbsentNodeView {
@@ -35,7 +34,7 @@ pub(super) async fn list(nodes: &Nodes) -> Reply {
         let view = |node: &NodeId| AbsentNodeView {
             node: node.to_string(),
             name: log.name(node).map(|name| name.to_string()),
-            translations: dictionary::count_pairs(&log, node),
+            translations: log.count_pairs(node),
             first_missed: log.first_missed(node).map(|sequence| sequence.0),
             catches_up: log.would_catch_up(node),
         };

@@ -19,7 +19,6 @@ use crate::leader_client::LeaderClient;
 use crate::sequencer::nodes::Nodes;
 use crate::state::Shared;
 use crate::status_report::{Part, Report};
-use crate::upstream::dictionary;
 
 /// `peers` is set if the log is in Redis. The leader then answers for all proxies.
 pub(super) async fn of_sequencer(nodes: &Nodes, peers: Option<&LeaderClient>) -> Reply {
@@ -75,9 +74,5 @@ fn kept_tables(nodes: &Nodes) -> Vec<Part> {
     };
 
     let absent = log.absent_nodes();
-    absent
-        .iter()
-        .filter(|node| dictionary::has_table(log, node) && !table.is_missing(node))
-        .map(row)
-        .collect()
+    absent.iter().filter(|node| log.has_pairs(node) && !table.is_missing(node)).map(row).collect()
 }

@@ -154,6 +154,11 @@ pub fn pack<'a>(items: impl IntoIterator<Item = &'a [u8]>) -> Vec<u8> {
     packed
 }
 
+/// The bytes that [`pack`] makes of one item.
+pub fn packed_len(item: &[u8]) -> usize {
+    size_of::<u32>() + item.len()
+}
+
 /// Splits what [`pack`] has joined.
 pub fn unpack(mut packed: Bytes) -> impl Iterator<Item = Bytes> {
     std::iter::from_fn(move || {

@@ -1,21 +1,31 @@
 //! Copies each node's table of translated values from the leader: once whole, and then its additions.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use common::node::NodeId;
+use futures_util::stream;
+use http_body::Frame;
+use http_body_util::{BodyExt, StreamBody};
 use serde::{Deserialize, Serialize};
+use translate::Pairs;
+use translate::note::{self, Note};
 
 use super::follower::Follower;
 use super::views;
 use crate::leader_client::RETRY_DELAY;
-use crate::leader_client::message::{Call, Message, pack, unpack};
+use crate::leader_client::message::{Call, Message, pack, packed_len, unpack};
+use crate::leader_client::pipe_body::PipeBody;
 use crate::leader_client::pipes::Pipe;
 use crate::leader_client::view::Position;
 use crate::sequencer::Sequencer;
-use crate::upstream::dictionary::Version;
+use crate::upstream::dictionary::{Update, Version};
 use crate::upstream::state::NodeState;
+
+/// The number of pairs that are encoded at once. Usual ones then fill about one message.
+const BATCH: usize = 512;
 
 /// What the pairs in an answer amount to.
 #[derive(Serialize, Deserialize)]
@@ -46,20 +56,47 @@ pub(super) async fn fetch(follower: Arc<Follower>) {
 
 async fn fetch_one(follower: &Follower, node_state: Arc<NodeState>, known: Version) -> Option<()> {
     let call = Message::new(Call::Pairs { node: node_state.id.to_string(), known }, "");
-    let (_, coverage, data) = follower.peers.call(&call, Duration::ZERO).await.ok()?.whole_answer().await?;
+    let (_, coverage, body) = follower.peers.call(&call, Duration::ZERO).await.ok()?.begun_answer().await?;
     let Coverage { is_whole, version, term, position } = serde_json::from_str(&coverage?).ok()?;
-    let mut items = unpack(data);
-    let notes = std::iter::from_fn(move || items.next().zip(items.next()));
+
     if is_whole {
+        let mut pairs = Pairs::default();
+        receive_notes(body, |notes| notes.iter().for_each(|(key, value)| pairs.add_note(key, value))).await?;
+
         let node_state = node_state.clone();
-        threads::blocking(move || node_state.dictionary.load(&notes.collect::<Vec<_>>())).await;
+        threads::blocking(move || node_state.dictionary.load(pairs)).await;
     } else {
-        node_state.dictionary.add_notes(notes, follower.shared.config.load().translate.limits);
+        let limits = follower.shared.config.load().translate.limits;
+        let add = |notes: &[Note]| {
+            let pairs = notes.iter().filter_map(|(key, value)| note::decode(key, value));
+            node_state.dictionary.add_copied(pairs, limits);
+        };
+        receive_notes(body, add).await?;
     }
+
     let mut state = follower.lock();
     state.active.get_mut(&node_state.id).filter(|own| Arc::ptr_eq(&own.node_state, &node_state))?.pairs =
         (version, term, position);
     Some(())
+}
+
+/// Hands on the notes of an answer as they arrive. `None` if it breaks off.
+async fn receive_notes(mut body: PipeBody, mut take: impl FnMut(&[Note])) -> Option<()> {
+    let mut unread = Bytes::new();
+    while let Some(frame) = body.frame().await {
+        unread = [unread, frame.ok()?.into_data().ok()?].concat().into();
+        take(&split_notes(&mut unread));
+    }
+    unread.is_empty().then_some(())
+}
+
+/// Takes the notes that are complete off the front.
+fn split_notes(packed: &mut Bytes) -> Vec<Note> {
+    let mut items = unpack(packed.clone());
+    let notes: Vec<Note> = std::iter::from_fn(|| items.next().zip(items.next())).collect();
+
+    packed.advance(notes.iter().map(|(key, value)| packed_len(key) + packed_len(value)).sum());
+    notes
 }
 
 /// At the leader: sends the pairs that a proxy with the version `known` lacks.
@@ -73,14 +110,33 @@ pub(super) async fn serve(
     let id: NodeId = node.parse().ok()?;
     let node_state = sequencer.shared.table.load().get(&id)?.node_state.clone();
     let position = views::position(&node_state);
-    let (version, added) = node_state.dictionary.added_since(known);
-    let coverage = Coverage { is_whole: added.is_none(), version, term, position };
-    let packed =
-        |notes: Vec<(Bytes, Bytes)>| pack(notes.iter().flat_map(|(key, value)| [&key[..], &value[..]]));
-    let log = sequencer.log.clone();
-    let data = match added {
-        Some(added) => packed(added),
-        None => threads::blocking(move || packed(log.notes(&id))).await,
-    };
-    pipe.answer(200, serde_json::to_string(&coverage).ok(), data.into()).await
+    let Update { version, is_whole, mut pairs } = node_state.dictionary.update_since(known);
+    let coverage = Coverage { is_whole, version, term, position };
+
+    let frames = std::iter::from_fn(move || {
+        let notes: Vec<Note> = pairs.by_ref().take(BATCH).map(|pair| note::encode(&pair)).collect();
+        let data = pack(notes.iter().flat_map(|(key, value)| [&key[..], &value[..]]));
+        (!data.is_empty()).then(|| Ok::<_, Infallible>(Frame::data(Bytes::from(data))))
+    });
+    pipe.answer_with(200, serde_json::to_string(&coverage).ok(), StreamBody::new(stream::iter(frames))).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn notes_come_out_whole_wherever_a_message_ends() {
+        let packed = pack([&b"=one"[..], b"1", b"=two", b""]);
+
+        for end in 0..=packed.len() {
+            let mut unread = Bytes::copy_from_slice(&packed[..end]);
+            let mut notes = split_notes(&mut unread);
+            unread = [&unread, &packed[end..]].concat().into();
+            notes.extend(split_notes(&mut unread));
+
+            assert_eq!(notes, [("=one".into(), "1".into()), ("=two".into(), "".into())], "after {end} bytes");
+            assert!(unread.is_empty());
+        }
+    }
 }

@@ -3,40 +3,31 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
 use common::node::NodeId;
 use serde::{Deserialize, Serialize};
-use translate::{Limits, Pair, Table, TableFull};
+use translate::{Limits, Pair, Pairs, Table, TableFull, note};
 use update_log::UpdateLog;
-
-/// The key of a pair's note is this, followed by the public value.
-const NOTE: &[u8] = b"=";
-
-/// Whether the log has any pair for a node, which may be absent.
-pub fn has_table(log: &UpdateLog, node: &NodeId) -> bool {
-    log.count_notes(node, NOTE, 1) > 0
-}
-
-/// The number of pairs that the log has for a node, which may be absent. It reads all notes of that node.
-pub fn count_pairs(log: &UpdateLog, node: &NodeId) -> usize {
-    log.count_notes(node, NOTE, usize::MAX)
-}
 
 /// The nodes, with a queue or absent, for which the log has pairs.
 pub fn nodes_with_tables(log: &UpdateLog) -> Vec<NodeId> {
-    log.nodes().into_iter().chain(log.absent_nodes()).filter(|node| has_table(log, node)).collect()
+    log.nodes().into_iter().chain(log.absent_nodes()).filter(|node| log.has_pairs(node)).collect()
 }
 
-/// Maximum number of additions that are kept for copies of the table.
-const MAX_ADDED: usize = 4096;
+/// Maximum number of added cookies and validators that are kept for copies of the table.
+const MAX_RECENT: usize = 4096;
 
 /// A state of a table: a random number for each time that it was loaded, and the additions since. Zero if it is empty.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Version(u32, u64);
 
 impl Version {
+    fn random() -> Self {
+        Self(rand::random::<u32>().max(1), 0)
+    }
+
     /// Whether the table has no pairs.
     pub fn is_empty(self) -> bool {
         self == Self::default()
@@ -48,14 +39,63 @@ impl Version {
     }
 }
 
+/// What was added to a table since it was loaded. The ids need no entries, because the table has them in order.
+#[derive(Default)]
+struct History {
+    version: Version,
+    /// The last cookies and validators, each with its number among the additions.
+    recent: VecDeque<(u64, Pair)>,
+    /// The number of the last one that `recent` no longer has.
+    last_dropped: u64,
+}
+
+impl History {
+    /// Counts an addition, which is given unless it is an id.
+    fn record(&mut self, other: Option<&Pair>) {
+        if self.version.is_empty() {
+            self.version = Version::random();
+        }
+        self.version.1 += 1;
+
+        self.recent.extend(other.map(|pair| (self.version.1, pair.clone())));
+        if self.recent.len() > MAX_RECENT
+            && let Some((number, _)) = self.recent.pop_front()
+        {
+            self.last_dropped = number;
+        }
+    }
+
+    /// How many ids were added after `known`, and which other pairs. `None` if that is not known.
+    fn since(&self, known: Version) -> Option<(u32, Vec<Pair>)> {
+        if !self.version.includes(known) || known.1 < self.last_dropped {
+            return None;
+        }
+
+        let first = self.recent.partition_point(|(number, _)| *number <= known.1);
+        let others: Vec<Pair> = self.recent.range(first..).map(|(_, pair)| pair.clone()).collect();
+        let ids = self.version.1 - known.1 - others.len() as u64;
+        Some((ids.try_into().ok()?, others))
+    }
+}
+
+/// What a copy of a table lacks.
+pub struct Update {
+    /// The version that the copy has with these pairs.
+    pub version: Version,
+    /// Whether they replace those that it has.
+    pub is_whole: bool,
+    /// They are read without a lock.
+    pub pairs: Box<dyn Iterator<Item = Pair> + Send>,
+}
+
 /// The table of one node.
 #[derive(Default)]
 pub struct Dictionary {
     table: RwLock<Table>,
     /// Spares the requests to a node with an empty table the lock.
     in_use: AtomicBool,
-    /// Its version, and the notes of the last additions.
-    added: Mutex<(Version, VecDeque<(Bytes, Bytes)>)>,
+    /// It changes only under the table's write lock, so that the two agree under its read lock.
+    history: Mutex<History>,
 }
 
 impl fmt::Debug for Dictionary {
@@ -65,47 +105,52 @@ impl fmt::Debug for Dictionary {
 }
 
 impl Dictionary {
-    /// Replaces the table with the pairs among a node's notes.
-    pub fn load(&self, notes: &[(Bytes, Bytes)]) {
-        let pairs = notes.iter().filter(|(key, _)| key.starts_with(NOTE));
-        let table = Table::new(
-            pairs.filter_map(|(key, value)| Pair::decode(key.slice(NOTE.len()..), value)).collect(),
-        );
-        self.in_use.store(!table.is_empty(), SeqCst);
-        *self.table.write().unwrap_or_else(PoisonError::into_inner) = table;
-        *self.added() =
-            (Version(if self.is_in_use() { rand::random::<u32>().max(1) } else { 0 }, 0), VecDeque::new());
+    /// Replaces the table. That takes a while with millions of ids, so call it where blocking is allowed.
+    pub fn load(&self, pairs: Pairs) {
+        let loaded = Table::load(pairs);
+        let is_empty = loaded.is_empty();
+        let version = if is_empty { Version::default() } else { Version::random() };
+
+        let mut table = self.table_mut();
+        let replaced = std::mem::replace(&mut *table, loaded);
+        self.in_use.store(!is_empty, SeqCst);
+        *self.history() = History { version, ..History::default() };
+
+        // No request should wait while the old table is freed.
+        drop(table);
+        drop(replaced);
     }
 
-    fn added(&self) -> MutexGuard<'_, (Version, VecDeque<(Bytes, Bytes)>)> {
-        self.added.lock().unwrap_or_else(PoisonError::into_inner)
+    fn history(&self) -> MutexGuard<'_, History> {
+        self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The version now.
     pub fn version(&self) -> Version {
-        self.added().0
+        self.history().version
     }
 
-    /// The version now, and the notes that were added after `known`; `None` if they are not all kept.
-    pub fn added_since(&self, known: Version) -> (Version, Option<Vec<(Bytes, Bytes)>>) {
-        let (version, notes) = &*self.added();
-        let count = version.includes(known).then(|| usize::try_from(version.1 - known.1).ok()).flatten();
-        (
-            *version,
-            count
-                .and_then(|count| notes.len().checked_sub(count))
-                .map(|at| notes.range(at..).cloned().collect()),
-        )
+    /// What a copy with the version `known` lacks.
+    pub fn update_since(&self, known: Version) -> Update {
+        let table = self.table();
+        let history = self.history();
+        let (version, added) = (history.version, history.since(known));
+        drop(history);
+
+        let Some((id_count, others)) = added else {
+            return Update { version, is_whole: true, pairs: Box::new(table.pairs().into_each()) };
+        };
+        let ids = table.ids().pairs_from(table.ids().len() - id_count).map(Pair::of_id);
+        Update { version, is_whole: false, pairs: Box::new(ids.chain(others)) }
     }
 
-    /// Adds the pairs in notes of the table that this one copies.
-    pub fn add_notes(&self, notes: impl Iterator<Item = (Bytes, Bytes)>, limits: Limits) {
+    /// Adds pairs of the table that this one copies.
+    pub fn add_copied(&self, pairs: impl Iterator<Item = Pair>, limits: Limits) {
         // The original has decided how many ids there may be.
         let limits = Limits { ids: usize::MAX, ..limits };
-        let mut table = self.table.write().unwrap_or_else(PoisonError::into_inner);
-        for pair in
-            notes.filter_map(|(key, value)| Pair::decode(key.slice_ref(key.strip_prefix(NOTE)?), &value))
-        {
+
+        let mut table = self.table_mut();
+        for pair in pairs {
             let _ = table.insert(pair, limits);
             self.in_use.store(true, SeqCst);
         }
@@ -121,7 +166,11 @@ impl Dictionary {
         self.table.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a pair, and calls `note` with each note to set or remove. Returns how many pairs were forgotten.
+    fn table_mut(&self) -> RwLockWriteGuard<'_, Table> {
+        self.table.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds a pair, and calls `store` with each note to set or remove. Returns how many pairs were forgotten.
     ///
     /// # Errors
     /// [`TableFull`].
@@ -129,22 +178,58 @@ impl Dictionary {
         &self,
         pair: &Pair,
         limits: Limits,
-        note: impl Fn(Bytes, Option<Bytes>),
+        store: impl Fn(Bytes, Option<Bytes>),
     ) -> Result<usize, TableFull> {
-        let key_of = |pair: &Pair| Bytes::from([NOTE, &pair.public].concat());
-        let (key, value) = (key_of(pair), pair.encode());
-        let forgotten =
-            self.table.write().unwrap_or_else(PoisonError::into_inner).insert(pair.clone(), limits)?;
+        let mut table = self.table_mut();
+        let ids_before = table.ids().len();
+        let forgotten = table.insert(pair.clone(), limits)?;
+
+        let is_new_id = table.ids().len() > ids_before;
         self.in_use.store(true, SeqCst);
-        forgotten.iter().for_each(|pair| note(key_of(pair), None));
-        note(key.clone(), Some(value.clone()));
-        let (version, notes) = &mut *self.added();
-        *version =
-            Version(if version.is_empty() { rand::random::<u32>().max(1) } else { version.0 }, version.1 + 1);
-        if notes.len() == MAX_ADDED {
-            notes.pop_front();
+        self.history().record((!is_new_id).then_some(pair));
+        drop(table);
+
+        for (key, _) in forgotten.iter().map(note::encode) {
+            store(key, None);
         }
-        notes.push_back((key, value));
+        let (key, value) = note::encode(pair);
+        store(key, Some(value));
         Ok(forgotten.len())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use translate::Kind;
+
+    use super::*;
+
+    fn add(dictionary: &Dictionary, kind: Kind, numbers: std::ops::Range<usize>) {
+        let limits = Limits { ids: usize::MAX, cookies: usize::MAX, age: u64::MAX };
+        for number in numbers {
+            let [public, own] = ["public", "own"].map(|name| format!("{name}-{number}").into());
+            dictionary.add(&Pair { kind, public, own, learnt: 0 }, limits, |_, _| {}).unwrap();
+        }
+    }
+
+    #[test]
+    fn a_copy_gets_only_what_it_lacks_however_many_ids_that_are() {
+        let dictionary = Dictionary::default();
+        add(&dictionary, Kind::Id, 0..10);
+        add(&dictionary, Kind::Cookie, 10..20);
+        let known = dictionary.version();
+
+        add(&dictionary, Kind::Cookie, 20_000..20_010);
+        add(&dictionary, Kind::Id, 20..20_000);
+        let update = dictionary.update_since(known);
+        assert_eq!((update.is_whole, update.version), (false, dictionary.version()));
+        assert!(
+            update.pairs.map(|pair| pair.public).eq((20..20_010).map(|number| format!("public-{number}")))
+        );
+
+        add(&dictionary, Kind::Cookie, 20_010..20_010 + MAX_RECENT);
+        assert!(!dictionary.update_since(update.version).is_whole);
+        let update = dictionary.update_since(known);
+        assert_eq!((update.is_whole, update.pairs.count()), (true, 20_010 + MAX_RECENT));
     }
 }

@@ -31,6 +31,11 @@ pub(crate) fn unescape(text: &[u8]) -> Option<(Vec<u8>, usize)> {
     }
 }
 
+/// Whether this byte always stands for itself. In a form, a plus stands for a space.
+pub(crate) fn is_literal(byte: u8) -> bool {
+    !b"%\\&+".contains(&byte)
+}
+
 /// Whether more input is needed to tell which character `text` begins with.
 pub(crate) fn is_incomplete(text: &[u8]) -> bool {
     let [first, rest @ ..] = text else { return true };

@@ -1,42 +1,53 @@
-//! The ids of a table, which are never forgotten and so may be millions. Each costs about 30 bytes beyond its values.
+//! Finds the ids of a table by either value. The indexes cost 13 to 24 bytes for each pair.
 
 use std::hash::BuildHasher;
 use std::sync::atomic::AtomicBool;
 
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
+use hashbrown::hash_table::Entry;
 
-/// The values are in blocks of so many pairs, and the indexes in shards, so that no growth holds requests up.
-const BLOCK: usize = 4096;
+use crate::id_list::{IdList, OWN, PUBLIC};
+use crate::sorted_ids::SortedIds;
+use crate::tokens::is_token;
+
+/// The indexes are in shards, so that no growth holds requests up.
 const SHARDS: usize = 32;
 
-/// Positions in a pair.
-pub(crate) const PUBLIC: usize = 0;
-pub(crate) const OWN: usize = 1;
-
-/// Pairs, numbered in the order in which they were added.
-#[derive(Default)]
 pub(crate) struct Ids {
-    blocks: Vec<Block>,
+    list: IdList,
     /// For each position in a pair: the number of the newest pair with a value.
     indexes: [[HashTable<u32>; SHARDS]; 2],
     hasher: RandomState,
+    /// For each position: the ids that are no token, or whose counterpart is none.
+    whole: [SortedIds; 2],
+    /// For each pair: whether a request with its public value has been translated.
+    used: Vec<AtomicBool>,
+    /// The number of public values.
     count: usize,
 }
 
-#[derive(Default)]
-struct Block {
-    text: Vec<u8>,
-    /// Where each pair's values end.
-    ends: Vec<[u32; 2]>,
-    used: Vec<AtomicBool>,
+/// The whole ids at one position of the pairs.
+#[derive(Clone, Copy)]
+pub(crate) struct WholeIds<'a> {
+    list: &'a IdList,
+    sorted: &'a SortedIds,
 }
 
-fn values(blocks: &[Block], number: u32) -> [&[u8]; 2] {
-    let (Block { text, ends, .. }, at) = (&blocks[number as usize / BLOCK], number as usize % BLOCK);
-    let start = at.checked_sub(1).map_or(0, |before| ends[before][OWN] as usize);
-    let [middle, end] = ends[at].map(|end| end as usize);
-    [&text[start..middle], &text[middle..end]]
+impl<'a> WholeIds<'a> {
+    pub(crate) fn is_empty(self) -> bool {
+        self.sorted.is_empty()
+    }
+
+    /// The length of the shortest one.
+    pub(crate) fn shortest(self) -> usize {
+        self.sorted.shortest()
+    }
+
+    /// The least one that begins with `prefix`.
+    pub(crate) fn first_with(self, prefix: &[u8]) -> Option<&'a [u8]> {
+        self.sorted.first_with(self.list, prefix)
+    }
 }
 
 /// A table uses the lowest and the highest bits of a hash.
@@ -44,67 +55,100 @@ fn shard(hash: u64) -> usize {
     (hash >> 32) as usize % SHARDS
 }
 
+fn is_whole(pair: [&[u8]; 2]) -> bool {
+    !pair.into_iter().all(is_token)
+}
+
+impl Default for Ids {
+    fn default() -> Self {
+        Self::new(IdList::default())
+    }
+}
+
 impl Ids {
+    pub(crate) fn new(list: IdList) -> Self {
+        let numbers = 0..list.len();
+        let whole_numbers: Vec<u32> = numbers.clone().filter(|number| is_whole(list.pair(*number))).collect();
+        let empty_index = || std::array::from_fn(|_| HashTable::with_capacity(numbers.len() / SHARDS));
+
+        let mut ids = Self {
+            indexes: [empty_index(), empty_index()],
+            hasher: RandomState::default(),
+            whole: [PUBLIC, OWN].map(|position| SortedIds::new(&list, position, &whole_numbers)),
+            used: numbers.clone().map(|_| AtomicBool::new(false)).collect(),
+            count: 0,
+            list,
+        };
+        numbers.for_each(|number| ids.index(number));
+        ids
+    }
+
     /// The number of public values.
     pub(crate) fn len(&self) -> usize {
         self.count
     }
 
-    fn number(&self, position: usize, value: &[u8]) -> Option<u32> {
-        let hash = self.hasher.hash_one(value);
-        let has_it = |number: &u32| values(&self.blocks, *number)[position] == value;
-        self.indexes[position][shard(hash)].find(hash, has_it).copied()
+    pub(crate) fn list(&self) -> &IdList {
+        &self.list
+    }
+
+    pub(crate) fn whole(&self, position: usize) -> WholeIds<'_> {
+        WholeIds { list: &self.list, sorted: &self.whole[position] }
     }
 
     /// The pair with this value at this position, and its mark of use.
     pub(crate) fn find(&self, position: usize, value: &[u8]) -> Option<([&[u8]; 2], &AtomicBool)> {
-        let number = self.number(position, value)?;
-        let used = &self.blocks[number as usize / BLOCK].used[number as usize % BLOCK];
-        Some((values(&self.blocks, number), used))
-    }
+        let hash = self.hasher.hash_one(value);
+        let has_it = |number: &u32| self.list.value(*number, position) == value;
 
-    /// The pairs from a number on, each with its number.
-    pub(crate) fn from(&self, first: u32) -> impl Iterator<Item = (u32, [&[u8]; 2])> {
-        let all = (first..self.next_number()).map(|number| (number, values(&self.blocks, number)));
-        all.filter(|(number, pair)| self.number(PUBLIC, pair[PUBLIC]) == Some(*number))
-    }
-
-    fn next_number(&self) -> u32 {
-        let number = self.blocks.last().map_or(0, |last| (self.blocks.len() - 1) * BLOCK + last.ends.len());
-        u32::try_from(number).expect("so many ids would take over 100 GiB")
+        let number = *self.indexes[position][shard(hash)].find(hash, has_it)?;
+        Some((self.list.pair(number), &self.used[number as usize]))
     }
 
     /// Adds a pair, which replaces one with the same public value.
     pub(crate) fn add(&mut self, pair: [&[u8]; 2]) {
-        match self.number(PUBLIC, pair[PUBLIC]) {
-            Some(old) => {
-                let hash = self.hasher.hash_one(values(&self.blocks, old)[OWN]);
-                let _ = self.indexes[OWN][shard(hash)]
-                    .find_entry(hash, |number| *number == old)
-                    .map(|own| own.remove());
-            }
+        if self.find(PUBLIC, pair[PUBLIC]).is_some_and(|(known, _)| known == pair) {
+            return;
+        }
+
+        let number = self.list.len();
+        self.list.push(pair);
+        self.used.push(AtomicBool::new(false));
+        self.index(number);
+
+        if is_whole(pair) {
+            self.whole.iter_mut().for_each(|sorted| sorted.insert(&self.list, number));
+        }
+    }
+
+    fn index(&mut self, number: u32) {
+        match self.index_value(number, PUBLIC) {
+            Some(replaced) => self.unindex_own_value(replaced),
             None => self.count += 1,
         }
-        let number = self.next_number();
-        if (number as usize).is_multiple_of(BLOCK) {
-            self.blocks.last_mut().into_iter().for_each(|full| full.text.shrink_to_fit());
-            self.blocks.push(Block::default());
+        self.index_value(number, OWN);
+    }
+
+    /// Returns the number that the index had for that value.
+    fn index_value(&mut self, number: u32, position: usize) -> Option<u32> {
+        let value_of = |number: &u32| self.list.value(*number, position);
+        let hash_of = |number: &u32| self.hasher.hash_one(value_of(number));
+        let is_same = |other: &u32| value_of(other) == value_of(&number);
+
+        let hash = hash_of(&number);
+        match self.indexes[position][shard(hash)].entry(hash, is_same, hash_of) {
+            Entry::Occupied(mut known) => Some(std::mem::replace(known.get_mut(), number)),
+            Entry::Vacant(vacant) => {
+                vacant.insert(number);
+                None
+            }
         }
-        let Block { text, ends, used } = &mut self.blocks[number as usize / BLOCK];
-        ends.push(pair.map(|value| {
-            text.extend_from_slice(value);
-            u32::try_from(text.len()).expect("a value is far below 1 MiB")
-        }));
-        used.push(AtomicBool::new(false));
-        for (position, index) in self.indexes.iter_mut().enumerate() {
-            let (value_of, hash) = (
-                |number: &u32| values(&self.blocks, *number)[position],
-                self.hasher.hash_one(pair[position]),
-            );
-            let is_same = |other: &u32| value_of(other) == pair[position];
-            index[shard(hash)]
-                .entry(hash, is_same, |other| self.hasher.hash_one(value_of(other)))
-                .insert(number);
+    }
+
+    fn unindex_own_value(&mut self, number: u32) {
+        let hash = self.hasher.hash_one(self.list.value(number, OWN));
+        if let Ok(found) = self.indexes[OWN][shard(hash)].find_entry(hash, |other| *other == number) {
+            found.remove();
         }
     }
 }
@@ -114,18 +158,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pairs_are_found_across_blocks_and_the_newest_counts() {
-        let (mut ids, pair) = (Ids::default(), |n: usize| [format!("public-{n}"), format!("own-{n}")]);
-        (0..3 * BLOCK).for_each(|n| ids.add(pair(n).each_ref().map(String::as_bytes)));
-        ids.add([b"public-7", b"other"]);
-        let found = |position, value: &str| {
-            ids.find(position, value.as_bytes())
-                .map(|(pair, _)| pair.map(|value| String::from_utf8_lossy(value).into_owned()))
-        };
-        for n in (0..3 * BLOCK).filter(|n| *n != 7) {
-            assert_eq!([PUBLIC, OWN].map(|at| found(at, &pair(n)[at])), [Some(pair(n)), Some(pair(n))]);
+    fn pairs_are_found_by_either_value_and_the_newest_counts() {
+        const COUNT: usize = 5000;
+        let pair = |n: usize| [format!("public-{n}"), format!("own-{n}")];
+        let mut added = Ids::default();
+        (0..COUNT).for_each(|n| added.add(pair(n).each_ref().map(String::as_bytes)));
+        added.add([b"public-7", b"other"]);
+        added.add([b"public-8", b"own-8"]);
+        let loaded = Ids::new(added.list().clone());
+
+        for ids in [added, loaded] {
+            let found = |position, value: &str| {
+                ids.find(position, value.as_bytes())
+                    .map(|(pair, _)| pair.map(|value| String::from_utf8_lossy(value).into_owned()))
+            };
+            for n in (0..COUNT).filter(|n| *n != 7) {
+                assert_eq!([PUBLIC, OWN].map(|at| found(at, &pair(n)[at])), [Some(pair(n)), Some(pair(n))]);
+            }
+            assert_eq!(
+                (found(PUBLIC, "public-7").unwrap()[OWN].as_str(), found(OWN, "own-7")),
+                ("other", None)
+            );
+            assert_eq!((ids.len(), ids.list().len() as usize), (COUNT, COUNT + 1));
         }
-        assert_eq!((found(PUBLIC, "public-7").unwrap()[OWN].as_str(), found(OWN, "own-7")), ("other", None));
-        assert_eq!((ids.len(), ids.from(0).count()), (3 * BLOCK, 3 * BLOCK));
     }
 }

@@ -1,12 +1,9 @@
 //! Substitutes a table's values in bytes that arrive in any pieces: tokens, and ids of any other alphabet.
 
-use std::collections::BTreeSet;
-use std::ops::Bound::{Included, Unbounded};
 use std::task::Poll;
 
-use bytes::Bytes;
-
-use crate::escapes::{escape, is_incomplete, unescape};
+use crate::escapes::{escape, is_incomplete, is_literal, unescape};
+use crate::ids::WholeIds;
 use crate::tokens::{Tokenizer, is_in_token};
 use crate::{Content, Direction, Table};
 
@@ -103,9 +100,14 @@ impl Rewriter {
 }
 
 /// The longest of the `ids` that `text` begins with, escaped or not, and its length there.
-fn longest<'a>(ids: &'a BTreeSet<Bytes>, text: &[u8], is_last: bool) -> Poll<Option<(&'a [u8], usize)>> {
+fn longest<'a>(ids: WholeIds<'a>, text: &[u8], is_last: bool) -> Poll<Option<(&'a [u8], usize)>> {
+    // No id ends within the first bytes, so one search takes all of those that need no reading.
+    let start = text.iter().take(ids.shortest()).take_while(|byte| is_literal(**byte)).count();
+    let first = if start == 0 { Some(&[][..]) } else { ids.first_with(&text[..start]) };
+    let Some(first) = first else { return Poll::Ready(None) };
+
     // `id` is the first that begins with what has been read, which is `matched` bytes of it.
-    let (mut id, mut matched, mut at, mut found): (&[u8], _, _, _) = (b"", 0, 0, None);
+    let (mut id, mut matched, mut at, mut found) = (first, start, start, None);
     loop {
         let rest = &text[at..];
         if !is_last && is_incomplete(rest) {
@@ -119,8 +121,7 @@ fn longest<'a>(ids: &'a BTreeSet<Bytes>, text: &[u8], is_last: bool) -> Poll<Opt
                 return Some((id, matched + bytes.len(), at + length));
             }
             let prefix = [&id[..matched], bytes].concat();
-            let next = ids.range::<[u8], _>((Included(&prefix[..]), Unbounded)).next()?;
-            next.starts_with(&prefix).then_some((&next[..], prefix.len(), at + length))
+            Some((ids.first_with(&prefix)?, prefix.len(), at + length))
         };
         let next = (unescape(rest).and_then(|(bytes, length)| step(&bytes, length)))
             .or_else(|| step(rest.get(..1)?, 1))

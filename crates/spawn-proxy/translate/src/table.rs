@@ -1,14 +1,15 @@
 //! The table of one node: public values and its own.
 
 use std::borrow::Cow;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bytes::Bytes;
 use foldhash::HashMap;
 
-use crate::ids::{Ids, OWN, PUBLIC};
-use crate::tokens::is_in_token;
+use crate::id_list::{IdList, OWN, PUBLIC};
+use crate::ids::{Ids, WholeIds};
+use crate::note;
 
 /// The use of a cookie is stored at most once in this many seconds.
 const RENEWAL_INTERVAL: u64 = 600;
@@ -51,21 +52,33 @@ pub struct Pair {
 }
 
 impl Pair {
-    /// Everything but the public value, under which it is stored.
-    pub fn encode(&self) -> Bytes {
-        [&[self.kind as u8][..], &self.learnt.to_le_bytes(), &self.own].concat().into()
+    /// The pair of an id in an [`IdList`], which does not keep when it was learnt.
+    pub fn of_id([public, own]: [Bytes; 2]) -> Self {
+        Self { kind: Kind::Id, public, own, learnt: 0 }
+    }
+}
+
+/// All pairs of a table, without the means to search them.
+#[derive(Clone, Default)]
+pub struct Pairs {
+    /// The ids.
+    pub ids: IdList,
+    /// The cookies and validators, in any order.
+    pub others: Vec<Pair>,
+}
+
+impl Pairs {
+    /// Adds the pair in a note, if it is one.
+    pub fn add_note(&mut self, key: &[u8], value: &[u8]) {
+        match note::id_in(key, value) {
+            Some(id) => self.ids.push(id),
+            None => self.others.extend(note::decode(key, value)),
+        }
     }
 
-    /// The inverse of [`encode`](Self::encode). The pair shares the memory of its arguments.
-    pub fn decode(public: Bytes, stored: &Bytes) -> Option<Self> {
-        let (kind, rest) = stored.split_first()?;
-        let (learnt, own) = rest.split_first_chunk()?;
-        Some(Self {
-            kind: Kind::of_code(*kind)?,
-            public,
-            own: stored.slice_ref(own),
-            learnt: u64::from_le_bytes(*learnt),
-        })
+    /// The ids in their order, and then the others.
+    pub fn into_each(self) -> impl Iterator<Item = Pair> + Send {
+        self.ids.pairs_from(0).map(Pair::of_id).chain(self.others)
     }
 }
 
@@ -108,18 +121,22 @@ pub struct Table {
     by_public: HashMap<Bytes, Entry>,
     /// The newest public value of each own one.
     by_own: HashMap<Bytes, Bytes>,
-    /// For each [`Direction`], the ids that are no token, or whose counterpart is none. Sorted, to search by prefix.
-    whole_ids: [BTreeSet<Bytes>; 2],
     /// The public values of validators, and of cookies, in the order in which they are due to be forgotten.
     queues: [VecDeque<Bytes>; 2],
 }
 
 impl Table {
-    /// A table of stored pairs.
-    pub fn new(mut pairs: Vec<Pair>) -> Self {
-        pairs.sort_by_key(|pair| pair.learnt);
-        let mut table = Self::default();
-        pairs.into_iter().for_each(|pair| table.bind(pair));
+    /// A table of a few pairs.
+    pub fn new(pairs: Vec<Pair>) -> Self {
+        Self::load(Pairs { ids: IdList::default(), others: pairs })
+    }
+
+    /// A table of stored pairs. It takes about a tenth of a second for a million ids.
+    pub fn load(Pairs { ids, mut others }: Pairs) -> Self {
+        let mut table = Self { ids: Ids::new(ids), ..Self::default() };
+
+        others.sort_by_key(|pair| pair.learnt);
+        others.into_iter().for_each(|pair| table.bind(pair));
         table
     }
 
@@ -137,22 +154,15 @@ impl Table {
         ]
     }
 
-    /// All pairs, in any order.
-    pub fn pairs(&self) -> impl Iterator<Item = Pair> {
-        self.ids_from(0).map(|(_, pair)| pair).chain(self.cookies_and_validators().cloned())
+    /// A copy of all pairs. That of the ids is cheap.
+    pub fn pairs(&self) -> Pairs {
+        let others = self.by_public.values().map(|entry| entry.pair.clone()).collect();
+        Pairs { ids: self.ids().clone(), others }
     }
 
-    /// The ids from a number on, each with its number, which never changes. When they were learnt is not kept.
-    pub fn ids_from(&self, first: u32) -> impl Iterator<Item = (u32, Pair)> {
-        self.ids.from(first).map(|(number, pair)| {
-            let [public, own] = pair.map(Bytes::copy_from_slice);
-            (number, Pair { kind: Kind::Id, public, own, learnt: 0 })
-        })
-    }
-
-    /// The pairs that are no ids, in any order.
-    pub fn cookies_and_validators(&self) -> impl Iterator<Item = &Pair> {
-        self.by_public.values().map(|entry| &entry.pair)
+    /// The ids.
+    pub fn ids(&self) -> &IdList {
+        self.ids.list()
     }
 
     /// The counterpart of one whole value.
@@ -178,8 +188,12 @@ impl Table {
         self.escaped(direction, None, text)
     }
 
-    pub(crate) fn whole_ids(&self, direction: Direction) -> &BTreeSet<Bytes> {
-        &self.whole_ids[direction as usize]
+    /// The ids that are no token, or whose counterpart is none.
+    pub(crate) fn whole_ids(&self, direction: Direction) -> WholeIds<'_> {
+        self.ids.whole(match direction {
+            Direction::ToNode => PUBLIC,
+            Direction::ToClient => OWN,
+        })
     }
 
     /// Whether a request with this public value has been translated.
@@ -239,19 +253,13 @@ impl Table {
     fn bind(&mut self, pair: Pair) {
         // One that is known keeps its kind, and so its place in the count or in a queue.
         let known = self.of_public(&pair.public).map(|(kind, _)| kind);
-        // Copies, because the values may be slices of far more.
-        let (kind, copies) = (known.unwrap_or(pair.kind), || {
-            [&pair.public, &pair.own].map(|value| Bytes::copy_from_slice(value))
-        });
+        let kind = known.unwrap_or(pair.kind);
         if kind == Kind::Id {
-            if !pair.public.iter().chain(&pair.own).all(|byte| is_in_token(*byte)) {
-                let [public, own] = copies();
-                self.whole_ids[Direction::ToNode as usize].insert(public);
-                self.whole_ids[Direction::ToClient as usize].insert(own);
-            }
             return self.ids.add([&pair.public, &pair.own]);
         }
-        let [public, own] = copies();
+
+        // Copies, because the values may be slices of far more.
+        let [public, own] = [&pair.public, &pair.own].map(|value| Bytes::copy_from_slice(value));
         if self.unbind(&public).is_none() {
             self.queues[kind as usize - 1].push_back(public.clone());
         }

@@ -11,6 +11,11 @@ pub(crate) fn is_in_token(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'-'
 }
 
+pub(crate) fn is_token(value: &[u8]) -> bool {
+    // Without an early end, many bytes are checked at once. A start checks every stored id.
+    value.iter().fold(true, |so_far, byte| so_far & is_in_token(*byte))
+}
+
 pub(crate) fn is_in_base64(byte: u8) -> bool {
     is_in_token(byte) || b"+/=".contains(&byte)
 }

@@ -147,10 +147,6 @@ impl Driver {
         let by_priority = table.by_priority().iter().map(|at| &table.entries()[*at]);
         let members: Vec<_> = by_priority.filter(|entry| entry.node.active).cloned().collect();
 
-        for new in members.iter().filter(|entry| !state.has(&entry.node_state)) {
-            new.node_state.dictionary.load(&self.log.notes(&new.node.id));
-        }
-
         let before = std::mem::replace(&mut state.members, members);
         for gone in before.iter().filter(|entry| !state.has(&entry.node_state)) {
             self.floor.forget(&gone.node_state.role);

@@ -26,7 +26,7 @@ impl Nodes {
     /// [`LogError::Node`] if the node is not absent, or the log refuses.
     pub async fn forget(&self, id: &NodeId) -> Result<usize, LogError> {
         let _editor = self.editor.lock().await;
-        let pairs = dictionary::count_pairs(&self.sequencer.log, id);
+        let pairs = self.sequencer.log.count_pairs(id);
         self.sequencer.log.forget(id).await?;
 
         tracing::warn!(node = %id, pairs, "an operator removed what was kept of the absent node, including its translation table");
@@ -39,7 +39,7 @@ impl Nodes {
         let mut unlisted = log.absent_nodes();
         unlisted.retain(|id| !editor.stored.nodes.iter().any(|node| node.id == *id));
 
-        let with_table = unlisted.extract_if(.., |id| dictionary::has_table(log, id)).collect::<Vec<_>>();
+        let with_table = unlisted.extract_if(.., |id| log.has_pairs(id)).collect::<Vec<_>>();
         let mut surplus = oldest_beyond(&unlisted, MAX_REMEMBERED).to_vec();
         // Without a node that serves, any of the tables may be the one that clients' ids depend on. Nor do new ones arise.
         if self.shared.table.load().entries().iter().any(NodeEntry::serves_clients) {
@@ -103,7 +103,7 @@ impl Nodes {
 
     /// Says that the table of a node is kept, since it takes memory.
     pub(super) fn log_kept_table(&self, id: &NodeId) {
-        if dictionary::has_table(&self.sequencer.log, id) {
+        if self.sequencer.log.has_pairs(id) {
             tracing::info!(node = %id, "the node's translation table is kept until the node returns: see GET /absent-nodes");
         }
     }

@@ -133,7 +133,7 @@ impl Nodes {
 
     /// Refuses a rename onto the address of a node that has a table, because a rename replaces that node.
     pub(super) fn check_no_table_is_replaced(&self, renamed: &[Move]) -> Result<(), AddressError> {
-        match renamed.iter().find(|(_, new)| dictionary::has_table(&self.sequencer.log, new)) {
+        match renamed.iter().find(|(_, new)| self.sequencer.log.has_pairs(new)) {
             Some((_, new)) => Err(AddressError::HasTable(new.clone())),
             None => Ok(()),
         }

@@ -75,7 +75,7 @@ impl Nodes {
         stored.draining.push(DrainingNode { id: id.clone(), last: self.last(), leaves: false });
         editor.publish(stored).await.map_err(ChangeError::Store)?;
         let nodes = self.shared.table.load().nodes();
-        self.install(&mut editor, nodes, &[]);
+        self.install(&mut editor, nodes, &[]).await;
         Ok(Some(true))
     }
 
@@ -106,7 +106,7 @@ impl Nodes {
         editor.publish(stored).await.map_err(ChangeError::Store)?;
 
         let nodes = self.shared.table.load().nodes();
-        self.install(editor, nodes, &[]);
+        self.install(editor, nodes, &[]).await;
         Ok(())
     }
 
@@ -144,7 +144,7 @@ impl Nodes {
         Some(newest_sent.0)
     }
 
-    fn extend_drains(&self, editor: &mut Editor) {
+    async fn extend_drains(&self, editor: &mut Editor) {
         let keepers = self.keepers(editor);
         let mut has_changed = false;
         for draining in editor.stored.draining.iter_mut().filter(|draining| draining.leaves) {
@@ -156,7 +156,7 @@ impl Nodes {
 
         if has_changed {
             let nodes = self.shared.table.load().nodes();
-            self.install(editor, nodes, &[]);
+            self.install(editor, nodes, &[]).await;
         }
     }
 
@@ -168,7 +168,7 @@ impl Nodes {
             return;
         }
 
-        self.extend_drains(editor);
+        self.extend_drains(editor).await;
         for draining in editor.stored.draining.clone() {
             let finished = if draining.leaves {
                 self.remove_when_due(editor, &draining).await

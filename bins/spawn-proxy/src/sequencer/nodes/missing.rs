@@ -158,7 +158,7 @@ impl Nodes {
         editor.publish(StoredNodes { missing, ..editor.stored.clone() }).await?;
 
         let nodes = self.shared.table.load().nodes();
-        self.install(editor, nodes, &[]);
+        self.install(editor, nodes, &[]).await;
         Ok(())
     }
 

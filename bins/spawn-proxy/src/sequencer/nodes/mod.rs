@@ -32,6 +32,7 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use common::node::{Node, NodeId};
+use futures_util::future::join_all;
 use replication::{Delivery, Event};
 use tokio::sync::Mutex;
 use update_log::LogError;
@@ -294,7 +295,7 @@ impl Nodes {
         }
         self.record_names(&change.nodes).await;
         self.remove_replaced(&renamed);
-        self.install(editor, change.nodes, &change.renamed);
+        self.install(editor, change.nodes, &change.renamed).await;
         // A renamed node may have replaced another one, whose queue its deliverer has read.
         change.renamed.iter().for_each(|(_, new)| editor.tasks.refresh(new));
 
@@ -316,23 +317,20 @@ impl Nodes {
     }
 
     /// Replaces the table of nodes, then starts and stops tasks, so that no request goes to a removed node.
-    fn install(&self, editor: &mut Editor, nodes: Vec<Node>, renamed: &[(NodeId, NodeId)]) {
-        let before = self.shared.table.load_full();
-        // A node that becomes active starts with fresh state, because earlier observations are stale.
-        let node_state = |node: &Node| match before.get(&node.id) {
-            Some(entry) if entry.node.active || !node.active => entry.node_state.clone(),
-            _ => Arc::new(NodeState::new(node.id.clone(), self.epoch)),
-        };
+    async fn install(&self, editor: &mut Editor, nodes: Vec<Node>, renamed: &[(NodeId, NodeId)]) {
+        let node_states = join_all(nodes.iter().map(|node| self.state_for(node))).await;
+
         let draining = |id: &NodeId| editor.stored.draining.iter().find(|draining| draining.id == *id);
         let some_remain = drain::some_remain(&nodes, &editor.stored.draining);
-        let entry = |node: Node| {
-            let (node_state, draining) = (node_state(&node), draining(&node.id));
+        let entry = |(node, node_state): (Node, Arc<NodeState>)| {
+            let draining = draining(&node.id);
             let last =
                 draining.filter(|draining| draining.leaves && some_remain).map(|draining| draining.last);
             let changed = node_state.set_last(last);
             (NodeEntry { node_state, draining: draining.is_some(), node }, changed)
         };
-        let (entries, changed): (Vec<NodeEntry>, Vec<bool>) = nodes.into_iter().map(entry).unzip();
+        let (entries, changed): (Vec<NodeEntry>, Vec<bool>) =
+            nodes.into_iter().zip(node_states).map(entry).unzip();
         let upstream_tls = self.upstream_tls.load();
         for entry in &entries {
             entry.node_state.set_parked(self.sequencer.log.is_parked(&entry.node.id));
@@ -347,6 +345,28 @@ impl Nodes {
         editor.tasks.update(&table, renamed);
         let changed = table.entries().iter().zip(changed).filter(|(_, changed)| *changed);
         changed.for_each(|(entry, _)| editor.tasks.refresh(&entry.node.id));
+    }
+
+    /// A node that becomes active starts with fresh state, because earlier observations are stale. Its translation
+    /// table is loaded before anything can see that state, so no write waits for it.
+    async fn state_for(&self, node: &Node) -> Arc<NodeState> {
+        if let Some(entry) = self.shared.table.load().get(&node.id)
+            && (entry.node.active || !node.active)
+        {
+            return entry.node_state.clone();
+        }
+
+        let node_state = NodeState::new(node.id.clone(), self.epoch);
+        let log = self.sequencer.log.clone();
+        if !node.active || !log.has_pairs(&node.id) {
+            return Arc::new(node_state);
+        }
+
+        threads::blocking(move || {
+            node_state.dictionary.load(log.pairs(&node_state.id));
+            Arc::new(node_state)
+        })
+        .await
     }
 
     /// Parks a node that blocks the log: drops its pending writes, and keeps no new ones. Returns the

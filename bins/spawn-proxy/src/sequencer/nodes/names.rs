@@ -71,7 +71,7 @@ impl Nodes {
             // No node may get the state of the one that had its address.
             self.shared.table.store(Arc::new(table));
             let nodes = editor.stored.nodes.clone();
-            self.install(editor, nodes, &[]);
+            self.install(editor, nodes, &[]).await;
         }
         renamed
     }

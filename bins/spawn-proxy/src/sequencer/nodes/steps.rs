@@ -99,6 +99,6 @@ impl Nodes {
         if let Err(error) = editor.publish(stored).await {
             tracing::error!(%error, "cannot restore the node list after a failed change");
         }
-        self.install(editor, nodes, &[]);
+        self.install(editor, nodes, &[]).await;
     }
 }

@@ -11,7 +11,7 @@ fn body_of(node: &str, template: &str) -> String {
 fn outcome(table: &mut Table, public: &str, own: &str) -> (usize, bool) {
     let (public, own) = (body_of("public", public), body_of("own", own));
     let count = teach(table, "", &public, &own);
-    assert!(table.pairs().all(|pair| pair.public.last() == pair.own.last()), "{public}");
+    assert!(table.pairs().into_each().all(|pair| pair.public.last() == pair.own.last()), "{public}");
     (count, comparison(table, &public, &own).has_unmatched)
 }
 

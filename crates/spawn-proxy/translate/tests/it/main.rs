@@ -11,8 +11,8 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use translate::Direction::{ToClient, ToNode};
 use translate::{
-    Answer, Comparison, Content, Kind, Limits, Pair, Rewriter, Selection, Table, TableFull, Values, learn,
-    without_validators,
+    Answer, Comparison, Content, Kind, Limits, Pair, Pairs, Rewriter, Selection, Table, TableFull, Values,
+    learn, note, without_validators,
 };
 
 const PUBLIC: &str = "3f2a9c1e-77b0-4c55-9d1e-0a1b2c3d4e5f";
@@ -83,7 +83,7 @@ fn values_are_learnt_where_services_put_them() {
     ] {
         let table = taught(answer);
         assert_eq!(
-            (table.pairs().count(), table.get(ToNode, PUBLIC.as_bytes())),
+            (table.pairs().into_each().count(), table.get(ToNode, PUBLIC.as_bytes())),
             (1, Some(OWN.as_bytes())),
             "{answer}"
         );
@@ -235,7 +235,7 @@ fn a_flood_of_cookies_leaves_the_ones_in_use_and_ids_are_never_forgotten() {
             .unwrap()
             .len();
     }
-    assert_eq!((table.pairs().count(), forgotten), (5, 99_997));
+    assert_eq!((table.pairs().into_each().count(), forgotten), (5, 99_997));
     table.insert(pair(Kind::Validator, "old", "o", 1), LIMITS).unwrap();
     assert_eq!(
         table.insert(pair(Kind::Validator, "new", "n", 2000), LIMITS).unwrap().len(),
@@ -246,11 +246,11 @@ fn a_flood_of_cookies_leaves_the_ones_in_use_and_ids_are_never_forgotten() {
         table.insert(pair(Kind::Id, "id2", "own2", 2000), Limits { ids: 1, ..LIMITS }).err(),
         Some(TableFull)
     );
-    let stored = table.pairs().map(|pair| Pair::decode(pair.public.clone(), &pair.encode()).unwrap());
-    assert_eq!(
-        Table::new(stored.collect()).counts(),
-        [(Kind::Id, 1), (Kind::Validator, 1), (Kind::Cookie, 4)]
-    );
+    let mut stored = Pairs::default();
+    for (key, value) in table.pairs().into_each().map(|pair| note::encode(&pair)) {
+        stored.add_note(&key, &value);
+    }
+    assert_eq!(Table::load(stored).counts(), [(Kind::Id, 1), (Kind::Validator, 1), (Kind::Cookie, 4)]);
 }
 
 #[test]
@@ -312,7 +312,7 @@ proptest! {
         let answer = |id: &prop::sample::Index, tag: &prop::sample::Index| format!("ETag: \"{}\"\n\n{{\"id\":\"{}\"}}", tag.get(&pool), id.get(&pool));
         let mut table = Table::default();
         teach(&mut table, &chosen.join("%2F"), &answer(&picks[0], &picks[1]), &answer(&picks[2], &picks[3]));
-        let mut learnt = table.pairs().flat_map(|pair| [text(&pair.public), text(&pair.own)]);
+        let mut learnt = table.pairs().into_each().flat_map(|pair| [text(&pair.public), text(&pair.own)]);
         prop_assert!(learnt.all(|value| !chosen.contains(&value)));
     }
 

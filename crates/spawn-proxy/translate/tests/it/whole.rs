@@ -38,7 +38,10 @@ fn a_whole_value_is_found_in_any_spelling() {
 #[test]
 fn a_token_within_a_field_is_translated_alone() {
     let table = table_of(&format!("mxc://host/{PUBLIC}"), &format!("mxc://host/{OWN}"));
-    assert_eq!((table.pairs().count(), table.get(ToNode, PUBLIC.as_bytes())), (1, Some(OWN.as_bytes())));
+    assert_eq!(
+        (table.pairs().into_each().count(), table.get(ToNode, PUBLIC.as_bytes())),
+        (1, Some(OWN.as_bytes()))
+    );
 }
 
 #[test]

@@ -122,7 +122,7 @@ impl Core {
             let node = str::from_utf8(key).ok()?.parse().ok()?;
             Some((node, Absence::decode(value)?))
         };
-        self.notes.of(REGISTRY).iter().filter_map(decode).collect()
+        self.notes.of(REGISTRY).iter().flat_map(|notes| notes.others.iter()).filter_map(decode).collect()
     }
 
     fn set_absence(&mut self, node: &NodeId, absence: Option<Absence>) {

@@ -5,7 +5,7 @@
 
 use super::divergences;
 use super::files::LOG;
-use super::pages;
+use super::pages::{self, Saved};
 use super::shared::disk_error;
 use super::state::Segment;
 use super::writer::Writer;
@@ -41,15 +41,25 @@ impl Writer {
             tracing::debug!(%error, "cannot start a new segment yet, retrying");
         }
 
-        if let Some(first_kept) = self.next_trim(now_ms, is_disk_short) {
-            let trimmed = self.trim(first_kept);
-            if !self.cannot_trim
-                && let Err(error) = &trimmed
-            {
-                tracing::warn!(%error, "cannot remove old segments, so the log grows: retrying");
-            }
-            self.cannot_trim = trimmed.is_err();
+        if self.next_trim().is_some() {
+            self.trim_step();
         }
+    }
+
+    /// Takes a step in saving the notes, which outlive their segments. After the last one it removes old segments.
+    pub(super) fn trim_step(&mut self) {
+        let trimmed = match self.pages.save_step(&self.shared) {
+            Ok(Saved::NotYet) => return,
+            Ok(Saved::Before(segment)) => self.trim(segment),
+            Err(error) => Err(disk_error(&*self.shared.disk, "write", pages::FILE, error)),
+        };
+
+        if !self.cannot_trim
+            && let Err(error) = &trimmed
+        {
+            tracing::warn!(%error, "cannot remove old segments, so the log grows: retrying");
+        }
+        self.cannot_trim = trimmed.is_err();
     }
 
     /// Writes the list of divergences if it has changed. A failure is retried later.
@@ -82,7 +92,10 @@ impl Writer {
     }
 
     /// The number of the first segment to keep, if there are earlier ones to remove.
-    fn next_trim(&self, now_ms: u64, is_disk_short: bool) -> Option<u64> {
+    fn next_trim(&self) -> Option<u64> {
+        let now_ms = self.clock.now_ms();
+        let is_disk_short = self.shared.disk.shortage().is_some();
+
         let core = self.shared.core();
         let first_kept = if is_disk_short {
             // New writes take priority over retaining delivered ones.
@@ -94,17 +107,18 @@ impl Writer {
         (first_kept > core.state.trimmed()).then_some(first_kept)
     }
 
-    /// Removes the segments numbered below `first_kept`.
+    /// Removes the segments that are no longer needed, as far as they are numbered below `limit`.
     ///
     /// A crash before the `Trim` record leaves all of them in use. After it, recovery removes what is left of them.
     /// Without that record, it would take a deleted segment for a missing one.
-    fn trim(&mut self, first_kept: u64) -> Result<(), LogError> {
-        // Keys and notes outlive their segments.
+    fn trim(&mut self, limit: u64) -> Result<(), LogError> {
+        // A rewind during the save may have made them needed again.
+        let Some(first_needed) = self.next_trim() else { return Ok(()) };
+        let first_kept = first_needed.min(limit);
+
+        // Keys outlive their segments.
         self.write_responses()?;
         self.sync_answers()?;
-        self.pages
-            .save(&self.shared)
-            .map_err(|error| disk_error(&*self.shared.disk, "write", pages::FILE, error))?;
 
         let record = Record::Trim { segment: first_kept };
         self.store(&record)?;

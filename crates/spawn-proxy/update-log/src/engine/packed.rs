@@ -1,4 +1,4 @@
-//! A map of byte strings that costs little more than its bytes, because a node may have millions of notes.
+//! A map of byte strings that costs little more than its bytes, because a node may have a note for each session.
 //!
 //! It is split into shards, so that no growth or compaction takes long, and a copy shares those that do not change.
 

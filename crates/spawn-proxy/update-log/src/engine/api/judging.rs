@@ -6,10 +6,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 use common::node::NodeId;
 use common::queue::Sequence;
+use translate::{Pairs, note};
 
 use crate::engine::UpdateLog;
 use crate::engine::inbox::Command;
-use crate::engine::packed::PackedMap;
+use crate::engine::notes::NodeNotes;
 use crate::format::record::{NoteChange, Record};
 use crate::{DeliveryState, Evidence, LogError, LogFuture, NodeOutcome, WriteResponse};
 
@@ -163,26 +164,38 @@ impl UpdateLog {
         core.change_notes(slot, NoteChange::of(key, value));
     }
 
-    /// One note of a node.
+    /// One note of a node, other than the pair of an id.
     pub fn note(&self, node: &NodeId, key: &[u8]) -> Option<Bytes> {
         let core = self.shared.core();
         core.notes.get(core.notes_slot(node)?, key).map(Bytes::copy_from_slice)
     }
 
-    /// The keys and values of a node's notes, in any order. They share their memory, so copy those that are to be kept.
-    pub fn notes(&self, node: &NodeId) -> Vec<(Bytes, Bytes)> {
-        self.copy_of_notes(node).map(|notes| notes.to_vec()).unwrap_or_default()
+    /// The pairs among a node's notes: its translation table.
+    pub fn pairs(&self, node: &NodeId) -> Pairs {
+        let NodeNotes { ids, others, .. } = self.copy_of_notes(node);
+        Pairs { ids, others: others.iter().filter_map(|(key, value)| note::decode(key, value)).collect() }
     }
 
-    /// The number of a node's notes whose key begins with `prefix`. Counting stops at `at_most`.
-    pub fn count_notes(&self, node: &NodeId, prefix: &[u8], at_most: usize) -> usize {
-        let Some(notes) = self.copy_of_notes(node) else { return 0 };
-        notes.iter().filter(|(key, _)| key.starts_with(prefix)).take(at_most).count()
+    /// The number of a node's pairs.
+    pub fn count_pairs(&self, node: &NodeId) -> usize {
+        let notes = self.copy_of_notes(node);
+        notes.ids.len() as usize + notes.others.iter().filter(is_pair).count()
+    }
+
+    /// Whether a node has any pair.
+    pub fn has_pairs(&self, node: &NodeId) -> bool {
+        let core = self.shared.core();
+        let notes = core.notes_slot(node).and_then(|slot| core.notes.of(slot));
+        notes.is_some_and(|notes| !notes.ids.is_empty() || notes.others.iter().any(|note| is_pair(&note)))
     }
 
     /// A cheap copy, so that millions of notes can be read without the lock.
-    fn copy_of_notes(&self, node: &NodeId) -> Option<PackedMap> {
+    pub(in crate::engine) fn copy_of_notes(&self, node: &NodeId) -> NodeNotes {
         let core = self.shared.core();
-        core.notes_slot(node).map(|slot| core.notes.of(slot))
+        core.notes_slot(node).and_then(|slot| core.notes.of(slot)).cloned().unwrap_or_default()
     }
+}
+
+fn is_pair((key, _): &(&[u8], &[u8])) -> bool {
+    key.starts_with(note::KEY_PREFIX)
 }

@@ -35,14 +35,18 @@ fn a_log_of_format_3_opens_whole_and_its_notes_move_into_pages() {
     copy(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/format-3"), dir.path());
     let options = || LogOptions { retain: Duration::ZERO, ..LogOptions::new(dir.path()) };
     let all_notes = |log: &UpdateLog| {
-        let mut all: Vec<_> = log.nodes().iter().flat_map(|node| log.notes(node)).collect();
+        let mut all = Vec::new();
+        for notes in log.nodes().iter().map(|node| log.copy_of_notes(node)) {
+            all.extend(notes.others.to_vec());
+            all.extend(notes.ids.pairs_from(0).map(<(Bytes, Bytes)>::from));
+        }
         all.sort();
         all
     };
     let log = UpdateLog::open(options()).unwrap();
     let before = all_notes(&log);
     // Twenty ids at each of the two nodes that were not primary.
-    assert_eq!(before.iter().filter(|(key, _)| key.starts_with(b"=")).count(), 40);
+    assert_eq!(log.nodes().iter().map(|node| log.count_pairs(node)).sum::<usize>(), 40);
     until("a page", || dir.path().join("notes-0").exists().then_some(()));
     wait(log.close()).unwrap();
     drop(log);

@@ -29,7 +29,7 @@ fn unjudged(log: &UpdateLog, name: &str) -> Vec<u64> {
 
 fn notes(log: &UpdateLog, name: &str) -> Vec<String> {
     let text = |(key, value): (Bytes, Bytes)| format!("{}={}", key.escape_ascii(), value.escape_ascii());
-    let mut notes: Vec<_> = log.notes(&node(name)).into_iter().map(text).collect();
+    let mut notes: Vec<_> = log.copy_of_notes(&node(name)).others.to_vec().into_iter().map(text).collect();
     notes.sort();
     notes
 }

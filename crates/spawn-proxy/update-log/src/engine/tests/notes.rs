@@ -2,10 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use translate::{Pair, note};
+
 use super::mem::{EIO, Fault};
 use super::*;
 use crate::disk::Disk;
-use crate::engine::pages::Pages;
+use crate::engine::notes::Loader;
+use crate::engine::pages::{Pages, Saved};
 
 type Model = BTreeMap<Bytes, Bytes>;
 
@@ -17,7 +20,9 @@ fn start(disk: &MemDisk) -> Arc<UpdateLog> {
 }
 
 fn save(log: &UpdateLog) -> std::io::Result<()> {
-    log.writer.lock().unwrap().pages.save(&log.shared)
+    let mut writer = log.writer.lock().unwrap();
+    while writer.pages.save_step(&log.shared)? == Saved::NotYet {}
+    Ok(())
 }
 
 fn set(log: &UpdateLog, model: &mut Model, key: u64, value: Option<u64>) {
@@ -33,7 +38,7 @@ fn set(log: &UpdateLog, model: &mut Model, key: u64, value: Option<u64>) {
 /// What the pages alone hold.
 fn saved(disk: &MemDisk, log: &UpdateLog) -> Model {
     let slot = log.shared.core().state.slot(&node("a")).unwrap();
-    Pages::load(disk).unwrap().1.of(slot).to_vec().into_iter().collect()
+    Pages::load(disk).unwrap().1.of(slot).iter().flat_map(|notes| notes.others.to_vec()).collect()
 }
 
 fn pages(disk: &MemDisk) -> BTreeMap<String, usize> {
@@ -100,4 +105,93 @@ fn a_missing_page_is_damage_and_a_left_one_is_removed() {
     assert_eq!(pages(&killed).into_keys().collect::<Vec<_>>(), ["notes-0"]);
     killed.remove("notes-0").unwrap();
     assert!(matches!(open(&killed), Err(OpenError::Damaged { .. })));
+}
+
+fn id(public: u32, owner: &str) -> [Bytes; 2] {
+    [format!("public-{public}"), format!("{owner}-{public:0100}")].map(Bytes::from)
+}
+
+fn add_ids(log: &UpdateLog, name: &str, numbers: std::ops::Range<u32>) {
+    for number in numbers {
+        let (key, value) = note::encode(&Pair::of_id(id(number, name)));
+        log.set_note(&node(name), key, Some(value));
+    }
+}
+
+fn ids_of(log: &UpdateLog, name: &str) -> Vec<[Bytes; 2]> {
+    log.pairs(&node(name)).ids.pairs_from(0).collect()
+}
+
+#[test]
+fn a_clone_replaces_the_ids_and_a_crash_after_any_step_of_the_save_loses_none() {
+    const COUNT: u32 = 12_000;
+    let disk = MemDisk::default();
+    let log = start(&disk);
+    wait(log.subscribe(&node("b"))).unwrap();
+    add_ids(&log, "a", 0..COUNT);
+    add_ids(&log, "b", 100..COUNT + 100);
+    save(&log).unwrap();
+    wait(log.unsubscribe(&node("b"), true)).unwrap();
+
+    wait(log.begin_clone(&node("a"), &node("b"))).unwrap();
+    assert!(wait(log.finish_clone(&node("b"))).unwrap());
+    let cloned: Vec<_> = (0..COUNT).map(|number| id(number, "a")).collect();
+
+    let mut writer = log.writer.lock().unwrap();
+    let mut steps = 0;
+    loop {
+        let pages_before = pages(&disk).len();
+        let saved = writer.pages.save_step(&log.shared).unwrap();
+        assert!(pages(&disk).len() <= pages_before + 1, "a step writes one page");
+
+        // Too late for this save.
+        add_ids(&log, "a", COUNT + steps..COUNT + steps + 1);
+        steps += 1;
+
+        let reopened = open(&disk.crashed(&mut Dice(steps.into()))).unwrap();
+        assert!(ids_of(&reopened, "a") == cloned && ids_of(&reopened, "b") == cloned, "step {steps}");
+        if saved != Saved::NotYet {
+            break;
+        }
+    }
+    drop(writer);
+    assert!(steps > 4);
+
+    save(&log).unwrap();
+    let slot = log.shared.core().state.slot(&node("a")).unwrap();
+    let saved_ids = Pages::load(&disk).unwrap().1.of(slot).unwrap().ids.pairs_from(0);
+    assert!(saved_ids.eq((0..COUNT + steps).map(|number| id(number, "a"))));
+}
+
+#[test]
+fn outdated_entries_stay_while_the_disk_has_no_room_to_write_all_notes() {
+    let (disk, mut model) = (MemDisk::default(), Model::new());
+    let log = start(&disk);
+    for round in 0..2 {
+        (0..3000).for_each(|key| set(&log, &mut model, key, Some(round)));
+        save(&log).unwrap();
+    }
+
+    set(&log, &mut model, 1, Some(2));
+    wait(log.sync_records()).unwrap();
+    disk.capacity(Some(disk.used() + 1_000_000));
+    save(&log).or_else(|_| save(&log)).unwrap();
+    assert!(saved(&disk, &log) == model);
+}
+
+#[test]
+fn later_entries_of_release_0_6_replace_and_remove_ids() {
+    let mut loader = Loader::default();
+    let mut put = |public, owner: Option<&str>| {
+        let (key, value) = note::encode(&Pair::of_id(id(public, owner.unwrap_or_default())));
+        loader.put(1, &key, owner.map(|_| &value[..]));
+    };
+    (0..4).for_each(|public| put(public, Some("old")));
+    put(1, Some("new"));
+    put(2, None);
+    put(3, None);
+    put(3, Some("new"));
+
+    let ids = loader.finish(8, true).of(1).unwrap().ids.pairs_from(0);
+    assert!(ids.eq([id(0, "old"), id(1, "new"), id(3, "new")]));
 }

@@ -65,6 +65,8 @@ impl Writer {
         if !is_stopped && self.last_maintenance.elapsed() >= MAINTENANCE_INTERVAL {
             self.last_maintenance = Instant::now();
             self.while_busy(Self::maintain);
+        } else if !is_stopped && self.pages.is_saving() {
+            self.while_busy(Self::trim_step);
         }
 
         self.last_batch_len = commands.len();
@@ -139,8 +141,9 @@ impl Writer {
         let records_at = self.records_due_at();
         let dead_letters_at = self.has_dead_letter_work().then(|| self.retry_dead_letters_at.unwrap_or(now));
         let maintenance_at = needs_maintenance.then_some(self.last_maintenance + MAINTENANCE_INTERVAL);
+        let save_at = self.pages.is_saving().then_some(now);
 
-        let earliest = [records_at, dead_letters_at, maintenance_at].into_iter().flatten().min()?;
+        let earliest = [records_at, dead_letters_at, maintenance_at, save_at].into_iter().flatten().min()?;
         Some(earliest.saturating_duration_since(now))
     }
 
