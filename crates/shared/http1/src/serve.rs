@@ -17,7 +17,7 @@ use crate::BoxError;
 use crate::body::Reading;
 use crate::connection::Connection;
 use crate::framing::{self, Length};
-use crate::head::{AnswerHead, HeadLimits, Version};
+use crate::head::{AnswerHead, BadHead, HeadLimits, RequestHead, Version};
 use crate::io::poll_discard;
 use crate::joined::Joined;
 use crate::respond::{AfterAnswer, RequestInfo, respond};
@@ -45,75 +45,96 @@ impl Body for Empty {
 }
 
 /// Serves a connection until it closes. The future is not `Send`.
-pub async fn serve<S, W, A>(stream: S, limits: HeadLimits, watch: W, service: A)
+///
+/// It is most of what an idle connection costs. So all work but the wait for a head is boxed, and this is no `async fn`,
+/// which would keep its arguments twice.
+pub fn serve<S, W, A>(stream: S, limits: HeadLimits, watch: W, service: A) -> impl Future<Output = ()>
 where
     S: AsyncRead + AsyncWrite + Unpin + 'static,
     W: Watch,
     A: Service,
 {
     let shared = Rc::new(RefCell::new(Connection::new(stream)));
-    loop {
-        watch.waits();
-        let mut known = 0;
-        let read =
-            poll_fn(|context| shared.borrow_mut().poll_request(context, &mut known, limits, &watch)).await;
-        watch.answers();
-        let taken = match read {
-            Ok(Some(head)) => framing::of_request(&head).map(|length| (head, length)).map_err(Into::into),
-            Ok(None) => return,
-            Err(bad) => Err(BadRequest::from(bad)),
-        };
-        let (head, length) = match taken {
-            Ok(taken) => taken,
-            Err(bad) => {
-                // The end of the request is unknown.
-                shared.borrow_mut().begin(Reading::UntilClose, false);
-                let info = RequestInfo { method: Method::GET, version: Version::Http11, keep: false };
-                let refusal = Box::pin(async {
-                    match service.refuse(bad) {
-                        Some(answer) => respond(&shared, &watch, info, answer).await,
-                        None => {
-                            let head = AnswerHead::new(bad.status());
-                            respond(&shared, &watch, info, Answer { head, body: Empty, upgrade: None }).await
-                        }
-                    }
-                });
-                return if refusal.await.is_ok() {
-                    linger(&shared).await
-                };
+
+    async move {
+        loop {
+            watch.waits();
+            let mut known = 0;
+            let read =
+                poll_fn(|context| shared.borrow_mut().poll_request(context, &mut known, limits, &watch));
+            let exchange = match read.await.transpose() {
+                Some(head) => Box::pin(exchange(&shared, &watch, &service, head)),
+                None => return,
+            };
+
+            let upgrade = match exchange.await {
+                Some(AfterAnswer::Request) => continue,
+                Some(AfterAnswer::Upgraded(upgrade)) => upgrade,
+                Some(AfterAnswer::Close) => break,
+                None => return,
+            };
+
+            // The request has been answered, so there should be no other reference to the connection.
+            if let Some(connection) = Rc::into_inner(shared) {
+                let Connection { stream, input, .. } = connection.into_inner();
+                upgrade(Box::new(Joined::new(input.freeze(), stream)));
             }
-        };
-        let info = RequestInfo {
-            method: head.method.clone(),
-            version: head.version,
-            keep: framing::keeps_connection(head.version, &head.fields),
-        };
-        let expects = head.version >= Version::Http11
-            && head.fields.get("expect").is_some_and(|value| value.eq_ignore_ascii_case(b"100-continue"));
-        shared.borrow_mut().begin(length.into(), expects);
-        let link: Rc<dyn Link> = shared.clone();
-        let body =
-            if length == Length::Exact(0) { Incoming::None } else { Incoming::Linked(Linked(link.clone())) };
-        let early = Early((head.version >= Version::Http11).then_some(link));
-        // Boxed, so that an idle connection does not keep the memory that answering a request takes.
-        let exchange = Box::pin(async {
-            let answer = service.answer(Request { head, body, early }).await;
-            respond(&shared, &watch, info, answer).await
-        });
-        match exchange.await {
-            Ok(AfterAnswer::Request) => {}
-            Ok(AfterAnswer::Close) => return linger(&shared).await,
-            Ok(AfterAnswer::Upgraded(upgrade)) => {
-                // The request has been answered, so there should be no other reference to the connection.
-                if let Some(connection) = Rc::into_inner(shared) {
-                    let Connection { stream, input, .. } = connection.into_inner();
-                    upgrade(Box::new(Joined::new(input.freeze(), stream)));
-                }
-                return;
-            }
-            Err(_) => return,
+            return;
         }
+        Box::pin(linger(&shared)).await;
     }
+}
+
+/// Answers or refuses the request with this head. `None` if the connection has failed.
+async fn exchange<S: AsyncRead + AsyncWrite + Unpin + 'static>(
+    shared: &Rc<RefCell<Connection<S>>>,
+    watch: &impl Watch,
+    service: &impl Service,
+    head: Result<RequestHead, BadHead>,
+) -> Option<AfterAnswer> {
+    watch.answers();
+    let framed = head.map_err(BadRequest::from).and_then(|head| Ok((framing::of_request(&head)?, head)));
+    let (length, head) = match framed {
+        Ok(framed) => framed,
+        Err(bad) => return Box::pin(refuse(shared, watch, service, bad)).await,
+    };
+
+    let info = RequestInfo {
+        method: head.method.clone(),
+        version: head.version,
+        keep: framing::keeps_connection(head.version, &head.fields),
+    };
+    let expects = head.version >= Version::Http11
+        && head.fields.get("expect").is_some_and(|value| value.eq_ignore_ascii_case(b"100-continue"));
+    shared.borrow_mut().begin(length.into(), expects);
+
+    let link: Rc<dyn Link> = shared.clone();
+    let body =
+        if length == Length::Exact(0) { Incoming::None } else { Incoming::Linked(Linked(link.clone())) };
+    let early = Early((head.version >= Version::Http11).then_some(link));
+
+    let answer = service.answer(Request { head, body, early }).await;
+    respond(shared, watch, info, answer).await.ok()
+}
+
+async fn refuse<S: AsyncRead + AsyncWrite + Unpin + 'static>(
+    shared: &Rc<RefCell<Connection<S>>>,
+    watch: &impl Watch,
+    service: &impl Service,
+    bad: BadRequest,
+) -> Option<AfterAnswer> {
+    // The end of the request is unknown.
+    shared.borrow_mut().begin(Reading::UntilClose, false);
+    let info = RequestInfo { method: Method::GET, version: Version::Http11, keep: false };
+
+    let sent = match service.refuse(bad) {
+        Some(answer) => respond(shared, watch, info, answer).await,
+        None => {
+            let head = AnswerHead::new(bad.status());
+            respond(shared, watch, info, Answer { head, body: Empty, upgrade: None }).await
+        }
+    };
+    sent.ok().map(|_| AfterAnswer::Close)
 }
 
 /// Lingering close: discards further input for a while, so that a reset does not destroy the response.

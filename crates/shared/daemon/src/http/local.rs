@@ -1,13 +1,14 @@
 //! Serves connections of the data path: HTTP/1 with our own engine, HTTP/2 with h2. The service gets the same type
 //! of request from both.
 use std::future::Future;
-use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use http::{Request, Response, Uri};
 use http1::server::Answer;
 use http1::{AnswerHead, BadRequest, Fields, HeadLimits, Incoming, Service, Version, Watch};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 use super::connection::{Peer, Shared, shake_hands};
@@ -15,38 +16,52 @@ use super::http2;
 use super::progress::Progress;
 use super::socket::Socket;
 use crate::drain::Drain;
+use crate::tls::Tls;
 
-/// Serves one connection on this thread until it is closed.
-pub(super) async fn serve<S>(
+/// Serves a connection without TLS on this thread until it is closed. The future is small, since many are idle.
+pub(super) fn serve_plain<S: Service>(
     stream: TcpStream,
-    addr: SocketAddr,
+    shared: &Shared,
+    progress: Arc<Progress>,
+    service: S,
+) -> impl Future<Output = ()> + use<S> {
+    serve_http1(Socket::new(stream, progress.clone()), shared, progress, service)
+}
+
+/// Like [`serve_plain`], for a listener with TLS.
+pub(super) async fn serve_tls<S>(
+    stream: TcpStream,
+    peer: Peer,
+    tls: Tls,
     shared: Shared,
     progress: Arc<Progress>,
     make: impl FnOnce(&Peer) -> S,
 ) where
     S: Service<Body: 'static> + 'static,
 {
-    let peer = Peer::of(&stream, addr);
-    let is_plain =
-        shared.accepts_plain && !begins_with_handshake(&stream, shared.limits.header_timeout).await;
-    let stream = Socket::new(stream, progress.clone());
-    let limits = HeadLimits { bytes: shared.limits.max_head_bytes, fields: shared.limits.max_headers };
-    let noted = Noted { progress: progress.clone(), drain: shared.drain.clone() };
-    let Some(tls) = shared.tls.as_ref().filter(|_| !is_plain) else {
-        return http1::serve(stream, limits, noted, make(&peer)).await;
-    };
-    let served = async {
-        let Some((stream, peer, http2)) = shake_hands(stream, peer, tls.current(), &shared.limits).await
-        else {
-            return;
+    if shared.accepts_plain && !begins_with_handshake(&stream, shared.limits.header_timeout).await {
+        return serve_plain(stream, &shared, progress, make(&peer)).await;
+    }
+
+    // Boxed, because a connection would otherwise keep the memory of its handshake, and that of HTTP/2.
+    let socket = Socket::new(stream, progress.clone());
+    let serving: Pin<Box<dyn Future<Output = ()>>> =
+        match Box::pin(shake_hands(socket, peer, tls.current(), &shared.limits)).await {
+            Some((stream, peer, true)) => Box::pin(http2::serve(stream, make(&peer), &shared, progress)),
+            Some((stream, peer, false)) => Box::pin(serve_http1(stream, &shared, progress, make(&peer))),
+            None => return,
         };
-        if !http2 {
-            return http1::serve(stream, limits, noted, make(&peer)).await;
-        }
-        http2::serve(stream, make(&peer), &shared, progress).await;
-    };
-    // Boxed, or plaintext connections would take as much memory as TLS connections.
-    Box::pin(served).await;
+    serving.await;
+}
+
+fn serve_http1<I: AsyncRead + AsyncWrite + Unpin + 'static, S: Service>(
+    stream: I,
+    shared: &Shared,
+    progress: Arc<Progress>,
+    service: S,
+) -> impl Future<Output = ()> + use<I, S> {
+    let limits = HeadLimits { bytes: shared.limits.max_head_bytes, fields: shared.limits.max_headers };
+    http1::serve(stream, limits, Noted { progress, drain: shared.drain.clone() }, service)
 }
 
 async fn begins_with_handshake(stream: &TcpStream, patience: std::time::Duration) -> bool {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use common::Backoff;
+use futures_util::FutureExt;
 use http::{Request, Response};
 use http_body::Body;
 use hyper::body::Incoming;
@@ -82,9 +83,14 @@ impl Server {
         S: http1::Service<Body: 'static> + 'static,
     {
         let spawn = move |accepted: Accepted| {
-            let make = make.clone();
             let Accepted { stream, addr, shared, progress, counted } = accepted;
-            let serving = local::serve(stream, addr, shared, progress, make);
+            let peer = Peer::of(&stream, addr);
+
+            let Some(tls) = shared.tls.clone() else {
+                let serving = local::serve_plain(stream, &shared, progress, make(&peer));
+                return tokio::task::spawn_local(serve_while_counted(counted, serving)).abort_handle();
+            };
+            let serving = local::serve_tls(stream, peer, tls, shared, progress, make.clone());
             tokio::task::spawn_local(serve_while_counted(counted, serving)).abort_handle()
         };
         self.accept(spawn).await
@@ -158,9 +164,12 @@ struct ConnectionPermit {
     _guard: Guard,
 }
 
-async fn serve_while_counted(counted: ConnectionPermit, serving: impl Future<Output = ()>) {
-    serving.await;
-    drop(counted);
+/// An `async fn` would take twice the memory of `serving`.
+fn serve_while_counted(
+    counted: ConnectionPermit,
+    serving: impl Future<Output = ()>,
+) -> impl Future<Output = ()> {
+    serving.map(move |()| drop(counted))
 }
 
 struct Accepted {
