@@ -8,10 +8,9 @@
 //! instances are added and changed, but none is removed.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::Duration;
 
-use reception::{Service, is_missing_from};
+use reception::{Service, ServiceList, is_missing_from};
 
 /// When an empty or shorter list replaces the last good one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,9 +66,9 @@ pub struct LastGoodList {
     rule: Rule,
     /// The list may have been non-empty before the agent started.
     full_before: bool,
-    list: Option<Arc<Vec<Service>>>,
+    list: Option<ServiceList>,
     /// The latest list, if it is only waiting for its time, and since when the grace period runs.
-    doubted: Option<(Vec<Service>, Duration)>,
+    doubted: Option<(ServiceList, Duration)>,
     recovery: Recovery,
     /// The last value of [`Self::count_outages`].
     outages: Option<u64>,
@@ -95,7 +94,7 @@ impl LastGoodList {
     }
 
     /// Starts with the list saved by the previous run.
-    pub fn remembering(rule: Rule, list: Arc<Vec<Service>>) -> Self {
+    pub fn remembering(rule: Rule, list: ServiceList) -> Self {
         Self { list: Some(list), ..Self::new(rule, false) }
     }
 
@@ -113,7 +112,7 @@ impl LastGoodList {
     }
 
     /// Records the latest list, or `None` if it is unreadable or stale. `now` must be monotonic.
-    pub fn update(&mut self, now: Duration, list: Option<&[Service]>) {
+    pub fn update(&mut self, now: Duration, list: Option<&ServiceList>) {
         let doubted = self.doubted.take();
         let Some(list) = list else {
             if self.answered {
@@ -132,7 +131,7 @@ impl LastGoodList {
             Some(HoldReason::Few)
         } else if list.is_empty() && self.may_have_been_full() {
             let empty_since = doubted.filter(|(list, _)| list.is_empty()).map_or(now, |(_, since)| since);
-            self.doubted = Some((Vec::new(), empty_since));
+            self.doubted = Some((ServiceList::default(), empty_since));
             Some(HoldReason::Empty)
         } else {
             self.accept_unless_partial(now, list)
@@ -140,32 +139,30 @@ impl LastGoodList {
         self.tick(now);
     }
 
-    fn accept_unless_partial(&mut self, now: Duration, latest: &[Service]) -> Option<HoldReason> {
+    fn accept_unless_partial(&mut self, now: Duration, latest: &ServiceList) -> Option<HoldReason> {
         let returned_at = match self.recovery {
             Recovery::Since(at) if now < at + self.rule.empty_grace => at,
             _ => {
-                self.accept(latest.to_vec());
+                self.accept(latest.clone());
                 return None;
             }
         };
 
         // If the earlier list is unknown, so is what this one lacks.
         if self.list.is_some() || !self.full_before {
-            let widened = widened(self.list().unwrap_or_default(), latest);
+            let widened = widened(&self.list.clone().unwrap_or_default(), latest);
             if widened.len() == latest.len() {
-                self.accept(latest.to_vec());
+                self.accept(latest.clone());
                 return None;
             }
             self.accept(widened);
         }
-        self.doubted = Some((latest.to_vec(), returned_at));
+        self.doubted = Some((latest.clone(), returned_at));
         Some(HoldReason::Partial)
     }
 
-    fn accept(&mut self, list: Vec<Service>) {
-        if self.list() != Some(&list) {
-            self.list = Some(Arc::new(list));
-        }
+    fn accept(&mut self, list: ServiceList) {
+        self.list = Some(list);
     }
 
     /// Accepts a list whose grace period has passed.
@@ -183,12 +180,7 @@ impl LastGoodList {
     }
 
     /// The accepted list; `None` until there is one.
-    pub fn list(&self) -> Option<&[Service]> {
-        self.list.as_ref().map(|list| list.as_slice())
-    }
-
-    /// The accepted list as a shared pointer.
-    pub const fn shared(&self) -> Option<&Arc<Vec<Service>>> {
+    pub const fn list(&self) -> Option<&ServiceList> {
         self.list.as_ref()
     }
 
@@ -208,15 +200,15 @@ impl LastGoodList {
 }
 
 /// The latest instances, and those earlier ones that they do not replace.
-fn widened(earlier: &[Service], latest: &[Service]) -> Vec<Service> {
+fn widened(earlier: &ServiceList, latest: &ServiceList) -> ServiceList {
     let is_missing = is_missing_from(latest.iter());
     let mut all: Vec<Service> =
-        earlier.iter().filter(|instance| is_missing(instance)).chain(latest).cloned().collect();
+        earlier.iter().filter(|instance| is_missing(instance)).chain(latest.iter()).cloned().collect();
 
     // The earlier order stays, so that a file does not change with each instance that returns.
     let places: HashMap<_, usize> = earlier.iter().map(Service::identity).zip(0..).collect();
     all.sort_by_key(|instance| places.get(&instance.identity()).copied().unwrap_or(usize::MAX));
-    all
+    all.into()
 }
 
 #[cfg(test)]
@@ -234,7 +226,7 @@ mod tests {
     }
 
     fn count(held: &LastGoodList) -> Option<usize> {
-        held.list().map(<[_]>::len)
+        held.list().map(ServiceList::len)
     }
 
     #[test]
@@ -242,7 +234,7 @@ mod tests {
         let mut held = LastGoodList::new(RULE, false);
         held.update(at(0), None);
         assert_eq!((count(&held), held.why()), (None, Some(HoldReason::Unconfirmed)));
-        held.update(at(1), Some(&[web(1)]));
+        held.update(at(1), Some(&vec![web(1)].into()));
         held.update(at(2), None);
         assert_eq!((count(&held), held.why()), (Some(1), Some(HoldReason::Unconfirmed)));
         held.tick(at(10_000));
@@ -252,50 +244,50 @@ mod tests {
     #[test]
     fn an_empty_list_counts_after_its_grace_without_a_break() {
         let mut held = LastGoodList::new(RULE, false);
-        held.update(at(0), Some(&[web(1)]));
-        held.update(at(10), Some(&[]));
+        held.update(at(0), Some(&vec![web(1)].into()));
+        held.update(at(10), Some(&vec![].into()));
         assert_eq!(held.certain_at(), Some(at(40)));
-        held.update(at(39), Some(&[]));
+        held.update(at(39), Some(&vec![].into()));
         assert_eq!((count(&held), held.why()), (Some(1), Some(HoldReason::Empty)));
         // An interruption restarts the grace period.
         held.update(at(39), None);
         held.tick(at(50));
-        held.update(at(50), Some(&[]));
+        held.update(at(50), Some(&vec![].into()));
         held.tick(at(79));
         assert_eq!(count(&held), Some(1));
         held.tick(at(80));
         assert_eq!((count(&held), held.why(), held.certain_at()), (Some(0), None, None));
-        held.update(at(81), Some(&[]));
+        held.update(at(81), Some(&vec![].into()));
         assert_eq!((count(&held), held.why()), (Some(0), None));
     }
 
     #[test]
     fn after_an_outage_instances_are_only_added_until_the_grace_has_passed() {
         let mut held = LastGoodList::new(RULE, false);
-        held.update(at(0), Some(&[web(1), web(2), web(3)]));
+        held.update(at(0), Some(&vec![web(1), web(2), web(3)].into()));
         held.update(at(1), None);
 
         let moved = Service { port: 30, ..web(3) };
         let renamed = Service { port: 2, ..web(20) };
-        let latest = [web(4), moved.clone(), renamed.clone()];
+        let latest = ServiceList::from(vec![web(4), moved.clone(), renamed.clone()]);
         held.update(at(10), Some(&latest));
         held.tick(at(39));
-        assert_eq!(held.list().unwrap(), [web(1), moved, web(4), renamed]);
+        assert_eq!(held.list(), Some(&vec![web(1), moved, web(4), renamed].into()));
         assert_eq!((held.why(), held.certain_at()), (Some(HoldReason::Partial), Some(at(40))));
 
         held.tick(at(40));
-        assert_eq!((held.list().unwrap(), held.why()), (&latest[..], None));
-        held.update(at(41), Some(&[web(4)]));
+        assert_eq!((held.list().unwrap(), held.why()), (&latest, None));
+        held.update(at(41), Some(&vec![web(4)].into()));
         assert_eq!(count(&held), Some(1));
     }
 
     #[test]
     fn an_outage_counts_even_if_no_update_saw_it() {
-        let remembering = LastGoodList::remembering(RULE, Arc::new(vec![web(1), web(2)]));
+        let remembering = LastGoodList::remembering(RULE, vec![web(1), web(2)].into());
         for (mut held, expected) in [(remembering, Some(2)), (LastGoodList::new(RULE, true), None)] {
             held.count_outages(0);
             held.count_outages(1);
-            held.update(at(0), Some(&[web(1)]));
+            held.update(at(0), Some(&vec![web(1)].into()));
             assert_eq!((count(&held), held.why()), (expected, Some(HoldReason::Partial)));
 
             held.tick(at(30));
@@ -306,10 +298,10 @@ mod tests {
     #[test]
     fn first_list_may_be_empty_unless_a_previous_run_had_instances() {
         let mut fresh = LastGoodList::new(RULE, false);
-        fresh.update(at(0), Some(&[]));
+        fresh.update(at(0), Some(&vec![].into()));
         assert_eq!(count(&fresh), Some(0));
         let mut again = LastGoodList::new(RULE, true);
-        again.update(at(0), Some(&[]));
+        again.update(at(0), Some(&vec![].into()));
         assert_eq!(count(&again), None);
         again.tick(at(30));
         assert_eq!(count(&again), Some(0));
@@ -317,16 +309,16 @@ mod tests {
 
     #[test]
     fn a_remembered_list_counts_until_a_better_one_comes() {
-        let mut held = LastGoodList::remembering(Rule { min_instances: 1, ..RULE }, Arc::new(vec![web(1)]));
+        let mut held = LastGoodList::remembering(Rule { min_instances: 1, ..RULE }, vec![web(1)].into());
         assert_eq!(
             (count(&held), held.why(), held.has_answer()),
             (Some(1), Some(HoldReason::Unconfirmed), false)
         );
-        held.update(at(0), Some(&[]));
+        held.update(at(0), Some(&vec![].into()));
         held.tick(at(10_000));
         assert_eq!((count(&held), held.why(), held.has_answer()), (Some(1), Some(HoldReason::Few), true));
         held.set_rule(RULE);
-        held.update(at(10_000), Some(&[]));
+        held.update(at(10_000), Some(&vec![].into()));
         held.tick(at(10_030));
         assert_eq!(count(&held), Some(0));
     }
@@ -334,11 +326,11 @@ mod tests {
     #[test]
     fn list_below_min_instances_is_never_accepted() {
         let mut held = LastGoodList::new(Rule { min_instances: 2, ..RULE }, false);
-        held.update(at(0), Some(&[web(1)]));
+        held.update(at(0), Some(&vec![web(1)].into()));
         assert_eq!((count(&held), held.why()), (None, Some(HoldReason::Few)));
-        held.update(at(1), Some(&[web(1), web(2)]));
-        held.update(at(2), Some(&[web(1)]));
-        held.update(at(3), Some(&[]));
+        held.update(at(1), Some(&vec![web(1), web(2)].into()));
+        held.update(at(2), Some(&vec![web(1)].into()));
+        held.update(at(3), Some(&vec![].into()));
         held.tick(at(10_000));
         assert_eq!((count(&held), held.why()), (Some(2), Some(HoldReason::Few)));
     }

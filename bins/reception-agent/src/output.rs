@@ -1,9 +1,11 @@
 //! Output formats: JSON for programs, lines for people.
 
+use std::collections::HashMap;
+use std::hash::Hash;
 use std::time::Duration;
 
 use reception::backend::{Leader, Names};
-use reception::{Name, Service, Snapshot, Tag, View};
+use reception::{Differences, Instances, Name, Service, Snapshot, Tag, View};
 use serde_json::{Value, json};
 
 /// `{"name","services":[..],"index","stale","age_ms"}`.
@@ -63,25 +65,80 @@ pub fn line(service: &Service) -> String {
     line
 }
 
-/// The differences between two lists, one per line: `-` removed, `+` added, `~` changed. Instances are
+/// Tells the differences between one list and the next, one per line: `-` removed, `+` added, `~` changed. Instances are
 /// identified by id, and also by address if several share an id.
-pub fn changes(before: &[Service], now: &[Service]) -> Vec<String> {
-    let mut gone: Vec<&Service> = before.iter().collect();
-    let mut take = |same: &dyn Fn(&Service) -> bool| {
-        let at = gone.iter().position(|old| same(old));
-        at.map(|at| gone.remove(at)).is_some()
+#[derive(Debug, Default)]
+pub struct Changes {
+    last: Instances,
+    /// How many instances of the last list have each id.
+    id_counts: HashMap<String, usize>,
+}
+
+impl Changes {
+    /// The lines that lead from the last list to this one.
+    pub fn to(&mut self, now: &Instances) -> Vec<String> {
+        let differences = self.last.differences(now);
+        let lines = self.lines(&differences);
+
+        for instance in &differences.added {
+            *self.id_counts.entry(instance.service.id.clone()).or_default() += 1;
+        }
+        for instance in &differences.removed {
+            take_one(&mut self.id_counts, &instance.service.id);
+        }
+        self.last = now.clone();
+        lines
+    }
+
+    fn lines(&self, Differences { removed, added }: &Differences) -> Vec<String> {
+        let [mut gone, mut new]: [Vec<&Service>; 2] =
+            [removed, added].map(|instances| instances.iter().map(|instance| &instance.service).collect());
+
+        // An instance that has only registered again is no change.
+        let registered_again = take_matches(&mut gone, &new, |service| service);
+        let mut is_same = registered_again.into_iter();
+        new.retain(|_| is_same.next() == Some(false));
+
+        let have_changed = take_matches(&mut gone, &new, |service| &service.id);
+        let sign = |has_changed| if has_changed { '~' } else { '+' };
+        let arrivals = new
+            .iter()
+            .zip(have_changed)
+            .map(|(new, has_changed)| format!("{} {}", sign(has_changed), line(new)));
+
+        let departures = gone.iter().map(|old| {
+            let is_duplicate = self.id_counts.get(&old.id).is_some_and(|count| *count > 1);
+            format!("- {}", if is_duplicate { line(old) } else { old.id.escape_debug().to_string() })
+        });
+        departures.chain(arrivals).collect()
+    }
+}
+
+/// For each of `new`, removes the first of `gone` that has its key. Returns for each whether there was one.
+fn take_matches<'a, K: Hash + Eq + 'a>(
+    gone: &mut Vec<&'a Service>,
+    new: &[&'a Service],
+    key: impl Fn(&'a Service) -> &'a K,
+) -> Vec<bool> {
+    let counts = |services: &[&'a Service]| {
+        let mut counts = HashMap::new();
+        services.iter().for_each(|service| *counts.entry(key(service)).or_default() += 1);
+        counts
     };
-    let new: Vec<&Service> = now.iter().filter(|service| !take(&|old| old == *service)).collect();
-    let added = new.into_iter().map(|service| {
-        let sign = if take(&|old| old.id == service.id) { '~' } else { '+' };
-        format!("{sign} {}", line(service))
-    });
-    let added: Vec<String> = added.collect();
-    let leaves = gone.into_iter().map(|old| {
-        let is_duplicate = before.iter().filter(|other| other.id == old.id).count() > 1;
-        format!("- {}", if is_duplicate { line(old) } else { old.id.escape_debug().to_string() })
-    });
-    leaves.chain(added).collect()
+    let (mut of_gone, mut of_new) = (counts(gone), counts(new));
+
+    gone.retain(|old| !take_one(&mut of_new, &key(old)));
+    new.iter().map(|new| take_one(&mut of_gone, &key(new))).collect()
+}
+
+/// Counts a key down. Returns whether it was there.
+fn take_one<K: Hash + Eq>(counts: &mut HashMap<K, usize>, key: &K) -> bool {
+    match counts.get_mut(key) {
+        None => return false,
+        Some(1) => drop(counts.remove(key)),
+        Some(count) => *count -= 1,
+    }
+    true
 }
 
 /// Whole milliseconds, saturating.
@@ -91,7 +148,7 @@ pub fn millis(duration: Duration) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use reception::Instance;
+    use reception::{Instance, ServiceList};
 
     use super::*;
 
@@ -104,7 +161,10 @@ mod tests {
         let name = Name::new("web").unwrap();
         let mut a = web("a", "h", 80);
         a.attributes.insert("k".into(), "v".into());
-        let view = fresh(Snapshot { instances: vec![Instance { service: a.clone(), created: 9 }], index: 7 });
+        let view = fresh(Snapshot {
+            instances: [Instance { service: a.clone(), created: 9 }].into_iter().collect(),
+            index: 7,
+        });
         assert_eq!(
             list(&name, &view).to_string(),
             r#"{"name":"web","services":[{"id":"a","address":"h","port":80,"attributes":{"k":"v"}}],"index":7,"stale":false,"age_ms":0}"#
@@ -129,6 +189,12 @@ mod tests {
         odd.address = "\u{1b}[2J".into();
         odd.attributes.insert("k".into(), "\u{1b}".into());
         assert_eq!(line(&odd), "a \\u{1b}[2J:80 {\"k\":\"\\u001b\"}");
+    }
+
+    fn changes(before: &[Service], now: &[Service]) -> Vec<String> {
+        let mut changes = Changes::default();
+        changes.to(ServiceList::from(before.to_vec()).as_ref());
+        changes.to(ServiceList::from(now.to_vec()).as_ref())
     }
 
     #[test]

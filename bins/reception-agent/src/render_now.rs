@@ -149,7 +149,7 @@ async fn read(client: &Client, specs: &[&RenderSpec]) -> Result<ServiceViews, Fa
     let lists = stream::iter(selected).map(async |name| {
         let list = client.list_services(&name, Scope::Passing).await;
         let list = list.map_err(failed(Query::List(name.clone(), Scope::Passing, Vec::new())))?;
-        let instances = list.instances.into_iter().map(|instance| instance.service).collect();
+        let instances = list.instances.iter().map(|instance| instance.service.clone()).collect();
         Ok((name.to_string(), Arc::new(ServiceView::confirmed(instances))))
     });
     let services = lists.buffer_unordered(AT_ONCE).try_collect().await?;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use reception::backend::Leader;
-use reception::{Service, Tag};
+use reception::{Filter, Service, ServiceList, Tag};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -13,17 +13,20 @@ use tokio::sync::watch;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServiceView {
     /// Its instances as last read, in the order of their creation.
-    pub instances: Vec<Service>,
+    pub instances: ServiceList,
     /// The store confirms them: the last read succeeded, and was not stale.
     pub confirmed: bool,
 }
 
+/// Entries without an address cannot serve traffic: ZooKeeper lists candidates among the instances.
+pub fn has_address(instance: &Service) -> bool {
+    !instance.address.is_empty()
+}
+
 impl ServiceView {
-    /// A list that the store has just confirmed. Drops entries without an address, which cannot serve
-    /// traffic: ZooKeeper lists candidates among the instances.
-    pub fn confirmed(mut instances: Vec<Service>) -> Self {
-        instances.retain(|instance| !instance.address.is_empty());
-        Self { instances, confirmed: true }
+    /// A list that the store has just confirmed, as far as its instances [have an address](has_address).
+    pub fn confirmed(instances: Vec<Service>) -> Self {
+        Self { instances: instances.into_iter().filter(has_address).collect(), confirmed: true }
     }
 
     /// An election as a list: it has the leader, or is empty. A leader need not have an address.
@@ -32,8 +35,8 @@ impl ServiceView {
     }
 
     /// The list, if the store confirms it.
-    pub fn certain(&self) -> Option<&[Service]> {
-        self.confirmed.then_some(self.instances.as_slice())
+    pub fn certain(&self) -> Option<&ServiceList> {
+        self.confirmed.then_some(&self.instances)
     }
 }
 
@@ -52,27 +55,42 @@ pub struct ServiceViews {
 
 impl ServiceViews {
     /// The list of a service, if the store confirms it.
-    pub fn certain(&self, name: &str) -> Option<&[Service]> {
+    pub fn certain(&self, name: &str) -> Option<&ServiceList> {
         self.services.get(name).and_then(|view| view.certain())
     }
+}
 
-    /// Only the instances that have all of `tags`. A service that has none of those is no longer named.
-    pub fn with_tags(&self, tags: &[Tag]) -> Cow<'_, Self> {
-        if tags.is_empty() {
-            return Cow::Borrowed(self);
+/// Selects by tags from one version of the views after another.
+#[derive(Debug, Default)]
+pub struct TagFilter {
+    tags: Vec<Tag>,
+    by_service: BTreeMap<String, Filter>,
+}
+
+impl TagFilter {
+    /// A filter for these tags.
+    pub fn new(tags: &[Tag]) -> Self {
+        Self { tags: tags.to_vec(), by_service: BTreeMap::new() }
+    }
+
+    /// Only the instances that have all of the tags. A service that has none of those is no longer named.
+    pub fn apply<'a>(&mut self, views: &'a ServiceViews) -> Cow<'a, ServiceViews> {
+        if self.tags.is_empty() {
+            return Cow::Borrowed(views);
         }
 
-        let mut selected = self.clone();
-        for view in selected.services.values_mut() {
-            let instances =
-                view.instances.iter().filter(|instance| instance.has_tags(tags)).cloned().collect();
-            *view = Arc::new(ServiceView { instances, confirmed: view.confirmed });
+        let mut selected = views.clone();
+        self.by_service.retain(|name, _| views.services.contains_key(name));
+        for (name, view) in &mut selected.services {
+            let filter = self.by_service.entry(name.clone()).or_default();
+            let instances = filter.apply(view.instances.as_ref(), |instance| instance.has_tags(&self.tags));
+            *view = Arc::new(ServiceView { instances: instances.into(), confirmed: view.confirmed });
         }
 
         let may_have_some = |name: &&String| selected.certain(name).is_none_or(|list| !list.is_empty());
         let names =
-            self.names.as_ref().map(|names| Arc::new(names.iter().filter(may_have_some).cloned().collect()));
-        Cow::Owned(Self { names, ..selected })
+            views.names.as_ref().map(|names| Arc::new(names.iter().filter(may_have_some).cloned().collect()));
+        Cow::Owned(ServiceViews { names, ..selected })
     }
 }
 

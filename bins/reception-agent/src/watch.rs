@@ -1,18 +1,19 @@
 //! `watch`: prints a service's instances, then each change.
 
 use std::io::{self, Write};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
 use daemon::lifecycle::Lifecycle;
 use daemon::{Failure, Start};
-use reception::{Name, Service, Snapshot, Tag, View, Watcher};
+use reception::{Filter, Name, Snapshot, Tag, View, Watcher};
 use terminal_text::printable;
 use tokio::time::Instant;
 
 use crate::config::Config;
 use crate::outage_log::{self, OutageLog};
-use crate::output;
+use crate::output::{self, Changes};
 
 /// Interval between checks whether the first list is still missing.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -53,16 +54,20 @@ pub fn run(start: Start<Config>, name: &Name, as_json: bool) -> anyhow::Result<(
 async fn print(mut watcher: Watcher<Snapshot>, name: Name, tags: &[Tag], as_json: bool) -> io::Result<()> {
     let what = format!("watching {name}");
     let (begin, mut failures, mut before) = (Instant::now(), OutageLog::default(), None);
+    let mut with_tags = Filter::default();
+    let mut changes = Changes::default();
+
     loop {
         tokio::select! {
             view = watcher.next() => {
                 let Some(view) = view else { return Ok(()) };
-                let view = output::with_tags(view, tags);
+                let tagged = with_tags.apply(&view.value.instances, |instance| instance.has_tags(tags));
+                let view = View { value: Arc::new(tagged.into()), ..view };
                 let lines = match &before {
                     // Only instances without the tags have changed.
                     Some(before) if *before == view => Vec::new(),
                     _ if as_json => vec![output::list(&name, &view).to_string()],
-                    before => changed_lines(before.as_ref(), &view),
+                    before => changed_lines(&mut changes, before.as_ref(), &view),
                 };
                 print_lines(&lines)?;
                 before = Some(view);
@@ -78,9 +83,12 @@ async fn print(mut watcher: Watcher<Snapshot>, name: Name, tags: &[Tag], as_json
 }
 
 /// The text output. `= N instances` ends a complete list that the store confirms.
-fn changed_lines(before: Option<&View<Snapshot>>, view: &View<Snapshot>) -> Vec<String> {
-    let services = |view: &View<Snapshot>| -> Vec<Service> { view.services().into_iter().cloned().collect() };
-    let mut lines = output::changes(&before.map(services).unwrap_or_default(), &services(view));
+fn changed_lines(
+    changes: &mut Changes,
+    before: Option<&View<Snapshot>>,
+    view: &View<Snapshot>,
+) -> Vec<String> {
+    let mut lines = changes.to(&view.value.instances);
     let was_stale = before.is_some_and(View::is_stale);
     match &view.trouble {
         Some(why) if view.is_stale() && !was_stale => {
@@ -104,7 +112,7 @@ fn print_lines(lines: &[String]) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use reception::{Error, Instance};
+    use reception::{Error, Instance, Service};
 
     use super::*;
 
@@ -120,6 +128,14 @@ mod tests {
             trouble: stale.then_some(why),
             ..output::fresh(snapshot)
         }
+    }
+
+    fn changed_lines(before: Option<&View<Snapshot>>, view: &View<Snapshot>) -> Vec<String> {
+        let mut changes = Changes::default();
+        if let Some(before) = before {
+            changes.to(&before.value.instances);
+        }
+        super::changed_lines(&mut changes, before, view)
     }
 
     #[test]

@@ -145,7 +145,7 @@ mod tests {
     }
 
     fn snapshot(name: &str, instances: Vec<Service>) -> ServicesSnapshot {
-        [(name.to_owned(), std::sync::Arc::new(instances))].into()
+        [(name.to_owned(), instances.into())].into()
     }
 
     #[test]

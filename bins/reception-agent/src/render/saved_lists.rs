@@ -2,7 +2,6 @@
 //! it. Pure.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use reception::{Attributes, Name, Service};
 use serde::Deserialize;
@@ -19,10 +18,8 @@ struct Instance {
 
 /// Deterministic: equal lists give equal bytes.
 pub fn encode(snapshot: &ServicesSnapshot) -> Vec<u8> {
-    let lists: BTreeMap<&str, &[Service]> =
-        snapshot.iter().map(|(name, list)| (name.as_str(), list.as_slice())).collect();
     // Strings, numbers, lists and string-keyed maps always serialize.
-    serde_json::to_vec(&lists).unwrap_or_default()
+    serde_json::to_vec(snapshot).unwrap_or_default()
 }
 
 /// Returns `None` for invalid input, which is treated as no saved lists.
@@ -37,7 +34,7 @@ pub fn decode(bytes: &[u8]) -> Option<ServicesSnapshot> {
             port,
             attributes,
         };
-        Some((name, Arc::new(list.into_iter().map(service).collect())))
+        Some((name, list.into_iter().map(service).collect()))
     };
     lists.into_iter().map(list).collect()
 }
@@ -53,7 +50,7 @@ mod tests {
             .with_attributes([("a".into(), "b\n".into())].into())
             .unwrap();
         let snapshot: ServicesSnapshot =
-            [("web".to_owned(), Arc::new(vec![web])), ("db".to_owned(), Arc::default())].into();
+            [("web".to_owned(), vec![web].into()), ("db".to_owned(), vec![].into())].into();
         assert_eq!(decode(&encode(&snapshot)), Some(snapshot));
         assert_eq!(decode(b"{\"web\":[{\"id\":"), None);
     }

@@ -7,20 +7,19 @@
 //! Both steps are retried with a back-off.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use common::Backoff;
-use reception::{Service, Tag};
+use reception::{Service, ServiceList, Tag};
 
 use crate::last_good_list::{self, HoldReason, LastGoodList};
-use crate::service_views::{ServiceSelection, ServiceViews};
+use crate::service_views::{ServiceSelection, ServiceViews, TagFilter};
 
 /// The longest pause before a retry.
 const LONGEST_WAIT: Duration = Duration::from_secs(30);
 
 /// The data of a file: the instances of each service, and the leader of each election as a list of at most one.
-pub type ServicesSnapshot = BTreeMap<String, Arc<Vec<Service>>>;
+pub type ServicesSnapshot = BTreeMap<String, ServiceList>;
 
 /// A leader that is gone must not stay in the file, because it no longer has the right to lead.
 const LEADER_RULE: last_good_list::Rule =
@@ -101,6 +100,7 @@ pub enum RenderOutcome {
 #[derive(Debug)]
 pub struct RenderSchedule {
     rule: RenderRule,
+    tag_filter: TagFilter,
     before: PreviousFile,
     services: BTreeMap<String, LastGoodList>,
     /// By their keys in a snapshot.
@@ -153,6 +153,7 @@ impl RenderSchedule {
         };
 
         Self {
+            tag_filter: TagFilter::new(&rule.tags),
             services,
             leaders: rule.elections.iter().map(|name| leader(leader_key(name))).collect(),
             listed: BTreeSet::new(),
@@ -179,15 +180,16 @@ impl RenderSchedule {
             held.update(now, election_of(key).and_then(|name| views.leaders.get(name)?.certain()));
         }
 
-        let views = &*views.with_tags(&self.rule.tags);
+        let views = &*self.tag_filter.apply(views);
         if self.rule.selection == ServiceSelection::All {
             self.update_names(now, views);
         }
         let names = views.names.as_ref().filter(|_| self.rule.selection == ServiceSelection::All);
+        let empty = ServiceList::default();
         for (name, held) in &mut self.services {
             let gone = names.is_some_and(|names| !names.contains(name));
             held.count_outages(views.outages);
-            held.update(now, if gone { Some(&[]) } else { views.certain(name) });
+            held.update(now, if gone { Some(&empty) } else { views.certain(name) });
         }
         self.tick(now);
     }
@@ -236,7 +238,7 @@ impl RenderSchedule {
         if !self.begun {
             return;
         }
-        let lists = self.lists().filter_map(|(name, held)| Some((name.clone(), held.shared()?.clone())));
+        let lists = self.lists().filter_map(|(name, held)| Some((name.clone(), held.list()?.clone())));
         let snapshot: ServicesSnapshot = lists.collect();
         if self.applied.as_ref() == Some(&snapshot) {
             self.changed = None;
@@ -284,7 +286,7 @@ impl RenderSchedule {
         let saved: Vec<&Service> = saved_lists.flat_map(|(_, list)| list.iter()).collect();
         let has_nothing_to_lose = self.before.snapshot.is_some() && saved.is_empty();
 
-        let current = self.services.values().filter_map(LastGoodList::list).flatten();
+        let current = self.services.values().filter_map(LastGoodList::list).flat_map(ServiceList::iter);
         let is_any_tagged = current.chain(saved).any(|instance| instance.has_tags(&self.rule.tags));
         !has_nothing_to_lose && !is_any_tagged
     }
@@ -371,7 +373,7 @@ impl RenderSchedule {
 
     /// The services without a good list that has instances.
     pub fn lacking(&self) -> Vec<&str> {
-        let lacks = |held: &LastGoodList| held.list().is_none_or(<[_]>::is_empty) || !held.has_answer();
+        let lacks = |held: &LastGoodList| held.list().is_none_or(ServiceList::is_empty) || !held.has_answer();
         self.lists().filter(|(_, held)| lacks(held)).map(|(name, _)| name.as_str()).collect()
     }
 

@@ -222,7 +222,6 @@ fn index(snapshot: &ServicesSnapshot) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
 
     use super::*;
 
@@ -236,7 +235,7 @@ mod tests {
             Service::new("web", address, 80).unwrap().with_attributes(attributes).unwrap()
         };
         let web = vec![web("10.0.0.1", "<a>"), web("::1", "b")];
-        [("web".to_owned(), Arc::new(web)), ("db".to_owned(), Arc::default())].into()
+        [("web".to_owned(), web.into()), ("db".to_owned(), vec![].into())].into()
     }
 
     #[test]
@@ -275,7 +274,7 @@ mod tests {
         let attributes = [("v", "a\r\nb"), ("w", "c\nd"), ("k\n", "1"), ("tags_json", r#"["t\nu"]"#)];
         let attributes = attributes.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
         let web = Service::new("web", "h", 80).unwrap().with_attributes(attributes).unwrap();
-        let snapshot = [("web".to_owned(), Arc::new(vec![web]))].into();
+        let snapshot = [("web".to_owned(), vec![web].into())].into();
 
         for (source, expected) in [
             ("{{ i.attributes.v }}", r"a\r\nb"),
@@ -320,10 +319,11 @@ mod tests {
         let one = snapshot();
         assert_eq!(index(&one), index(&one.clone()));
         let mut other = one.clone();
-        Arc::make_mut(other.get_mut("web").unwrap())[0].port = 81;
+        let moved = one["web"].iter().map(|instance| Service { port: 81, ..instance.clone() });
+        other.insert("web".into(), moved.collect());
         assert_ne!(index(&one), index(&other));
         other = one.clone();
-        other.insert("x".into(), Arc::default());
+        other.insert("x".into(), vec![].into());
         assert_ne!(index(&one), index(&other));
         assert!(index(&one) < 1 << 48);
         let text = template("{{ index }}").render(&one).unwrap();

@@ -10,7 +10,7 @@ use daemon::lifecycle::Lifecycle;
 use daemon::readiness::Readiness;
 use daemon::state_dir::{StateDir, StateDirError};
 use reception::backend::Names;
-use reception::{Name, Snapshot, View as ListView};
+use reception::{Filter, Name, Snapshot, View as ListView};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 use tokio::time::Instant;
@@ -197,6 +197,7 @@ struct Subscription {
     number: u64,
     /// The task that waits for the next update.
     task: AbortHandle,
+    with_address: Filter,
 }
 
 impl Drop for Subscription {
@@ -246,7 +247,7 @@ impl Subscriptions {
                 };
                 ListUpdate { name: of, number, handle, view }
             });
-            self.by_name.insert(name, Subscription { number, task });
+            self.by_name.insert(name, Subscription { number, task, with_address: Filter::default() });
         }
     }
 
@@ -267,8 +268,8 @@ impl Subscriptions {
         // Ignore updates for lists that are no longer watched.
         let Ok(ListUpdate { name, number, mut handle, view: Some(view) }) = update else { return };
         let Some(pin) = self.by_name.get_mut(&name).filter(|pin| pin.number == number) else { return };
-        let instances = view.services().into_iter().cloned().collect();
-        let newest = ServiceView { confirmed: !view.is_stale(), ..ServiceView::confirmed(instances) };
+        let instances = pin.with_address.apply(&view.value.instances, service_views::has_address);
+        let newest = ServiceView { instances: instances.into(), confirmed: !view.is_stale() };
         self.now.services.insert(name.to_string(), Arc::new(newest));
         pin.task = self.updates.spawn(async move {
             let view = handle.watcher.next().await;

@@ -8,7 +8,7 @@ use common::Backoff;
 use common::node::NodeId;
 use daemon::drain::Drain;
 use daemon::state_dir::StateDir;
-use reception::Service;
+use reception::ServiceList;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -19,7 +19,7 @@ use super::metrics::{Counters, ProxyMetrics};
 use super::owned_nodes::OwnedNodesFile;
 use super::plan::{Action, DesiredNodes, NodeStatus, OnLeave, OwnedNode, Plan, plan};
 use crate::last_good_list::{HoldReason, LastGoodList};
-use crate::service_views::{ServiceViews, ServiceViewsReceiver};
+use crate::service_views::{ServiceViews, ServiceViewsReceiver, TagFilter};
 
 /// Interval between checks of the proxy when nothing has changed, in case it lost its nodes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);
@@ -67,6 +67,7 @@ struct ProxyTask {
     api: Api,
     owned_file: OwnedNodesFile,
     metrics: ProxyMetrics,
+    tag_filter: TagFilter,
     held: LastGoodList,
     owned: BTreeMap<NodeId, OwnedNode>,
     /// The desired nodes as of the last successful round.
@@ -119,6 +120,7 @@ impl ProxyTask {
             }
         };
         Some(Self {
+            tag_filter: TagFilter::new(&spec.tags),
             held: LastGoodList::new(spec.held, !owned.is_empty()),
             clock,
             api,
@@ -145,7 +147,7 @@ impl ProxyTask {
 
     fn update(&mut self, views: &ServiceViews) {
         self.held.count_outages(views.outages);
-        self.held.update(self.now(), views.with_tags(&self.spec.tags).certain(&self.spec.service));
+        self.held.update(self.now(), self.tag_filter.apply(views).certain(&self.spec.service));
         let why = self.held.why();
         self.metrics.held(why);
         // Log nothing before the first list: the watcher already reports an unreachable store.
@@ -352,9 +354,9 @@ fn with_priority(mut change: Value, priority: Option<i64>) -> Value {
 }
 
 /// Maps instances to desired nodes, and returns warnings. Instances with the same address become one node.
-fn nodes(instances: &[Service]) -> (DesiredNodes, BTreeSet<String>) {
+fn nodes(instances: &ServiceList) -> (DesiredNodes, BTreeSet<String>) {
     let (mut desired, mut odd) = (DesiredNodes::new(), BTreeSet::new());
-    for service in instances {
+    for service in instances.iter() {
         match NodeId::new(&service.address, service.port) {
             Ok(node) => {
                 let priority = service.attributes.get(PRIORITY).and_then(|text| {

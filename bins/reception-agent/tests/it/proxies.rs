@@ -189,7 +189,7 @@ async fn what_is_not_certain_changes_nothing_and_an_empty_list_waits() {
     let agent = Agent::start(spec(&proxy, OnLeave::Delete { after: Duration::ZERO }), &proxy.dir);
     agent.sees(&[instance(&node)]);
     proxy.becomes(&[name(&node)]).await;
-    agent.tells(ServiceView { instances: vec![], confirmed: false });
+    agent.tells(ServiceView { instances: vec![].into(), confirmed: false });
     agent.counts("spawn_held", 1.0).await;
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert_eq!(proxy.nodes().await, [name(&node)], "longer than the grace");

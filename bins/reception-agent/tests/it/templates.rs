@@ -5,7 +5,6 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Output};
-use std::sync::Arc;
 
 use reception::{Attributes, Service};
 use reception_agent::render::template::Template;
@@ -59,7 +58,7 @@ fn services_with_odd_ones(name: &str) -> Vec<Service> {
 /// Renders a file, and returns its path and content.
 fn render(dir: &TempDir, source: &str, name: &str, services: Vec<Service>) -> (String, String) {
     let template = Template::read(&dir.write("source.j2", source)).unwrap();
-    let text = template.render(&[(name.to_owned(), Arc::new(services))].into()).unwrap();
+    let text = template.render(&[(name.to_owned(), services.into())].into()).unwrap();
     (dir.write("file", &text).display().to_string(), text)
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use supervise::Boottime;
 
-use crate::backend::{BackendFuture, Source, indexed_list};
+use crate::backend::{BackendFuture, Source};
 use crate::error::Error;
 use crate::service::{Service, Snapshot};
 
@@ -58,8 +58,9 @@ impl RecoveringWatch {
         }
 
         self.withheld = (!kept.is_empty()).then(|| latest.clone());
-        self.published =
-            if kept.is_empty() { latest } else { indexed_list::snapshot([kept, latest.instances].concat()) };
+        let mut instances = latest.instances;
+        kept.into_iter().for_each(|instance| instances.insert(instance.into()));
+        self.published = instances.into();
         self.published.clone()
     }
 }
@@ -96,6 +97,7 @@ mod tests {
     use std::collections::VecDeque;
 
     use super::*;
+    use crate::backend::indexed_list;
     use crate::service::Instance;
 
     /// Lists of ports; `None` is a failure. It is silent after the last.

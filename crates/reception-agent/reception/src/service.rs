@@ -7,6 +7,7 @@ use std::net::{IpAddr, Ipv6Addr};
 use serde::Serialize;
 
 use crate::error::Error;
+use crate::instances::Instances;
 
 /// The longest name or id, in bytes.
 const LONGEST: usize = 200;
@@ -91,7 +92,7 @@ fn is_host_name(text: &str) -> bool {
 }
 
 /// An instance of a service, as its owner describes it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 pub struct Service {
     /// The name of the service.
     #[serde(skip)]
@@ -155,21 +156,21 @@ fn random_id() -> String {
     format!("{}-{}-{}-{}-{}", &hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..])
 }
 
-/// A service as a store lists it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// A service as a store lists it. Instances sort by their creation, and then by their id.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Instance {
-    /// The instance as its process registered it.
-    pub service: Service,
     /// The store's creation number, which orders lists and elections: create index, revision, czxid or
     /// sequence number. It increases across all instances of a name.
     pub created: u64,
+    /// The instance as its process registered it.
+    pub service: Service,
 }
 
 /// A service's instances at one point in time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Snapshot {
     /// The instances in the order of their creation.
-    pub instances: Vec<Instance>,
+    pub instances: Instances,
     /// Changes whenever the list changes. Compare it for equality only.
     pub index: u64,
 }

@@ -102,7 +102,7 @@ fn a_change_waits_for_quiet_and_no_longer_than_the_most() {
     schedule.rendered(at(3000), RenderOutcome::Written);
     schedule.notified(at(3000), true);
     // A list that changes back before it was written is no change.
-    let shown = schedule.applied.clone().unwrap()["a"][0].port;
+    let shown = schedule.applied.clone().unwrap()["a"].iter().next().unwrap().port;
     schedule.update(at(5000), &views(&[("a", &[9999])]));
     schedule.update(at(5050), &views(&[("a", &[shown])]));
     assert_eq!((schedule.next(), schedule.due_action(at(9000))), (None, None));
@@ -220,7 +220,7 @@ fn failures_are_retried_with_a_bounded_back_off() {
 /// A file with these lists saved by the previous run.
 fn remembered(all: &[(&str, &[u16])]) -> PreviousFile {
     let snapshot =
-        all.iter().map(|(name, ports)| ((*name).to_owned(), Arc::new(instances(name, ports)))).collect();
+        all.iter().map(|(name, ports)| ((*name).to_owned(), instances(name, ports).into())).collect();
     PreviousFile { full: true, unnotified: false, snapshot: Some(snapshot) }
 }
 
@@ -369,7 +369,7 @@ impl World {
             if !listed {
                 self.views.services.remove(name);
             } else if calm || self.rng.percent(60) {
-                let view = ServiceView { instances: instances(name, &ports), confirmed };
+                let view = ServiceView { instances: instances(name, &ports).into(), confirmed };
                 self.views.services.insert(name.to_owned(), Arc::new(view));
             } else if let Some(view) = self.views.services.get_mut(name) {
                 Arc::make_mut(view).confirmed = confirmed;
@@ -384,7 +384,7 @@ impl World {
         self.views.names = (calm || self.rng.percent(80)).then(|| Arc::new(listed));
         for name in Self::NAMES {
             let absent = self.views.names.as_ref().is_some_and(|names| !names.contains(name));
-            let empty = self.views.certain(name).is_some_and(<[_]>::is_empty)
+            let empty = self.views.certain(name).is_some_and(ServiceList::is_empty)
                 || (self.rule.selection == ServiceSelection::All && absent);
             if empty {
                 self.empty_since.entry(name.to_owned()).or_insert(self.now);
@@ -397,7 +397,8 @@ impl World {
         self.schedule.update(self.now, &views);
         // A name that is not known is ignored.
         self.certainly_empty.retain(|name| {
-            views.certain(name).is_none_or(<[_]>::is_empty) || !self.schedule.services.contains_key(name)
+            views.certain(name).is_none_or(ServiceList::is_empty)
+                || !self.schedule.services.contains_key(name)
         });
     }
 
@@ -468,7 +469,7 @@ impl World {
 
     fn truth(&self) -> ServicesSnapshot {
         let lists = self.views.services.iter();
-        lists.map(|(name, view)| (name.clone(), Arc::new(view.instances.clone()))).collect()
+        lists.map(|(name, view)| (name.clone(), view.instances.clone())).collect()
     }
 }
 

@@ -29,7 +29,7 @@ pub(crate) async fn leader(backend: &dyn Backend, name: &Name) -> Result<Option<
 }
 
 pub(super) fn oldest(name: &Name, queue: Snapshot) -> Option<Leader> {
-    let first = queue.instances.into_iter().next()?;
+    let first = queue.instances.first()?.clone();
     let id = without_suffix(&first.service.id).to_owned();
     Some(Leader { service: Service { name: name.clone(), id, ..first.service }, token: first.created })
 }

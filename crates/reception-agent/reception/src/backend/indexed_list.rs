@@ -4,22 +4,24 @@ use std::collections::hash_map::DefaultHasher;
 use std::hash::{Hash, Hasher};
 
 use super::Names;
+use crate::instances::Instances;
 use crate::service::{Instance, Name, Snapshot};
 use crate::tags::Tag;
 
 /// The largest index. Indexes pass through JSON, whose numbers are exact only up to this value.
 const LARGEST: u64 = (1 << 53) - 1;
 
-/// Sorts instances by creation. Equal content always has the same index. The store's own counter would not
-/// do: it can go back after data loss, and also advances on unrelated changes.
-pub(crate) fn snapshot(mut instances: Vec<Instance>) -> Snapshot {
-    instances.sort_by(|a, b| (a.created, &a.service.id).cmp(&(b.created, &b.service.id)));
-    let index = digest(|hasher| {
-        for Instance { service, created } in &instances {
-            (&service.id, &service.address, service.port, &service.attributes, created).hash(hasher);
-        }
-    });
-    Snapshot { instances, index }
+/// Equal content always has the same index. The store's own counter would not do: it can go back after data loss, and
+/// also advances on unrelated changes.
+impl From<Instances> for Snapshot {
+    fn from(instances: Instances) -> Self {
+        Self { index: digest(|hasher| instances.digest().hash(hasher)), instances }
+    }
+}
+
+/// Sorts instances by creation.
+pub(crate) fn snapshot(instances: Vec<Instance>) -> Snapshot {
+    Instances::from_iter(instances).into()
 }
 
 impl Snapshot {
@@ -59,7 +61,7 @@ mod tests {
         };
         let (a, b) = (instance("a", 1, 7), instance("b", 1, 5));
         let list = snapshot(vec![a.clone(), b.clone()]);
-        assert_eq!(list.instances, [b.clone(), a.clone()]);
+        assert!(list.instances.iter().eq([&b, &a]));
         assert_eq!(snapshot(vec![b.clone(), a.clone()]), list);
         assert!(list.index <= LARGEST);
         for other in

@@ -112,8 +112,8 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     ) -> BackendFuture<'a, Result<Option<(String, u16)>, Error>> {
         Box::pin(async move {
             let list = self.list(&service.name, Scope::Passing).await?;
-            let holder = list.instances.into_iter().find(|listed| listed.service.id == service.id);
-            Ok(holder.map(|holder| (holder.service.address, holder.service.port)))
+            let holder = list.instances.iter().find(|listed| listed.service.id == service.id);
+            Ok(holder.map(|holder| (holder.service.address.clone(), holder.service.port)))
         })
     }
 

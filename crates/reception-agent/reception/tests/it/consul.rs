@@ -43,7 +43,7 @@ fn web(id: &str) -> Service {
 
 async fn ids(backend: &dyn Backend, scope: Scope) -> Vec<String> {
     let list = backend.list(&named("web"), scope).await.unwrap();
-    list.instances.into_iter().map(|instance| instance.service.id).collect()
+    list.instances.iter().map(|instance| instance.service.id.clone()).collect()
 }
 
 /// A part of the run's Consul, with one service. The catalog knows no prefixes, so the service's name and ids

@@ -42,7 +42,7 @@ async fn write(etcd: &Etcd, key: &str, value: &str) {
 
 async fn ids(backend: &dyn Backend) -> Vec<String> {
     let list = backend.list(&Name::new("web").unwrap(), Scope::Passing).await.unwrap();
-    list.instances.into_iter().map(|instance| instance.service.id).collect()
+    list.instances.iter().map(|instance| instance.service.id.clone()).collect()
 }
 
 #[tokio::test]

@@ -7,6 +7,7 @@
 //! | `/[PREFIX/]NAME/leader/term/last` | the record of the last term |
 
 mod alarm;
+mod contents;
 mod election;
 mod prefix_watch;
 mod presence;
@@ -19,7 +20,8 @@ use std::time::Duration;
 use etcd_gateway::{Entry, Etcd, EtcdError, EtcdUrl, Limits};
 
 use self::alarm::Alarms;
-use self::prefix_watch::{Keys, PrefixWatch};
+use self::contents::{ListContent, NamesContent};
+use self::prefix_watch::{Content, PrefixWatch};
 use self::presence::EtcdRecord;
 use self::shared_watch::SharedWatch;
 use super::candidate_queue::{self, QueuedCandidate};
@@ -27,7 +29,6 @@ use super::connections::Connections;
 use super::unreadable::UnreadableRecords;
 use super::{
     Backend, BackendFuture, Bounds, Candidacy, Election, Leader, Listed, Names, Source, TermRecord, Waits,
-    indexed_list,
 };
 use crate::error::Error;
 use crate::options::Options;
@@ -126,8 +127,7 @@ impl Backend for EtcdBackend {
         Box::pin(async move {
             let folder = self.0.folder(name);
             let found = self.0.ask(async |etcd: Etcd| etcd.range(folder.as_bytes()).await).await?;
-            let parse = |entry: Entry| (entry.key.clone(), instance(name, &folder, entry));
-            Ok(self.0.snapshot(name, &folder, &found.entries.into_iter().map(parse).collect()))
+            Ok(self.0.empty_list(name).result_with(found.entries))
         })
     }
 
@@ -135,8 +135,7 @@ impl Backend for EtcdBackend {
         Box::pin(async move {
             let root = self.0.root();
             let found = self.0.ask(async |etcd: Etcd| etcd.range_keys(root.as_bytes()).await).await?;
-            let found: Vec<Name> = found.entries.iter().filter_map(|entry| name(&root, entry)).collect();
-            Ok(names(found.iter()))
+            Ok(NamesContent::new(root).result_with(found.entries))
         })
     }
 
@@ -162,13 +161,9 @@ impl Backend for EtcdBackend {
     }
 
     fn watch(&self, name: &Name) -> Box<dyn Source<Snapshot>> {
-        let (folder, of) = (self.0.folder(name), name.clone());
-        let (prefix, store, below, listed) = (folder.clone(), self.0.clone(), folder.clone(), name.clone());
-        let content = move |keys: &Keys<Instance>| store.snapshot(&listed, &below, keys);
         // Each candidate queue has its own stream, so elections depend on no other watch.
         let listens = !name.is_candidate_queue();
-        let follow =
-            PrefixWatch::values(self.0.clone(), prefix, move |entry| instance(&of, &folder, entry), content);
+        let follow = PrefixWatch::new(self.0.clone(), self.0.folder(name), self.0.empty_list(name));
         self.0.unreadable.clear_on_drop(name, Box::new(if listens { follow.listening() } else { follow }))
     }
 
@@ -190,11 +185,8 @@ impl Backend for EtcdBackend {
 }
 
 impl EtcdBackend {
-    fn watch_root(&self) -> PrefixWatch<Name, Names> {
-        let root = self.0.root();
-        let prefix = root.clone();
-        let content = |keys: &Keys<Name>| names(keys.values().flatten());
-        PrefixWatch::keys(self.0.clone(), prefix, move |entry| name(&root, &entry), content)
+    fn watch_root(&self) -> PrefixWatch<NamesContent> {
+        PrefixWatch::new(self.0.clone(), self.0.root(), NamesContent::new(self.0.root()))
     }
 }
 
@@ -217,12 +209,6 @@ fn name(root: &str, entry: &Entry) -> Option<Name> {
     if id.is_empty() || id.contains('/') { None } else { Name::new(name).ok() }
 }
 
-/// Deduplicates service names. They arrive in key order, so equal names are adjacent.
-fn names<'a>(of_records: impl Iterator<Item = &'a Name>) -> Names {
-    let mut last = None;
-    indexed_list::names(of_records.filter(|name| last.replace(*name) != Some(*name)).cloned())
-}
-
 impl Store {
     fn address(&self) -> String {
         self.url.to_string()
@@ -238,12 +224,8 @@ impl Store {
         format!("{}{name}/", self.root())
     }
 
-    /// The instances among these keys; the other keys are recorded as unreadable.
-    fn snapshot(&self, name: &Name, folder: &str, keys: &Keys<Instance>) -> Snapshot {
-        let unreadable = keys.iter().filter(|(_, instance)| instance.is_none());
-        let ids: Vec<String> = unreadable.filter_map(|(key, _)| id(folder, key).map(str::to_owned)).collect();
-        self.unreadable.set(name, &ids);
-        indexed_list::snapshot(keys.values().flatten().cloned().collect())
+    fn empty_list(&self, name: &Name) -> ListContent {
+        ListContent::new(name.clone(), self.folder(name), self.unreadable.clone())
     }
 
     async fn ask<T>(&self, request: impl AsyncFnOnce(Etcd) -> Result<T, EtcdError>) -> Result<T, Error> {
@@ -280,13 +262,9 @@ mod tests {
         let bytes = Entry { key: vec![b'/', b'p', b'/', b'w', b'e', b'b', b'/', 255], ..entry("", 1) };
         let entries =
             vec![entry("/p/web/a", 9), entry("/p/web/b", 4), entry("/p/web/c/d", 1), nonsense, bytes];
-        let named = |entries: &[Entry]| {
-            let named: Vec<Name> = entries.iter().filter_map(|entry| name("/p/", entry)).collect();
-            names(named.iter()).names
-        };
+        let named = |entries: &[Entry]| NamesContent::new("/p/".into()).result_with(entries.to_vec()).names;
         assert_eq!(named(&entries), std::slice::from_ref(&web));
-        let ours = entries.into_iter().filter_map(|entry| instance(&web, "/p/web/", entry));
-        let list = indexed_list::snapshot(ours.collect());
+        let list = ListContent::new(web, "/p/web/".into(), UnreadableRecords::default()).result_with(entries);
         let ids: Vec<(&str, u64)> =
             list.instances.iter().map(|one| (one.service.id.as_str(), one.created)).collect();
         assert_eq!(ids, [("b", 4), ("a", 9)]);

@@ -18,14 +18,13 @@ use crate::error::Error;
 ///
 /// A stream can die silently. After half the ttl without events, a small read confirms the copy, shows that
 /// it is incomplete, or fails.
-pub(super) struct PrefixWatch<V, T> {
+pub(super) struct PrefixWatch<C: Content> {
     store: Arc<Store>,
     prefix: String,
-    keys_only: bool,
-    parse: Box<dyn Fn(Entry) -> Option<V> + Send>,
-    content: BuildContent<V, T>,
+    /// The content without any key.
+    empty: C,
     /// `None` when a full read is needed.
-    held: Option<(KnownKeys<V>, T)>,
+    held: Option<(KnownKeys<C>, C::Result)>,
     watch: Option<Watch>,
     /// When the last copy was confirmed.
     confirmed_at: Option<Instant>,
@@ -43,7 +42,7 @@ enum StreamRole {
     Listens(Option<mpsc::Receiver<Events>>, bool),
 }
 
-impl<V, T> Drop for PrefixWatch<V, T> {
+impl<C: Content> Drop for PrefixWatch<C> {
     fn drop(&mut self) {
         match &mut self.role {
             StreamRole::Alone => {}
@@ -55,36 +54,34 @@ impl<V, T> Drop for PrefixWatch<V, T> {
     }
 }
 
-/// Every key under the prefix with its parsed value, or `None` if it cannot be parsed.
-pub(super) type Keys<V> = BTreeMap<Vec<u8>, Option<V>>;
+/// What a watch makes of the keys under its prefix. A key that cannot be parsed has no value.
+pub(super) trait Content: Clone + Send + Sync + 'static {
+    type Value: PartialEq + Send + Sync;
+    type Result: Clone + PartialEq + Send + Sync;
 
-/// Builds the result from all keys.
-type BuildContent<V, T> = Box<dyn Fn(&Keys<V>) -> T + Send>;
+    /// Otherwise only keys are read, and the entries that are parsed may lack their values.
+    const NEEDS_VALUES: bool = true;
 
-impl<V, T> PrefixWatch<V, T>
-where
-    V: PartialEq + Send + Sync + 'static,
-    T: Clone + PartialEq + Send + Sync + 'static,
-{
-    /// Watches keys and values: `parse` decodes each entry, and `content` builds the result from all of them.
-    pub(super) fn values(
-        store: Arc<Store>,
-        prefix: String,
-        parse: impl Fn(Entry) -> Option<V> + Send + 'static,
-        content: impl Fn(&Keys<V>) -> T + Send + 'static,
-    ) -> Self {
-        let (parse, content) = (Box::new(parse), Box::new(content));
-        Self {
-            store,
-            prefix,
-            keys_only: false,
-            parse,
-            content,
-            held: None,
-            watch: None,
-            confirmed_at: None,
-            role: StreamRole::Alone,
+    fn parse(&self, entry: Entry) -> Option<Self::Value>;
+    fn add(&mut self, key: &[u8], value: Option<&Self::Value>);
+    /// Takes back what was added.
+    fn remove(&mut self, key: &[u8], value: Option<&Self::Value>);
+    fn result(&self) -> Self::Result;
+
+    /// The result after adding these entries.
+    fn result_with(mut self, entries: Vec<Entry>) -> Self::Result {
+        for entry in entries {
+            let key = entry.key.clone();
+            let value = self.parse(entry);
+            self.add(&key, value.as_ref());
         }
+        self.result()
+    }
+}
+
+impl<C: Content> PrefixWatch<C> {
+    pub(super) fn new(store: Arc<Store>, prefix: String, empty: C) -> Self {
+        Self { store, prefix, empty, held: None, watch: None, confirmed_at: None, role: StreamRole::Alone }
     }
 
     /// Forwards its events to other watches. From now on the caller must poll [`Source::next`] continuously.
@@ -101,19 +98,7 @@ where
         self
     }
 
-    /// Like `values`, but reads keys only: the entries passed to `parse` may lack their values.
-    pub(super) fn keys(
-        store: Arc<Store>,
-        prefix: String,
-        parse: impl Fn(Entry) -> Option<V> + Send + 'static,
-        content: impl Fn(&Keys<V>) -> T + Send + 'static,
-    ) -> Self {
-        let mut follow = Self::values(store, prefix, parse, content);
-        follow.keys_only = true;
-        follow
-    }
-
-    async fn read(&mut self) -> Result<T, Error> {
+    async fn read(&mut self) -> Result<C::Result, Error> {
         self.watch = None;
         match &mut self.role {
             StreamRole::Alone => {}
@@ -129,15 +114,18 @@ where
                 *received = tokio::time::timeout(timeout, listening).await.unwrap_or(Ok(None))?;
             }
         }
-        let (prefix, keys_only) = (self.prefix.as_bytes(), self.keys_only);
+        let prefix = self.prefix.as_bytes();
         let ask = async |etcd: Etcd| {
-            if keys_only { etcd.range_keys(prefix).await } else { etcd.range(prefix).await }
+            if C::NEEDS_VALUES { etcd.range(prefix).await } else { etcd.range_keys(prefix).await }
         };
         let sent = Instant::now();
         let found = self.store.ask(ask).await?;
-        let keys = found.entries.into_iter().map(|entry| (entry.key.clone(), (self.parse)(entry))).collect();
-        let held = KnownKeys { keys, cluster: found.cluster, revision: found.revision, confirmed_at: sent };
-        let content = (self.content)(&held.keys);
+        let mut held = KnownKeys::new(self.empty.clone(), found.cluster, found.revision, sent);
+        for entry in found.entries {
+            held.put(entry);
+        }
+
+        let content = held.content.result();
         self.held = Some((held, content.clone()));
         match self.role {
             StreamRole::Leads => self.store.shared_watch.activate(sent),
@@ -148,8 +136,8 @@ where
     }
 
     /// Waits for the result to change; `None` if the copy needs a full read. Cancel safe.
-    async fn changed(&mut self) -> Result<Option<T>, Error> {
-        let Self { store, prefix, keys_only, parse, content, held, watch, role, .. } = self;
+    async fn changed(&mut self) -> Result<Option<C::Result>, Error> {
+        let Self { store, prefix, held, watch, role, .. } = self;
         let Some((held, last)) = held else { return Ok(None) };
         let prefix = prefix.as_bytes();
         loop {
@@ -179,11 +167,8 @@ where
             if let StreamRole::Leads = role {
                 store.shared_watch.publish(&events, Instant::now());
             }
-            let Some(changed) = held.apply(events, Instant::now(), &**parse) else { return Ok(None) };
-            // Unreadable records do not change the list, but `content` must still report them.
-            if (changed || !*keys_only)
-                && let Some(now) = if_changed(last, content(&held.keys))
-            {
+            let Some(changed) = held.apply(events, Instant::now()) else { return Ok(None) };
+            if changed && let Some(now) = if_changed(last, held.content.result()) {
                 return Ok(Some(now));
             }
         }
@@ -222,12 +207,8 @@ async fn events(store: &Store, prefix: &[u8], from: i64, watch: &mut Option<Watc
     watch.next().await.map_err(|error| store.failed(&error))
 }
 
-impl<V, T> Source<T> for PrefixWatch<V, T>
-where
-    V: PartialEq + Send + Sync + 'static,
-    T: Clone + PartialEq + Send + Sync + 'static,
-{
-    fn next(&mut self) -> BackendFuture<'_, Result<T, Error>> {
+impl<C: Content> Source<C::Result> for PrefixWatch<C> {
+    fn next(&mut self) -> BackendFuture<'_, Result<C::Result, Error>> {
         Box::pin(async move {
             let read = match self.changed().await {
                 Ok(Some(content)) => return Ok(content),
@@ -261,8 +242,9 @@ where
 }
 
 /// The keys at a revision. Pure.
-struct KnownKeys<V> {
-    keys: Keys<V>,
+struct KnownKeys<C: Content> {
+    keys: BTreeMap<Vec<u8>, Option<C::Value>>,
+    content: C,
     cluster: u64,
     /// The copy includes all changes up to this revision.
     revision: i64,
@@ -270,10 +252,29 @@ struct KnownKeys<V> {
     confirmed_at: Instant,
 }
 
-impl<V: PartialEq> KnownKeys<V> {
-    /// Applies changes. Returns whether a parsed value changed, or `None` if they are inconsistent with the
+impl<C: Content> KnownKeys<C> {
+    fn new(empty: C, cluster: u64, revision: i64, confirmed_at: Instant) -> Self {
+        Self { keys: BTreeMap::new(), content: empty, cluster, revision, confirmed_at }
+    }
+
+    /// Returns whether the key or its parsed value is new.
+    fn put(&mut self, entry: Entry) -> bool {
+        let key = entry.key.clone();
+        let value = self.content.parse(entry);
+
+        match self.keys.get(&key) {
+            Some(known) if *known == value => return false,
+            Some(known) => self.content.remove(&key, known.as_ref()),
+            None => {}
+        }
+        self.content.add(&key, value.as_ref());
+        self.keys.insert(key, value);
+        true
+    }
+
+    /// Applies changes. Returns whether a key or a parsed value changed, or `None` if they are inconsistent with the
     /// copy.
-    fn apply(&mut self, events: Events, now: Instant, parse: impl Fn(Entry) -> Option<V>) -> Option<bool> {
+    fn apply(&mut self, events: Events, now: Instant) -> Option<bool> {
         let first = events.changes.first().map_or(i64::MAX, Change::revision);
         if events.cluster != self.cluster || first <= self.revision {
             return None;
@@ -287,13 +288,12 @@ impl<V: PartialEq> KnownKeys<V> {
             // An event shows that the stream is alive.
             (self.revision, self.confirmed_at) = (revision, now);
             match change {
-                Change::Put(entry) => {
-                    let (key, value) = (entry.key.clone(), parse(entry));
-                    let known = self.keys.entry(key).or_default();
-                    changed |= *known != value;
-                    *known = value;
+                Change::Put(entry) => changed |= self.put(entry),
+                Change::Deleted { key, .. } => {
+                    let value = self.keys.remove(&key)?;
+                    self.content.remove(&key, value.as_ref());
+                    changed = true;
                 }
-                Change::Deleted { key, .. } => changed |= self.keys.remove(&key)?.is_some(),
             }
         }
         Some(changed)
@@ -321,15 +321,40 @@ mod tests {
         Change::Deleted { key: key.into(), revision }
     }
 
-    /// A copy at revision 5 with the key `a` and the unparsable key `x`.
-    fn held() -> KnownKeys<Vec<u8>> {
-        let keys = [(b"a".to_vec(), Some(b"1".to_vec())), (b"x".to_vec(), None)].into();
-        KnownKeys { keys, cluster: 7, revision: 5, confirmed_at: Instant::now() }
+    /// The values, of which `-` cannot be parsed.
+    #[derive(Clone, Default)]
+    struct Values(std::collections::BTreeSet<String>);
+
+    impl Content for Values {
+        type Value = String;
+        type Result = String;
+
+        fn parse(&self, entry: Entry) -> Option<String> {
+            String::from_utf8(entry.value).ok().filter(|value| value != "-")
+        }
+
+        fn add(&mut self, _: &[u8], value: Option<&String>) {
+            self.0.extend(value.cloned());
+        }
+
+        fn remove(&mut self, _: &[u8], value: Option<&String>) {
+            assert!(value.is_none_or(|value| self.0.remove(value)));
+        }
+
+        fn result(&self) -> String {
+            self.0.iter().cloned().collect()
+        }
     }
 
-    fn apply(held: &mut KnownKeys<Vec<u8>>, cluster: u64, changes: Vec<Change>) -> Option<bool> {
-        let ours = |entry: Entry| (entry.value != b"-").then_some(entry.value);
-        held.apply(Events { cluster, changes }, Instant::now(), ours)
+    /// A copy at revision 5 with the key `a` and the unparsable key `x`.
+    fn held() -> KnownKeys<Values> {
+        let mut held = KnownKeys::new(Values::default(), 7, 0, Instant::now());
+        apply(&mut held, 7, vec![put("a", "1", 5), put("x", "-", 5)]);
+        held
+    }
+
+    fn apply(held: &mut KnownKeys<Values>, cluster: u64, changes: Vec<Change>) -> Option<bool> {
+        held.apply(Events { cluster, changes }, Instant::now())
     }
 
     #[test]
@@ -337,14 +362,17 @@ mod tests {
         let mut one = held();
         let changes = vec![put("b", "2", 6), gone("a", 6), put("a", "3", 8), gone("b", 9), put("b", "4", 9)];
         assert_eq!(apply(&mut one, 7, changes), Some(true));
-        let value = |key: &str| one.keys.get(key.as_bytes()).cloned().flatten();
-        assert_eq!((value("a"), value("b"), one.revision), (Some(b"3".into()), Some(b"4".into()), 9));
-        // Keys that cannot be parsed are kept, but change nothing.
-        let changes = vec![put("x", "-", 10), put("y", "-", 11), gone("x", 12), put("a", "3", 13)];
-        assert_eq!(apply(&mut one, 7, changes), Some(false));
-        assert_eq!((one.keys.len(), one.revision), (3, 13));
+        assert_eq!((one.content.result(), one.revision), ("34".to_owned(), 9));
+
+        assert_eq!(apply(&mut one, 7, vec![put("x", "-", 10), put("a", "3", 11)]), Some(false));
         assert_eq!(apply(&mut one, 7, vec![]), Some(false));
+
+        // Keys that cannot be parsed are kept, and reported.
+        assert_eq!(apply(&mut one, 7, vec![put("y", "-", 12), gone("x", 13)]), Some(true));
+        assert_eq!((one.content.result(), one.keys.len(), one.revision), ("34".to_owned(), 3, 13));
+
         assert_eq!(apply(&mut one, 7, vec![put("a", "-", 14)]), Some(true));
+        assert_eq!(one.content.result(), "4");
     }
 
     #[test]

@@ -17,7 +17,7 @@ impl ZooKeeper {
         records.read(&self.sessions, &attached.client, &[]).await?;
         let parent = self.sessions.ask(attached.client.get_data(&path)).await?;
 
-        let first = records.snapshot(DuplicateIds::All).instances.into_iter().next();
+        let first = records.snapshot(DuplicateIds::All).instances.first().cloned();
         let leading_at_once = records.leading_at_once();
         Ok(Election {
             first_records_terms: first

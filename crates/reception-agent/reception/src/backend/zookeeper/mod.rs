@@ -137,7 +137,7 @@ impl Backend for ZooKeeper {
     fn leader<'a>(&'a self, name: &'a Name) -> BackendFuture<'a, Result<Option<Leader>, Error>> {
         Box::pin(async move {
             let list = self.snapshot(name, DuplicateIds::All).await?;
-            let first = list.instances.into_iter().next();
+            let first = list.instances.first().cloned();
             Ok(first.map(|first| Leader { service: first.service, token: first.created }))
         })
     }

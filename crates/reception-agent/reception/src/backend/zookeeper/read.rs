@@ -1,6 +1,6 @@
 //! Reads lists: the child nodes of a name, with a cache of their values.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use zookeeper_client::{Client, MultiReadResult, Stat};
 
@@ -91,7 +91,8 @@ impl Records {
             nodes.retain(|node| self.counts(node));
             self.learn(&changed, answers);
             changed.clear();
-            self.values.retain(|node, _| nodes.contains(node));
+            let listed: HashSet<&String> = nodes.iter().collect();
+            self.values.retain(|node, _| listed.contains(node));
             let known = |node: &&str| self.values.contains_key(*node);
             let new: Vec<&str> = nodes.iter().map(String::as_str).filter(|node| !known(node)).collect();
             let mut whole = true;

@@ -101,7 +101,7 @@ async fn order_is_that_of_creation(
     }
     let list = other.list(&name("web"), Scope::Passing).await.unwrap();
     assert_eq!(ids(&list), expected);
-    assert!(list.instances.is_sorted_by(|a, b| a.created < b.created), "{list:?}");
+    assert!(list.instances.iter().is_sorted_by(|a, b| a.created < b.created), "{list:?}");
     let observed =
         watch.until("all of them", AT_ONCE, |observed| observed.instances.len() == expected.len()).await;
     assert_eq!(observed.instances, list.instances);

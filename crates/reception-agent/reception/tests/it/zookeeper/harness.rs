@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use reception::backend::{Backend, Presence, Source, StoredRecord, zookeeper};
-use reception::{Instance, Name, Options, Scope, Service};
+use reception::{Instances, Name, Options, Scope, Service};
 use testkit::eventually;
 use zookeeper_client::{Acls, Client, CreateMode, Error};
 
@@ -38,11 +38,11 @@ pub(crate) fn service(id: &str) -> Service {
     Service::new("web", "10.0.0.1", 80).unwrap().with_id(id).unwrap()
 }
 
-pub(crate) async fn list(backend: &Arc<dyn Backend>) -> Vec<Instance> {
+pub(crate) async fn list(backend: &Arc<dyn Backend>) -> Instances {
     backend.list(&name(), Scope::Passing).await.unwrap().instances
 }
 
-pub(crate) fn ids(instances: &[Instance]) -> Vec<&str> {
+pub(crate) fn ids(instances: &Instances) -> Vec<&str> {
     instances.iter().map(|instance| instance.service.id.as_str()).collect()
 }
 
