@@ -2,9 +2,10 @@
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::io;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::time::SystemTime;
 
 use bytes::Bytes;
@@ -12,6 +13,7 @@ use rustix::fs::{Advice, fadvise};
 
 use crate::change::Change;
 use crate::copy::Copier;
+use crate::directories::visit_directories;
 use crate::path::RelativePath;
 use crate::ranges::BLOCK;
 use crate::scan::{INODE_COST, Links, block_value, hash};
@@ -130,28 +132,50 @@ impl<'a> ContentReader<'a> {
     }
 }
 
-/// How many regular files a tree has, and the sum of their sizes.
-pub fn totals(tree: &Tree) -> io::Result<(u64, u64)> {
-    let mut files = 0;
-    let mut bytes = 0_u64;
-    let mut walk = tree.walk(RelativePath::root());
-
-    while let Some((_, inode)) = walk.next()? {
-        if inode.kind().is_file() {
-            files += 1;
-            bytes = bytes.saturating_add(inode.metadata()?.len());
-        }
-    }
-    Ok((files, bytes))
+/// What a tree has, as far as a backup notes it with each copy.
+#[derive(Debug, Default)]
+pub struct Inventory {
+    /// The number of regular files.
+    pub files: u64,
+    /// The sum of their sizes.
+    pub bytes: u64,
+    /// The encoded changes that create the sockets, which archivers leave out.
+    pub sockets: Vec<Bytes>,
 }
 
-/// Each further name that a file has within the tree, together with its first.
-pub fn hard_links(tree: &Tree) -> io::Result<Vec<[RelativePath; 2]>> {
+impl Inventory {
+    /// Looks at every path, and reads no content.
+    pub fn of(tree: &Tree) -> io::Result<Self> {
+        let mut inventory = Self::default();
+        let mut links = Links::new();
+
+        visit_directories(tree, |directory| {
+            for entry in &directory.entries {
+                if entry.kind.is_file() {
+                    inventory.files += 1;
+                    inventory.bytes = inventory.bytes.saturating_add(directory.metadata(entry)?.len());
+                } else if entry.kind.is_socket() {
+                    let mut collect = |change: &Change<'_>| {
+                        inventory.sockets.push(change.encode());
+                        Ok(())
+                    };
+                    let socket = directory.open(entry)?;
+                    Copier::new(tree, &mut links, &mut collect).create(&directory.path_of(entry), &socket)?;
+                }
+            }
+            Ok(())
+        })?;
+        Ok(inventory)
+    }
+}
+
+/// Each further name that a file has within the scope, together with its first.
+pub fn hard_links(tree: &Tree, scope: Scope) -> io::Result<Vec<[RelativePath; 2]>> {
     let mut pairs = Vec::new();
     let mut first_names: HashMap<InodeId, RelativePath> = HashMap::new();
-    let mut walk = tree.walk(RelativePath::root());
+    let mut walk = scope.walk(tree);
 
-    while let Some((path, inode)) = walk.next()? {
+    while let Some((path, inode, _)) = walk.next()? {
         if has_several_names(&inode.metadata()?) {
             match first_names.entry(inode.id) {
                 Entry::Vacant(first) => _ = first.insert(path),
@@ -164,40 +188,22 @@ pub fn hard_links(tree: &Tree) -> io::Result<Vec<[RelativePath; 2]>> {
 
 /// A checksum of all names and attributes. It reads no content.
 pub fn outline(tree: &Tree) -> io::Result<u128> {
-    let mut checksum = 0;
-    let mut walk = tree.walk(RelativePath::root());
-
-    while let Some((path, inode)) = walk.next()? {
-        let found = inode.metadata()?;
+    let attributes = |found: Metadata| {
         let size = if found.is_dir() { 0 } else { found.len() };
-        checksum = hash(&(
-            checksum,
-            path,
-            found.mode(),
-            found.uid(),
-            found.gid(),
-            size,
-            inode.mtime()?,
-            inode.xattrs()?,
-        ));
-    }
-    Ok(checksum)
-}
+        (found.mode(), found.uid(), found.gid(), size, found.mtime(), found.mtime_nsec())
+    };
 
-/// The encoded changes that create the tree's sockets, which archivers leave out.
-pub fn sockets(tree: &Tree) -> io::Result<Vec<Bytes>> {
-    let mut changes = Vec::new();
-    let mut links = Links::new();
-    let mut walk = tree.walk(RelativePath::root());
+    let top = tree.inode(&RelativePath::root())?;
+    let mut checksum = hash(&(attributes(top.metadata()?), top.xattrs()?));
 
-    while let Some((path, inode)) = walk.next()? {
-        if inode.kind().is_socket() {
-            let mut collect = |change: &Change<'_>| {
-                changes.push(change.encode());
-                Ok(())
-            };
-            Copier::new(tree, &mut links, &mut collect).create(&path, &inode)?;
+    visit_directories(tree, |directory| {
+        checksum = hash(&(checksum, &directory.path));
+        for entry in &directory.entries {
+            let name = serde_bytes::Bytes::new(entry.name.as_bytes());
+            checksum =
+                hash(&(checksum, name, attributes(directory.metadata(entry)?), directory.xattrs(entry)?));
         }
-    }
-    Ok(changes)
+        Ok(())
+    })?;
+    Ok(checksum)
 }

@@ -17,6 +17,7 @@ mod compare;
 mod copy;
 mod cost;
 mod damage;
+mod directories;
 mod dirty;
 mod fuse;
 mod identity;
@@ -54,7 +55,7 @@ pub use fuse::{
     CallKind, FirstCall, MappedFiles, Mount, MountInfo, MountWatch, PendingCall, abort_mount, abort_mount_at,
     is_covered, mounts, mounts_of, remove_stale_mount,
 };
-pub use inventory::{ContentReader, hard_links, outline, sockets, totals};
+pub use inventory::{ContentReader, Inventory, hard_links, outline};
 pub use journal::{Journal, Reader, Spent};
 pub use linking::{link_part, link_tree, take_over};
 pub use live_copy::LiveCopy;
@@ -71,5 +72,5 @@ pub use target::Target;
 pub use trail::{
     Doubt, Doubts, Ending, History, Milestone, OtherChange, OwnChanges, Point, Step, Trail, regions_of,
 };
-pub use tree::{Tree, is_full};
+pub use tree::{Tree, is_full, next_data};
 pub use verdict::{Verdict, judge};

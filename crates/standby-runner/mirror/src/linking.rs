@@ -3,12 +3,16 @@
 use std::collections::HashSet;
 use std::io;
 
+use rustix::fs::{AtFlags, linkat};
+
 use crate::apply::Applier;
 use crate::change::{Change, Operation};
 use crate::copy::Copier;
+use crate::directories::{Directory, visit_directories};
 use crate::path::RelativePath;
 use crate::scan::Links;
 use crate::scope::{Region, Scope};
+use crate::stamp::set_times;
 use crate::tree::{Inode, InodeId, Tree};
 
 /// Like [`crate::copy_tree`], but each regular file gets another name instead of a copy, if the file system allows.
@@ -19,18 +23,13 @@ pub fn link_tree(from: &Tree, to: &Tree) -> io::Result<()> {
 /// `visit` is called for each name of a regular file.
 pub(crate) fn link_tree_and_visit(from: &Tree, to: &Tree, mut visit: impl FnMut(InodeId)) -> io::Result<()> {
     let mut linker = Linker::new(from, to);
-    let mut walk = from.walk(RelativePath::root());
-    let (root, top) = walk.next()?.ok_or(io::ErrorKind::NotFound)?;
-
-    while let Some((path, inode)) = walk.next()? {
-        linker.create(&path, &inode).map_err(|error| path.blame(error))?;
-        if inode.kind().is_file() {
-            visit(inode.id);
-        }
-    }
-
+    visit_directories(from, |directory| linker.fill(directory, &mut visit))?;
     linker.copy_crowded_files(Scope::everything())?;
-    linker.copier().attributes(&root, &top).map_err(|error| root.blame(error))
+
+    let root = RelativePath::root();
+    from.inode(&root)
+        .and_then(|top| linker.copier().attributes(&root, &top))
+        .map_err(|error| root.blame(error))
 }
 
 /// Creates the paths of a scope in an empty directory, as [`take_over`] does.
@@ -72,15 +71,45 @@ impl<'a> Linker<'a> {
         Copier::new(self.from, &mut self.links, &mut self.applier)
     }
 
+    /// Creates the entries of a directory that exists. `visit` is called for each regular file.
+    fn fill(&mut self, model: &Directory, visit: &mut impl FnMut(InodeId)) -> io::Result<()> {
+        let (files, others): (Vec<_>, Vec<_>) = model.entries.iter().partition(|entry| entry.kind.is_file());
+
+        // Directly, since the applier would set the directory's time back after each link.
+        let directory = self.applier.inode(&model.path)?;
+        let mtime = directory.mtime()?;
+        for entry in files {
+            let id = InodeId::of(&model.metadata(entry)?);
+            let link =
+                || linkat(&model.inode.handle, &entry.name, &directory.handle, &entry.name, AtFlags::empty());
+
+            self.note_if_crowded(id, directory.as_owner(link))
+                .map_err(|error| model.path_of(entry).blame(error))?;
+            visit(id);
+        }
+        set_times(&directory, None, Some(mtime))?;
+
+        for entry in others {
+            let path = model.path_of(entry);
+            self.create(&path, &model.open(entry)?).map_err(|error| path.blame(error))?;
+        }
+        Ok(())
+    }
+
     /// A name of a crowded file is left to [`Self::copy_crowded_files`].
     fn create(&mut self, path: &RelativePath, model: &Inode) -> io::Result<()> {
         if !model.kind().is_file() {
             return self.copier().create(path, model);
         }
 
-        match self.applier.link_to(path, model) {
+        let linked = self.applier.link_to(path, model);
+        self.note_if_crowded(model.id, linked)
+    }
+
+    fn note_if_crowded(&mut self, id: InodeId, linked: io::Result<()>) -> io::Result<()> {
+        match linked {
             Err(error) if error.kind() == io::ErrorKind::TooManyLinks => {
-                self.crowded.insert(model.id);
+                self.crowded.insert(id);
                 Ok(())
             }
             linked => linked,

@@ -1,6 +1,7 @@
 //! Paths inside the data directory.
 
 use std::borrow::Borrow;
+use std::cmp::Ordering;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
@@ -11,7 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// A path of plain names: not absolute, and without `.` or `..`. The empty one is the directory itself.
 ///
 /// Paths sort name by name, so that a directory is followed by everything in it.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct RelativePath(Box<Path>);
 
 impl RelativePath {
@@ -71,6 +72,24 @@ impl RelativePath {
     }
 }
 
+/// The order of [`Path`], without its cost of parsing the names.
+impl Ord for RelativePath {
+    fn cmp(&self, other: &Self) -> Ordering {
+        let (ours, theirs) = (self.as_bytes(), other.as_bytes());
+        let common = ours.iter().zip(theirs).take_while(|(our, their)| our == their).count();
+
+        // The end of a name sorts before any byte of a longer one.
+        let rank = |path: &[u8]| path.get(common).map(|byte| if *byte == b'/' { 0 } else { *byte });
+        rank(ours).cmp(&rank(theirs))
+    }
+}
+
+impl PartialOrd for RelativePath {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
 impl Borrow<Path> for RelativePath {
     fn borrow(&self) -> &Path {
         &self.0
@@ -93,5 +112,27 @@ impl<'de> Deserialize<'de> for RelativePath {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         Self::new(<&[u8]>::deserialize(deserializer)?)
             .ok_or_else(|| serde::de::Error::custom("a path leaves the data directory"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paths_sort_as_those_of_the_standard_library() {
+        let texts =
+            ["", "a", "a/b", "a/b/c", "a/bc", "a b", "a-b", "a.b/c", "a0", "ab", "ab/a", "b", "ä", "\u{1}"];
+        let path = |text: &str| RelativePath::new(text.as_bytes()).unwrap();
+
+        for one in texts {
+            for other in texts {
+                assert_eq!(
+                    path(one).cmp(&path(other)),
+                    Path::new(one).cmp(Path::new(other)),
+                    "{one}, {other}"
+                );
+            }
+        }
     }
 }

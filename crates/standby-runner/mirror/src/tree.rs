@@ -14,7 +14,9 @@ use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::ReentrantMutex;
 use rustix::buffer::spare_capacity;
-use rustix::fs::{self, FileType, Mode, OFlags, ResolveFlags, SeekFrom};
+use rustix::fs::{
+    self, AtFlags, FileType, Mode, OFlags, ResolveFlags, SeekFrom, Statx, StatxAttributes, StatxFlags,
+};
 use rustix::io::Errno;
 use safe_path::Handle;
 use standby::Room;
@@ -25,6 +27,7 @@ use crate::path::RelativePath;
 /// The kernel's limits for a path, and for an extended attribute or a list of their names.
 const LONGEST_PATH: usize = 4095;
 const LONGEST_XATTR: usize = 1 << 16;
+pub(crate) const SELINUX_LABEL: &[u8] = b"security.selinux";
 /// A disk with less than this free, and less than 2 %, counts as full.
 const RESERVE: u64 = 16 << 20;
 
@@ -114,10 +117,7 @@ impl Tree {
     }
 
     pub(crate) fn inode(&self, path: &RelativePath) -> io::Result<Inode> {
-        let handle = resolve(self.0.as_fd(), path.as_bytes())?;
-        let found = handle.metadata()?;
-        let id = InodeId { device: found.dev(), number: found.ino(), kind: found.mode() & !0o7777 };
-        Ok(Inode { id, handle, opened: OnceLock::new() })
+        Inode::at(self.0.as_fd(), path.as_bytes())
     }
 
     /// Like [`Tree::inode`], for a path that the service may just have removed.
@@ -191,6 +191,19 @@ pub(crate) fn resolve(from: BorrowedFd<'_>, path: &[u8]) -> io::Result<File> {
     Ok(fs::openat2(from, path, flags, Mode::empty(), within)?.into())
 }
 
+/// Describes an entry of a directory without opening it, or without a name the descriptor's own file. Like [`resolve`],
+/// it follows no link and enters no other mount.
+pub(crate) fn status_at(directory: &File, name: &OsStr) -> io::Result<Statx> {
+    let flags = AtFlags::EMPTY_PATH | AtFlags::SYMLINK_NOFOLLOW | AtFlags::NO_AUTOMOUNT;
+    let _settled = MODES.lock();
+    let found = fs::statx(directory, name, flags, StatxFlags::BASIC_STATS)?;
+
+    if !name.is_empty() && found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT) {
+        return Err(Errno::XDEV.into());
+    }
+    Ok(found)
+}
+
 /// See [`Tree::walk`]. What vanishes meanwhile is left out.
 #[derive(Debug)]
 pub(crate) struct Walk {
@@ -227,6 +240,10 @@ pub(crate) struct InodeId {
 }
 
 impl InodeId {
+    pub(crate) fn of(found: &Metadata) -> Self {
+        Self { device: found.dev(), number: found.ino(), kind: found.mode() & !0o7777 }
+    }
+
     pub(crate) fn is_directory(self) -> bool {
         FileType::from_raw_mode(self.kind).is_dir()
     }
@@ -242,6 +259,12 @@ pub(crate) struct Inode {
 }
 
 impl Inode {
+    /// See [`resolve`].
+    pub(crate) fn at(directory: BorrowedFd<'_>, path: &[u8]) -> io::Result<Self> {
+        let handle = resolve(directory, path)?;
+        Ok(Self { id: InodeId::of(&handle.metadata()?), handle, opened: OnceLock::new() })
+    }
+
     pub(crate) fn kind(&self) -> FileType {
         FileType::from_raw_mode(self.id.kind)
     }
@@ -332,23 +355,22 @@ impl Inode {
         };
         // An ACL contains the mode.
         let _settled = MODES.lock();
-        // A small buffer first, because the kernel clears all of it.
-        self.as_owner(|| match read(256) {
-            Err(Errno::RANGE) => read(LONGEST_XATTR).map(|value| value.to_vec()),
-            result => result,
-        })
+        self.as_owner(|| with_enough_room(read))
     }
 
     /// The extended attributes, sorted by name. SELinux labels belong to the machine and are left out.
     pub(crate) fn xattrs(&self) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
-        let mut names = Vec::with_capacity(LONGEST_XATTR);
-        match fs::listxattr(self.alias(), spare_capacity(&mut names)) {
-            Ok(_) | Err(Errno::NOTSUP) => {}
-            Err(error) => return Err(error.into()),
-        }
+        let list = |room| {
+            let mut names = Vec::with_capacity(room);
+            fs::listxattr(self.alias(), spare_capacity(&mut names)).map(|_| names)
+        };
+        let names = match with_enough_room(list) {
+            Err(Errno::NOTSUP) => Vec::new(),
+            names => names?,
+        };
+
         let mut all = Vec::new();
-        for name in names.split(|byte| *byte == 0).filter(|name| !matches!(*name, b"" | b"security.selinux"))
-        {
+        for name in names.split(|byte| *byte == 0).filter(|name| !matches!(*name, b"" | SELINUX_LABEL)) {
             match self.xattr(name) {
                 Err(error) if Errno::from_io_error(&error) == Some(Errno::NODATA) => {}
                 value => all.push((name.to_vec(), value?)),
@@ -359,8 +381,16 @@ impl Inode {
     }
 }
 
+/// Reads an extended attribute, or their names. A small buffer comes first, because the kernel allocates one as large.
+fn with_enough_room(read: impl Fn(usize) -> Result<Vec<u8>, Errno>) -> Result<Vec<u8>, Errno> {
+    match read(256) {
+        Err(Errno::RANGE) => read(LONGEST_XATTR).map(|value| value.to_vec()),
+        result => result,
+    }
+}
+
 /// The first part of `within` that is not a hole.
-pub(crate) fn next_data(file: &File, within: Range<u64>) -> io::Result<Option<Range<u64>>> {
+pub fn next_data(file: &File, within: Range<u64>) -> io::Result<Option<Range<u64>>> {
     if within.is_empty() {
         return Ok(None);
     }

@@ -6,7 +6,7 @@ use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
-use mirror::{ContentReader, Region, RelativePath, Scope, Tree};
+use mirror::{ContentReader, Inventory, Region, RelativePath, Scope, Tree};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Deserializer, Serialize};
 use standby::Id;
@@ -35,7 +35,7 @@ pub(crate) struct Point {
     /// whole programs in it.
     #[serde(default, deserialize_with = "pass_over")]
     pub(crate) description: Option<String>,
-    /// See [`mirror::sockets`].
+    /// See [`Inventory::sockets`].
     pub(crate) sockets: Vec<Vec<u8>>,
     /// Version 0.5 has not noted it.
     #[serde(default)]
@@ -58,8 +58,8 @@ pub struct Size {
 }
 
 impl Size {
-    pub(crate) fn of(tree: &Tree) -> io::Result<Self> {
-        mirror::totals(tree).map(|(files, bytes)| Self { files, bytes })
+    pub(crate) fn of(inventory: &Inventory) -> Self {
+        Self { files: inventory.files, bytes: inventory.bytes }
     }
 }
 
@@ -147,7 +147,7 @@ impl Copy {
     /// # Errors
     /// If its files have to be counted, and cannot be read.
     pub fn size(&self) -> io::Result<Size> {
-        self.point.size.map_or_else(|| Size::of(&self.tree()?), Ok)
+        self.point.size.map_or_else(|| Ok(Size::of(&Inventory::of(&self.tree()?)?)), Ok)
     }
 
     /// Without them, nobody can notice damage in this copy.

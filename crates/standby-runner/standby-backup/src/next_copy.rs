@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use mirror::{Change, ContentReader, Operation, Tree};
+use mirror::{Change, ContentReader, Inventory, Operation, Tree};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use crate::archive::{Archive, COPIES};
@@ -62,9 +62,10 @@ impl NextCopy {
         let description = point.description.clone().map(Description::parse).unwrap_or_default();
         archive.link_single_files(&description, &self.path)?;
 
+        let inventory = Inventory::of(&self.draft.tree)?;
         point.contents = description.keys();
-        point.sockets = mirror::sockets(&self.draft.tree)?.into_iter().map(Vec::from).collect();
-        point.size = Some(Size::of(&self.draft.tree)?);
+        point.size = Some(Size::of(&inventory));
+        point.sockets = inventory.sockets.into_iter().map(Vec::from).collect();
         fs::write(self.path.join(POINT), serde_json::to_vec(&point)?)?;
 
         // This also covers the marks before it, which must not be lost once it names a place after them.

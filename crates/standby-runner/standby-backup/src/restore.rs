@@ -16,7 +16,7 @@ use crate::log::Depth;
 use crate::losses::{Effect, Losses};
 use crate::moment::Clock;
 use crate::replay::ReplayError;
-use crate::selection::{Selection, pair_in};
+use crate::selection::{Selection, pair_in, reach_of};
 use crate::timeline::State;
 use crate::{disk, place};
 
@@ -228,12 +228,16 @@ impl Restoring<'_> {
             return Ok(wanted);
         }
 
-        // A copy that cannot be read is dealt with when it is copied.
-        let mut pairs = copy.tree().and_then(|tree| mirror::hard_links(&tree)).unwrap_or_default();
+        let mut pairs = Vec::new();
+        let mut reached = wanted.scope();
         self.replay_from(copy, |change| {
             pairs.extend(pair_in(change).filter(|_| pairs.len() < MOST_PAIRS));
+            reached.extend(reach_of(change));
             Ok(())
         })?;
+
+        // A copy that cannot be read is dealt with when it is copied.
+        pairs.extend(copy.tree().and_then(|tree| mirror::hard_links(&tree, reached)).unwrap_or_default());
         Ok(if pairs.len() < MOST_PAIRS { wanted.widened_by(pairs) } else { Selection::of(&[]) })
     }
 

@@ -1,11 +1,12 @@
 //! Which paths have to be restored to get some of them. No I/O.
 //!
 //! A file may have had another name earlier in the day, and may be written through another name. So each path that a
-//! rename or a link connects with a wanted one is restored too, and removed at the end.
+//! rename or a link connects with a wanted one is restored too, and removed at the end. Another name matters
+//! only if a change has used it, so the rest of the copy is not searched for any.
 
 use std::collections::BTreeSet;
 
-use mirror::{Change, Operation, RelativePath, Scope};
+use mirror::{Change, Operation, Region, RelativePath, Scope};
 
 /// Some paths, each with everything below it.
 #[derive(Clone, Debug)]
@@ -65,5 +66,14 @@ pub(crate) fn pair_in(change: &Change<'_>) -> Option<[RelativePath; 2]> {
             Some([change.path.clone(), other.clone()])
         }
         _ => None,
+    }
+}
+
+/// The paths at which a change can alter a file, or give it a name under which a later one does.
+pub(crate) fn reach_of(change: &Change<'_>) -> Vec<Region> {
+    match (pair_in(change), &change.operation) {
+        (Some(pair), _) => pair.map(Region::Tree).into(),
+        (None, Operation::Edit(_)) => vec![Region::Bytes(change.path.clone(), 0..0)],
+        (None, _) => Vec::new(),
     }
 }

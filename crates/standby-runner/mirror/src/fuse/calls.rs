@@ -8,6 +8,7 @@
 //! them holes. The kernel says that all is data, which is always right.
 
 use std::ffi::OsStr;
+use std::fs::File;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
@@ -17,16 +18,17 @@ use std::time::Duration;
 use fuser::{
     Errno, FallocateFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo,
     InitFlags, KernelConfig, LockOwner, Mode, OpenAccMode, OpenFlags, Owner, RenameFlags, ReplyAttr,
-    ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, ReplyXattr,
-    Request, SecurityContext, SetAttr, TimeOrNow, WriteFlags, XattrFlags,
+    ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs,
+    ReplyWrite, ReplyXattr, Request, SecurityContext, SetAttr, TimeOrNow, WriteFlags, XattrFlags,
 };
 use rustix::fs;
 
+use super::attributes::{ABSENT, creation, kind};
 use super::caller::Caller;
-use super::listing::Entry;
+use super::listing::{self, Entry};
 use super::mapped::Files;
 use super::nodes::{Name, number};
-use super::passthrough::{ABSENT, AttributeChange, Passthrough, kind};
+use super::passthrough::{AttributeChange, Passthrough};
 use super::pending::{CallKind, OnCall, PendingCall};
 use super::replies::{CACHED, Reply, xattr};
 use crate::apply::Failure;
@@ -72,6 +74,19 @@ impl Calls {
         self.changed(Caller::of(request), self.passthrough.add(name, create), reply);
     }
 
+    fn list(
+        &self,
+        request: &Request,
+        node: INodeNo,
+        handle: FileHandle,
+        offset: u64,
+        take: impl FnMut(&File, &Entry) -> bool,
+    ) -> io::Result<()> {
+        self.passthrough.callers.note(request.pid(), false);
+        let open = || self.passthrough.inode(node)?.open(false);
+        self.passthrough.listings.read(handle, offset, open, take)
+    }
+
     /// Pages that were changed through a mapping arrive late, and would overwrite the mtime. So they are fetched first.
     fn set_mtime(&self, node: INodeNo, change: AttributeChange, caller: Caller, reply: ReplyAttr) {
         let size = match self.passthrough.attributes(node) {
@@ -110,11 +125,13 @@ impl Filesystem for Calls {
         config.remove_capabilities(InitFlags::FUSE_ASYNC_DIO);
 
         // No write-back cache: it would hide changes from the gate.
-        let wanted = InitFlags::FUSE_PARALLEL_DIROPS
+        let mut wanted = InitFlags::FUSE_PARALLEL_DIROPS
             | InitFlags::FUSE_CACHE_SYMLINKS
             | InitFlags::FUSE_POSIX_ACL
             | InitFlags::FUSE_DONT_MASK
             | InitFlags::FUSE_HANDLE_KILLPRIV_V2;
+        wanted.set(InitFlags::FUSE_DO_READDIRPLUS, listing::can_carry_attributes(config.kernel_abi()));
+
         let granted = config.add_capabilities(wanted & config.capabilities()).is_ok();
         if granted && config.set_max_write(LARGEST_WRITE).is_ok() {
             Ok(())
@@ -364,15 +381,31 @@ impl Filesystem for Calls {
         offset: u64,
         mut reply: ReplyDirectory,
     ) {
-        self.passthrough.callers.note(request.pid(), false);
-        let open = || self.passthrough.inode(node)?.open(false);
-        let fits = |entry: &Entry| {
+        let fits = |_: &File, entry: &Entry| {
             let is_full =
                 reply.add(number(entry.inode_number), entry.next_offset, kind(entry.kind), &entry.name);
             !is_full
         };
 
-        match self.passthrough.listings.read(handle, offset, open, fits) {
+        match self.list(request, node, handle, offset, fits) {
+            Ok(()) => reply.ok(),
+            Err(error) => reply.error(error.into()),
+        }
+    }
+
+    fn readdirplus(
+        &self,
+        request: &Request,
+        node: INodeNo,
+        handle: FileHandle,
+        offset: u64,
+        mut reply: ReplyDirectoryPlus,
+    ) {
+        let fits = |directory: &File, entry: &Entry| {
+            listing::add_with_attributes(&self.passthrough.nodes, node, directory, entry, &mut reply)
+        };
+
+        match self.list(request, node, handle, offset, fits) {
             Ok(()) => reply.ok(),
             Err(error) => reply.error(error.into()),
         }
@@ -424,7 +457,7 @@ impl Filesystem for Calls {
     }
 
     fn getxattr(&self, _: &Request, node: INodeNo, name: &OsStr, room: u32, reply: ReplyXattr) {
-        xattr(reply, room, self.passthrough.inode(node).and_then(|inode| inode.xattr(name.as_bytes())));
+        xattr(reply, room, self.passthrough.xattr(node, name.as_bytes()));
     }
 
     fn listxattr(&self, request: &Request, node: INodeNo, room: u32, reply: ReplyXattr) {
@@ -437,27 +470,4 @@ impl Filesystem for Calls {
 
         xattr(reply, room, self.passthrough.inode(node).and_then(|inode| inode.xattrs()).map(list));
     }
-}
-
-fn creation(
-    kind: FileType,
-    mode: Mode,
-    umask: Mode,
-    owner: Owner,
-    device: u32,
-    target: &[u8],
-) -> Operation<'_> {
-    let kind = match kind {
-        FileType::RegularFile => fs::FileType::RegularFile,
-        FileType::Directory => fs::FileType::Directory,
-        FileType::Symlink => fs::FileType::Symlink,
-        FileType::NamedPipe => fs::FileType::Fifo,
-        FileType::Socket => fs::FileType::Socket,
-        FileType::CharDevice => fs::FileType::CharacterDevice,
-        FileType::BlockDevice => fs::FileType::BlockDevice,
-    };
-    let mode = kind.as_raw_mode() | u32::from(mode.bits());
-    let umask = umask.bits().into();
-
-    Operation::Create { mode, umask, uid: owner.uid, gid: owner.gid, device: device.into(), target }
 }

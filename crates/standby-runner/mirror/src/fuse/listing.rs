@@ -10,9 +10,13 @@ use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use fuser::FileHandle;
+use fuser::{FileHandle, Generation, INodeNo, ReplyDirectoryPlus, Version};
 use parking_lot::Mutex;
 use rustix::fs::{self, FileType, RawDir, SeekFrom};
+
+use super::attributes::{attributes_at, kind};
+use super::nodes::{Nodes, number};
+use super::replies::CACHED;
 
 /// Beyond this, the oldest listing is closed. It goes on from its offset with a new descriptor.
 const MOST_OPEN: usize = 128;
@@ -46,13 +50,13 @@ impl Listings {
         FileHandle(self.last_handle.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// Offers the next entries to `take`, until that returns false. At the end of the directory there are none.
+    /// Offers the next entries to `take`, with their directory, until that returns false. At the end of the directory there are none.
     pub(super) fn read(
         &self,
         handle: FileHandle,
         offset: u64,
         open: impl FnOnce() -> io::Result<File>,
-        take: impl FnMut(&Entry) -> bool,
+        mut take: impl FnMut(&File, &Entry) -> bool,
     ) -> io::Result<()> {
         let known = self.open.lock().remove(&handle.0);
         let mut listing = match known {
@@ -64,7 +68,7 @@ impl Listings {
         if listing.entries.is_empty() {
             listing.read_more()?;
         }
-        listing.entries.iter().all(take);
+        listing.entries.iter().all(|entry| take(&listing.directory, entry));
 
         let mut open = self.open.lock();
         if open.len() == MOST_OPEN {
@@ -114,4 +118,39 @@ impl Listing {
         }
         Ok(())
     }
+}
+
+/// Whether a kernel with this protocol may get the attributes of files with their names, which spares it a call for each.
+///
+/// A file can be written and evicted while its attributes are on their way. Linux notices that since 6.13, and 6.14 is the
+/// first to tell by its protocol. An earlier one would keep the old size, and append in the wrong place.
+pub(super) fn can_carry_attributes(protocol: Version) -> bool {
+    protocol >= Version(7, 42)
+}
+
+/// Adds an entry of the directory `parent` to a reply. Returns whether it fits.
+///
+/// A file that the kernel knows gets no attributes, because with them the kernel would drop its cached ACLs.
+pub(super) fn add_with_attributes(
+    nodes: &Mutex<Nodes>,
+    parent: INodeNo,
+    directory: &File,
+    entry: &Entry,
+    reply: &mut ReplyDirectoryPlus,
+) -> bool {
+    let Entry { name, next_offset, .. } = entry;
+    let node = number(entry.inode_number);
+    let is_wanted = name != "." && name != ".." && !nodes.lock().is_known(node);
+
+    // The entry may have gone since it was read. The service then learns of that, or of any error, by its own lookup.
+    let Some(Ok(found)) = is_wanted.then(|| attributes_at(directory, name)) else {
+        return !reply.add_without_attr(node, *next_offset, kind(entry.kind), name);
+    };
+
+    // The name still leads to that inode, because the kernel allows no change to a directory during this call.
+    let is_full = reply.add(*next_offset, name, &CACHED, &found, Generation(0));
+    if !is_full {
+        nodes.lock().looked_up(found.ino, (parent, name));
+    }
+    !is_full
 }

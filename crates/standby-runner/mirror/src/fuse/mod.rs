@@ -1,5 +1,6 @@
 //! The mount on which the service works.
 
+mod attributes;
 mod cache;
 mod caller;
 mod callers;

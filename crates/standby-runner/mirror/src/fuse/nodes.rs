@@ -110,9 +110,9 @@ impl Nodes {
         })
     }
 
-    pub(super) fn looked_up(&mut self, inode: &Inode, name: Name<'_>) {
-        self.known.entry(number(inode.id.number)).or_default().lookups += 1;
-        self.add_name(inode, name);
+    pub(super) fn looked_up(&mut self, node: INodeNo, name: Name<'_>) {
+        self.known.entry(node).or_default().lookups += 1;
+        self.add_name(node, name);
     }
 
     /// Returns whether the kernel has now forgotten it entirely.
@@ -130,8 +130,7 @@ impl Nodes {
         self.nameless.remove(&node)
     }
 
-    pub(super) fn add_name(&mut self, inode: &Inode, name: Name<'_>) {
-        let node = number(inode.id.number);
+    pub(super) fn add_name(&mut self, node: INodeNo, name: Name<'_>) {
         if let Some(Node { names, .. }) = self.known.get_mut(&node)
             && !names.iter().any(|known| (known.0, &*known.1) == name)
         {

@@ -6,13 +6,14 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Instant, UNIX_EPOCH};
+use std::time::Instant;
 
-use fuser::{FileAttr, FileType, INodeNo};
+use fuser::{FileAttr, INodeNo};
 use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::RenameFlags;
 use rustix::io::Errno;
 
+use super::attributes::attributes;
 use super::cache::Cache;
 use super::caller::Caller;
 use super::callers::Callers;
@@ -30,7 +31,7 @@ use crate::identity::as_user;
 use crate::path::RelativePath;
 use crate::source::{Damage, Source};
 use crate::stamp::Stamp;
-use crate::tree::{Inode, ctime, is_unreadable, read_at};
+use crate::tree::{Inode, SELINUX_LABEL, is_unreadable, read_at};
 
 const SET_UID: u32 = 0o4000;
 const GROUP_EXECUTES: u32 = 0o010;
@@ -120,6 +121,16 @@ impl Passthrough {
         attributes(&*self.inode(node)?)
     }
 
+    pub(super) fn xattr(&self, node: INodeNo, name: &[u8]) -> io::Result<Vec<u8>> {
+        match self.inode(node)?.xattr(name) {
+            // Told that the mount has no labels, `ls -l` does not ask for that of every file.
+            Err(error) if name == SELINUX_LABEL && Errno::from_io_error(&error) == Some(Errno::NODATA) => {
+                Err(Errno::NOTSUP.into())
+            }
+            read => read,
+        }
+    }
+
     pub(super) fn content(&self, node: INodeNo, offset: u64, length: usize) -> io::Result<Vec<u8>> {
         let read = read_at(self.inode(node)?.file()?, offset, length);
         if read.as_ref().is_err_and(is_unreadable)
@@ -133,7 +144,7 @@ impl Passthrough {
     pub(super) fn find(&self, nodes: &mut Nodes, name: Name<'_>) -> io::Result<FileAttr> {
         let inode = self.source.inode(&nodes.child(name)?)?;
         let found = attributes(&inode)?;
-        nodes.looked_up(&inode, name);
+        nodes.looked_up(found.ino, name);
         Ok(found)
     }
 
@@ -177,10 +188,10 @@ impl Passthrough {
         if let Some(displaced) = displaced {
             nodes.remove_name(&displaced, new);
             if flags.contains(RenameFlags::EXCHANGE) {
-                nodes.add_name(&displaced, old);
+                nodes.add_name(number(displaced.id.number), old);
             }
         }
-        nodes.add_name(&moved, new);
+        nodes.add_name(number(moved.id.number), new);
         Ok(())
     }
 
@@ -302,60 +313,5 @@ impl Files for Passthrough {
 
     fn all(&self) -> Vec<INodeNo> {
         self.nodes.lock().all()
-    }
-}
-
-/// Inode number zero lets the kernel remember that a name does not exist.
-pub(super) const ABSENT: FileAttr = FileAttr {
-    ino: INodeNo(0),
-    size: 0,
-    blocks: 0,
-    atime: UNIX_EPOCH,
-    mtime: UNIX_EPOCH,
-    ctime: UNIX_EPOCH,
-    crtime: UNIX_EPOCH,
-    kind: FileType::RegularFile,
-    perm: 0,
-    nlink: 0,
-    uid: 0,
-    gid: 0,
-    rdev: 0,
-    blksize: 0,
-    flags: 0,
-};
-
-fn attributes(inode: &Inode) -> io::Result<FileAttr> {
-    let found = inode.metadata()?;
-    // What was written through a mapping takes no block yet, and `tar --sparse` would not read a file that has none.
-    let least_blocks = u64::from(found.is_file() && found.size() > 0);
-
-    Ok(FileAttr {
-        ino: number(inode.id.number),
-        size: found.size(),
-        blocks: found.blocks().max(least_blocks),
-        atime: found.accessed()?,
-        mtime: found.modified()?,
-        ctime: ctime(&found),
-        kind: kind(inode.kind()),
-        perm: (found.mode() & 0o7777) as u16,
-        nlink: found.nlink() as u32,
-        uid: found.uid(),
-        gid: found.gid(),
-        rdev: found.rdev() as u32,
-        blksize: found.blksize() as u32,
-        ..ABSENT
-    })
-}
-
-pub(super) fn kind(on_disk: rustix::fs::FileType) -> FileType {
-    use rustix::fs::FileType as Disk;
-    match on_disk {
-        Disk::Directory => FileType::Directory,
-        Disk::Symlink => FileType::Symlink,
-        Disk::Fifo => FileType::NamedPipe,
-        Disk::Socket => FileType::Socket,
-        Disk::CharacterDevice => FileType::CharDevice,
-        Disk::BlockDevice => FileType::BlockDevice,
-        Disk::RegularFile | Disk::Unknown => FileType::RegularFile,
     }
 }

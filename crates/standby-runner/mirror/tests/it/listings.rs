@@ -3,12 +3,15 @@
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs::{self, File, ReadDir};
+use std::io::Write;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::time::SystemTime;
 
 use testkit::Rng;
 
 use crate::disk::Disk;
-use crate::rig::{Primary, rounds};
+use crate::rig::{Primary, repeating, rounds, shell};
 
 fn names(directory: &Path) -> BTreeSet<OsString> {
     fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().file_name()).collect()
@@ -122,4 +125,61 @@ fn more_listings_than_descriptors_are_complete_and_a_rewind_sees_new_files() {
     File::create(primary.at.join("new")).unwrap();
     listing.rewind();
     assert!(listing.any(|entry| entry.unwrap().file_name() == c"new"));
+}
+
+fn drop_kernel_caches_of(mount: &Path) {
+    // It evicts what is unused of this mount alone.
+    rustix::mount::mount_remount(mount, rustix::mount::MountFlags::NOATIME, "").unwrap();
+}
+
+/// What `ls -l` shows.
+fn long_listing(directory: &Path) -> BTreeSet<(OsString, u64, u64, u32, u64, SystemTime)> {
+    let row = |entry: fs::DirEntry| {
+        let found = entry.metadata().unwrap();
+        (entry.file_name(), found.ino(), found.len(), found.mode(), found.nlink(), found.modified().unwrap())
+    };
+    fs::read_dir(directory).unwrap().map(Result::unwrap).map(row).collect()
+}
+
+#[test]
+fn files_that_a_listing_has_made_known_are_shown_and_changed_as_on_the_disk() {
+    let primary = Primary::prepared(|data| {
+        shell(
+            data,
+            "mkdir d; cd d; for n in $(seq 600); do echo $n >$n; done; ln 1 twin; ln -s 2 link; mkdir sub",
+        );
+    });
+    let [mounted, plain] = [&primary.at, &primary.data].map(|top| top.join("d"));
+
+    primary.mirrored(|| {
+        for change in [
+            "echo more >>twin",
+            "mv 3 sub/3; echo more >>sub/3",
+            "rm 1; chmod 600 twin",
+            "mv sub other; rm other/3",
+        ] {
+            drop_kernel_caches_of(&primary.at);
+            assert_eq!(long_listing(&mounted), long_listing(&plain));
+
+            shell(&mounted, change);
+            assert_eq!(long_listing(&mounted), long_listing(&plain), "{change}");
+        }
+    });
+}
+
+#[test]
+fn a_listing_never_gives_a_growing_file_an_old_size() {
+    const FILES: u64 = 50;
+    let primary = Primary::prepared(|data| shell(data, &format!("touch $(seq {FILES})")));
+    let list = || drop(names(&primary.at));
+    let evict = || drop_kernel_caches_of(&primary.at);
+
+    repeating([Box::new(list) as Box<dyn FnMut() + Send>, Box::new(evict)], || {
+        for size in 0..20 * rounds() {
+            for file in (1..=FILES).map(|number| primary.at.join(number.to_string())) {
+                assert_eq!(fs::metadata(&file).unwrap().len(), size);
+                File::options().append(true).open(&file).unwrap().write_all(b"x").unwrap();
+            }
+        }
+    });
 }
