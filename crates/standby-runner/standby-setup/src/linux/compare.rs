@@ -1,11 +1,12 @@
 //! Compares a copy with its original, byte by byte.
 
 use std::fs::Metadata;
-use std::io::{self, Read};
-use std::os::unix::fs::MetadataExt;
+use std::io;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
+use mirror::next_data;
 use safe_path::{Entry, Handle};
 
 const CHUNK: u64 = 1 << 20;
@@ -48,7 +49,9 @@ fn are_equal(original: &Handle, copy: &Handle) -> io::Result<bool> {
     match expected.file_type() {
         kind if kind.is_dir() => Ok(original.names()? == copy.names()?),
         kind if kind.is_symlink() => Ok(original.link_target()? == copy.link_target()?),
-        kind if kind.is_file() => Ok(expected.len() == found.len() && have_same_bytes(original, copy)?),
+        kind if kind.is_file() => {
+            Ok(expected.len() == found.len() && have_same_bytes(original, copy, found.len())?)
+        }
         _ => Ok(true),
     }
 }
@@ -59,21 +62,28 @@ fn has_extended_attributes_of(original: &Handle, copy: &Handle) -> io::Result<bo
     Ok(original.extended_attributes()?.iter().all(|(name, value)| found.get(name) == Some(value)))
 }
 
-fn have_same_bytes(original: &Handle, copy: &Handle) -> io::Result<bool> {
+/// Both have this length. What is a hole in both is not read.
+fn have_same_bytes(original: &Handle, copy: &Handle, length: u64) -> io::Result<bool> {
     let original = original.reader()?;
     let copy = copy.reader()?;
-    let mut expected = Vec::new();
-    let mut found = Vec::new();
+    let mut expected = vec![0; CHUNK.min(length) as usize];
+    let mut found = expected.clone();
 
+    let mut offset = 0;
     loop {
-        expected.clear();
-        found.clear();
-        (&original).take(CHUNK).read_to_end(&mut expected)?;
-        (&copy).take(CHUNK).read_to_end(&mut found)?;
+        let data = [next_data(&original, offset..length)?, next_data(&copy, offset..length)?];
+        let Some(data) = data.into_iter().flatten().min_by_key(|data| data.start) else { return Ok(true) };
 
-        if expected != found || expected.is_empty() {
-            return Ok(expected == found);
+        for start in data.clone().step_by(CHUNK as usize) {
+            let count = CHUNK.min(data.end - start) as usize;
+            original.read_exact_at(&mut expected[..count], start)?;
+            copy.read_exact_at(&mut found[..count], start)?;
+
+            if expected[..count] != found[..count] {
+                return Ok(false);
+            }
         }
+        offset = data.end;
     }
 }
 
@@ -89,6 +99,8 @@ mod tests {
             ("true", None),
             ("printf x | dd of=d/large bs=1K seek=1500 conv=notrunc status=none", Some("d/large")),
             ("truncate -s 1M d/large", Some("d/large")),
+            ("dd if=/dev/zero of=d/large bs=1K seek=1500 count=8 conv=notrunc status=none", None),
+            ("truncate -s 0 d/large; truncate -s 1T d/large", Some("d/large")),
             ("chmod u+x d/large", Some("d/large")),
             ("rm d/large", Some("d")),
             ("touch d/more", Some("d")),
@@ -96,8 +108,9 @@ mod tests {
             ("rm link; mkdir link", Some("link")),
         ] {
             let top = testkit::TempDir::new();
-            let line =
-                format!("mkdir -p a/d; truncate -s 2M a/d/large; ln -s d a/link; cp -a a b; cd b; {change}");
+            let line = format!(
+                "mkdir -p a/d; echo data >a/d/large; truncate -s 1T a/d/large; ln -s d a/link; cp -a a b; cd b; {change}"
+            );
             assert!(Command::new("sh").args(["-ec", &line]).current_dir(&*top).status().unwrap().success());
 
             let found = difference(&top.join("a"), &top.join("b")).unwrap();
