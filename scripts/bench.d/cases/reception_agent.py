@@ -18,6 +18,7 @@ JAR, LOGGER = "/usr/share/java/zookeeper.jar", "/usr/share/java/slf4j-simple.jar
 # Registered one after the other by each client, which the rounds multiply.
 INSTANCES = 40
 SERVICES, EACH = 1000, 20
+CHANGES = 2000
 # Entries that one transaction of etcd may have by default.
 BATCH = 100
 
@@ -97,13 +98,13 @@ def seen(bench, rounds, _seconds):
     )
 
 
-def fill(port):
+def fill(port, services=SERVICES, each=EACH):
     """Puts all instances into etcd, without leases."""
     connection = http.client.HTTPConnection("127.0.0.1", port)
     puts = []
-    for service in range(SERVICES):
-        for instance in range(EACH):
-            value = {"address": "10.0.0.1", "port": 8000 + instance, "attributes": {"zone": "a"}}
+    for service in range(services):
+        for instance in range(each):
+            value = {"address": "10.0.0.1", "port": 8000 + instance % 1000, "attributes": {"zone": "a"}}
             puts.append((f"/bench/service-{service:04}/instance-{instance:02}", json.dumps(value)))
     for start in range(0, len(puts), BATCH):
         some = [{"requestPut": {"key": b64(key), "value": b64(value)}} for key, value in puts[start : start + BATCH]]
@@ -175,4 +176,33 @@ def cpu_share(pid, seconds):
     return (machine.cpu_seconds(pid) - before) / seconds
 
 
-CASES = {"seen": seen, "watched": watched}
+def cost_of_a_change(bench, count):
+    """The microseconds of processor time that `watch` needs for one change among so many instances."""
+    port = etcd(bench)
+    fill(port, 1, count)
+    command = ["reception-agent", "--backend", f"etcd://127.0.0.1:{port}/bench", "watch", "service-0000"]
+    agent = spawn(bench, f"watch-{count}", command)
+    wait_until("the list", lambda: holds(agent.log, f"= {count} instances"), 120)
+
+    before = machine.cpu_seconds(agent.process.pid)
+    for number in range(CHANGES):
+        key = f"/bench/service-0000/instance-{number * 7919 % count:02}"
+        value = json.dumps({"address": f"changed-{number}", "port": 1, "attributes": {}})
+        ask(port, "POST", "/v3/kv/put", json.dumps({"key": b64(key), "value": b64(value)}))
+        # Otherwise a slow agent would take several at once.
+        time.sleep(0.005)
+    wait_until("the last change", lambda: holds(agent.log, f"changed-{CHANGES - 1}:"), 120)
+    return (machine.cpu_seconds(agent.process.pid) - before) / CHANGES * 1e6
+
+
+def change(bench, _rounds, _seconds):
+    """One change in a long list."""
+    costs = {count: cost_of_a_change(bench, count) for count in (1_000, 10_000, 100_000)}
+    rows = [[f"{count:,}", f"{cost:,.0f}", f"{cost / costs[1_000]:.1f}"] for count, cost in costs.items()]
+    return (
+        f"### One change in a long list\n\n`watch` follows one service in etcd through {CHANGES:,} changes.\n\n"
+        + table(["instances", "CPU us/change", "x the shortest list"], rows)
+    )
+
+
+CASES = {"seen": seen, "watched": watched, "change": change}

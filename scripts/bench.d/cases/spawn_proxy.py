@@ -6,7 +6,7 @@ import subprocess
 import time
 
 import wrk
-from cases import spawn_proxy_beside, spawn_proxy_cost, spawn_proxy_ids
+from cases import spawn_proxy_beside, spawn_proxy_cost, spawn_proxy_idle, spawn_proxy_ids
 from cases.spawn_proxy_servers import POST, Nodes, SlowNodes, drained, pending, set_maintenance, wait_drained
 from contest import Contender, best, interleaved, ratio
 from tables import contenders as contenders_table
@@ -203,6 +203,7 @@ CASES = {
     "post-tls": post_tls,
     "redis": redis,
     "ids": spawn_proxy_ids.ids,
+    "idle": spawn_proxy_idle.idle,
     "panel": panel,
     "wrapped": spawn_proxy_beside.requests,
     "refill": spawn_proxy_beside.refills,

@@ -13,7 +13,7 @@ from tables import table
 
 from cases.spawn_proxy_servers import Nodes, drained
 
-IDS, BATCH = 2_000_000, 2_000
+IDS, BATCH = 1_000_000, 2_000
 # Longer than two trims, which save the table.
 WRITE_SECONDS = 15
 
@@ -57,11 +57,22 @@ def write(proxy: Server, ids: int) -> float:
     return (time.monotonic() - began) * 1000
 
 
+def restart(bench: Bench, proxy: Server) -> float:
+    """Stops the proxy, and returns the seconds from its next start until a write has succeeded."""
+    bench.stop(proxy)
+    began = time.monotonic()
+    again = bench.start(proxy.name, proxy.process.args, proxy.port)
+    write(again, 1)
+
+    seconds = time.monotonic() - began
+    bench.stop(again)
+    return seconds
+
+
 def row(name: str, nodes: IdGenerators, flags: list[str]) -> list[object]:
     """Fills the tables of one proxy, and then writes single ids."""
     config = nodes.bench.file("ids.toml", 'updates.retain = "4s"\n')
     proxy = nodes.spawn_proxy("spawn-proxy-ids", "--config", config, *flags)
-    idle = machine.rss_mib(proxy.pid)
     for _ in range(IDS // BATCH):
         write(proxy, BATCH)
     drained(proxy)
@@ -73,10 +84,8 @@ def row(name: str, nodes: IdGenerators, flags: list[str]) -> list[object]:
     times, end = [], time.monotonic() + WRITE_SECONDS
     while time.monotonic() < end:
         times.append(write(proxy, 1))
-    # The primary's ids are the public ones, so only the other two have a table.
-    each = (machine.rss_mib(proxy.pid) - idle) * 2**20 / (2 * IDS)
-    nodes.bench.stop(proxy)
-    return [name, f"{each:.0f}", f"{sorted(times)[len(times) // 2]:.1f}", f"{max(times):.0f}"]
+    memory = machine.rss_mib(proxy.pid)
+    return [name, f"{memory:.0f}", f"{restart(nodes.bench, proxy):.1f}", f"{sorted(times)[len(times) // 2]:.1f}", f"{max(times):.0f}"]
 
 
 def ids(bench: Bench, _rounds: int, _seconds: int) -> str:
@@ -90,6 +99,6 @@ def ids(bench: Bench, _rounds: int, _seconds: int) -> str:
     return (
         f"### {IDS:,} translated ids\n\n"
         f"Three nodes make ids of 36 bytes in `primary` mode. Once the tables are full, one client writes for {WRITE_SECONDS} s"
-        " while the log is trimmed. A leader has each table twice, and a follower once but without the log's copy. One run each."
-        f"\n\n{table(['', 'bytes per id and node', 'p50 ms', 'longest write, ms'], body)}"
+        " while the log is trimmed. Then the proxy is restarted. Only two nodes have a table, since the primary's ids are the public ones. One run each."
+        f"\n\n{table(['', 'RSS MiB', 'start, s', 'p50 ms', 'longest write, ms'], body)}"
     )

@@ -15,11 +15,12 @@ from testbed.group import FUSE_PROBE
 from testbed.network import Router
 from testbed.waiting import Stuck
 
-from . import operations, speeds
+from . import file_tools, operations, speeds
 from .arena import Arena, ModelledArena
 from .contestants import Contestant, OwnReplication, Standby, bare, glusterfs, haproxy
 
 CONTESTANTS = ["bare", "standby", "background", "synced", "synced-background", "gluster", "postgres", "haproxy"]
+ROWS_ALONE = operations.ROWS | file_tools.ROWS
 MODELLED = """### A service on three copies
 
 Each machine is a set of namespaces, and all share this host's processors. Each has a modelled disk: an ext4 in memory, whose sync \
@@ -44,7 +45,8 @@ for each other, as they do not on three machines."""
 ALONE = """### Switchovers and catching up
 
 These rows use the real disk. Each returning machine has missed 100 MB: overwrites all over the large file, or new files of 4 KiB. \
-The time runs from the start of its runner until `status` exits with 0."""
+The time runs from the start of its runner until `status` exits with 0. Listings and backups use cached files of 1 KiB, \
+and the times of backups are processor time."""
 
 
 def add_choice(parser: argparse.ArgumentParser, flag: str, names: list[str]) -> None:
@@ -59,7 +61,7 @@ def add_choice(parser: argparse.ArgumentParser, flag: str, names: list[str]) -> 
 
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="scripts/bench --standby", description=__doc__)
-    add_choice(parser, "--rows", [*speeds.ROWS, *operations.ROWS])
+    add_choice(parser, "--rows", [*speeds.ROWS, *ROWS_ALONE])
     add_choice(parser, "--contestants", CONTESTANTS)
     add_choice(parser, "--disks", list(speeds.ROWS_BY_DISK))
     parser.add_argument("--rounds", type=int, default=3, help="rounds over all contestants (3)")
@@ -102,7 +104,7 @@ def measure_alone(arena: Arena, options: argparse.Namespace, rows: list[str]) ->
     standby = Standby(arena, options.bin / "standby-runner", "alone")
     figures = []
     for row in rows:
-        for figure in operations.ROWS[row](standby, row):
+        for figure in ROWS_ALONE[row](standby, row):
             note(": ".join(figure))
             figures.append(figure)
         standby.stop()
@@ -141,7 +143,7 @@ def measure(logs: Path, options: argparse.Namespace) -> list[Arena]:
         setting = SHARED.format(sync=fsync_p50(arena.disks[0], 100))
         print(setting, speeds.rates_table(contest(arena, options, rows, "bare", "standby", "gluster")), sep="\n\n", end="\n\n")
 
-    if "standby" in options.contestants and (rows := [row for row in options.rows if row in operations.ROWS]):
+    if "standby" in options.contestants and (rows := [row for row in options.rows if row in ROWS_ALONE]):
         print(ALONE, measure_alone(new_arena(Arena, "alone"), options, rows), sep="\n\n")
     return arenas
 

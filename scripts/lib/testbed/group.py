@@ -117,6 +117,13 @@ class Group:
     def drill(self) -> None:
         self._must("drill", "--yes", *self._secret)
 
+    def command(self, verb: str) -> list[str]:
+        return [str(self.program), verb, *self._store, *self._secret]
+
+    def follower_command(self, folder: Path) -> list[str]:
+        machine = f"{self.machines[0].address}:{RUNNERS}"
+        return [str(self.program), "backup", "--follow", str(folder), "--id", self.name, *self._secret, "--machine", machine]
+
     def _call(self, verb: str, *flags: str, on: Machine | None = None) -> subprocess.CompletedProcess[str]:
         command = [*(on.inside if on else []), str(self.program), verb, *self._store, *flags]
         try:
