@@ -9,12 +9,13 @@ use crate::backend::{Backend, Bounds, Leader, Names, consul, etcd, file, zookeep
 use crate::elector::Elector;
 use crate::error::Error;
 use crate::exclusive::ExclusiveRecord;
+use crate::instances::Snapshot;
 use crate::lease_holder::{Lease, LeaseHolder};
 use crate::options::Options;
 use crate::outage::{Outage, Outages};
 use crate::recovery::RecoveringWatch;
 use crate::registration::Registration;
-use crate::service::{Name, Scope, Service, Snapshot};
+use crate::service::{Name, Scope, Service};
 use crate::terms::{self, CarefulCandidate};
 use crate::throttle::Throttle;
 use crate::watcher::Watcher;

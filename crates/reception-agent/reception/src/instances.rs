@@ -24,6 +24,15 @@ pub struct Instances {
     digest: u64,
 }
 
+/// A service's instances at one point in time.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Snapshot {
+    /// The instances in the order of their creation.
+    pub instances: Instances,
+    /// Changes whenever the list changes. Compare it for equality only.
+    pub index: u64,
+}
+
 /// How two lists differ. An instance that has changed is in both parts.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Differences {

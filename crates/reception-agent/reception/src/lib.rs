@@ -3,7 +3,7 @@
 //!
 //! | module | what it does |
 //! | --- | --- |
-//! | [`service`] | names, ids, services, snapshots of a list |
+//! | [`service`] | names, ids and services |
 //! | [`backend`] | the driver traits, and one module per store |
 //! | [`registration_state`] | the state machine of a registration or candidate; pure |
 //! | [`client`], [`registration`], [`watcher`], [`elector`] | the API: runs the state machine on a store |
@@ -56,11 +56,11 @@ pub mod watcher;
 pub use client::{Client, dial};
 pub use elector::{Candidate, Elector, Term};
 pub use error::Error;
-pub use instances::{Differences, Filter, Instances, ServiceList};
+pub use instances::{Differences, Filter, Instances, ServiceList, Snapshot};
 pub use options::{ConsulCheck, ConsulOptions, Options};
 pub use outage::Outage;
 pub use recovery::is_missing_from;
 pub use registration::{Presence, Registration};
-pub use service::{Attributes, Instance, Name, Scope, Service, Snapshot};
+pub use service::{Attributes, Instance, Name, Scope, Service};
 pub use tags::Tag;
 pub use watcher::{View, Watcher};

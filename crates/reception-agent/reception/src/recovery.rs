@@ -7,7 +7,8 @@ use supervise::Boottime;
 
 use crate::backend::{BackendFuture, Source};
 use crate::error::Error;
-use crate::service::{Service, Snapshot};
+use crate::instances::Snapshot;
+use crate::service::Service;
 
 impl Service {
     /// What tells it from the other instances. The id of another tool is unique only on its Consul node.

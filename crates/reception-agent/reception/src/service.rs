@@ -1,4 +1,4 @@
-//! Core types: service names, instances and list snapshots, with their validation.
+//! Core types: service names and instances, with their validation.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,7 +7,6 @@ use std::net::{IpAddr, Ipv6Addr};
 use serde::Serialize;
 
 use crate::error::Error;
-use crate::instances::Instances;
 
 /// The longest name or id, in bytes.
 const LONGEST: usize = 200;
@@ -164,15 +163,6 @@ pub struct Instance {
     pub created: u64,
     /// The instance as its process registered it.
     pub service: Service,
-}
-
-/// A service's instances at one point in time.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Snapshot {
-    /// The instances in the order of their creation.
-    pub instances: Instances,
-    /// Changes whenever the list changes. Compare it for equality only.
-    pub index: u64,
 }
 
 /// Which instances to list.

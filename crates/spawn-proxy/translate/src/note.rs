@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 
-use crate::{Kind, Pair};
+use crate::{Kind, Pair, Pairs};
 
 /// Tells pairs from a node's other notes.
 pub const KEY_PREFIX: &[u8] = b"=";
@@ -30,6 +30,16 @@ pub fn decode(key: &[u8], value: &[u8]) -> Option<Pair> {
 pub fn id_in<'a>(key: &'a [u8], value: &'a [u8]) -> Option<[&'a [u8]; 2]> {
     let (kind, _, pair) = parts(key, value)?;
     (kind == Kind::Id).then_some(pair)
+}
+
+impl Pairs {
+    /// Adds the pair in a note, if it is one.
+    pub fn add_note(&mut self, key: &[u8], value: &[u8]) {
+        match id_in(key, value) {
+            Some(id) => self.ids.push(id),
+            None => self.others.extend(decode(key, value)),
+        }
+    }
 }
 
 fn parts<'a>(key: &'a [u8], value: &'a [u8]) -> Option<(Kind, u64, [&'a [u8]; 2])> {

@@ -9,7 +9,6 @@ use foldhash::HashMap;
 
 use crate::id_list::{IdList, OWN, PUBLIC};
 use crate::ids::{Ids, WholeIds};
-use crate::note;
 
 /// The use of a cookie is stored at most once in this many seconds.
 const RENEWAL_INTERVAL: u64 = 600;
@@ -68,14 +67,6 @@ pub struct Pairs {
 }
 
 impl Pairs {
-    /// Adds the pair in a note, if it is one.
-    pub fn add_note(&mut self, key: &[u8], value: &[u8]) {
-        match note::id_in(key, value) {
-            Some(id) => self.ids.push(id),
-            None => self.others.extend(note::decode(key, value)),
-        }
-    }
-
     /// The ids in their order, and then the others.
     pub fn into_each(self) -> impl Iterator<Item = Pair> + Send {
         self.ids.pairs_from(0).map(Pair::of_id).chain(self.others)

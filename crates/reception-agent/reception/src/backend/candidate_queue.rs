@@ -9,7 +9,8 @@ use super::{
     Backend, BackendFuture, Candidacy, Leader, Presence, Renewal, Source, Standing, StoredRecord, Turn,
 };
 use crate::error::Error;
-use crate::service::{Name, Scope, Service, Snapshot};
+use crate::instances::Snapshot;
+use crate::service::{Name, Scope, Service};
 
 /// Separates a candidate's id from its random suffix.
 const SEPARATOR: char = '~';

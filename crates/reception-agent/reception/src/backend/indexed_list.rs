@@ -4,8 +4,8 @@ use std::collections::hash_map::DefaultHasher;
 use std::hash::{Hash, Hasher};
 
 use super::Names;
-use crate::instances::Instances;
-use crate::service::{Instance, Name, Snapshot};
+use crate::instances::{Instances, Snapshot};
+use crate::service::{Instance, Name};
 use crate::tags::Tag;
 
 /// The largest index. Indexes pass through JSON, whose numbers are exact only up to this value.

@@ -24,7 +24,8 @@ use supervise::Boottime;
 pub(crate) use self::election::unix_micros;
 pub use self::election::{Election, TermRecord, Waits};
 use crate::error::Error;
-use crate::service::{Name, Scope, Service, Snapshot};
+use crate::instances::Snapshot;
+use crate::service::{Name, Scope, Service};
 
 /// A future that a driver returns.
 pub type BackendFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;

@@ -7,7 +7,8 @@ use supervise::Boottime;
 
 use super::{BackendFuture, Source};
 use crate::error::Error;
-use crate::service::{Name, Snapshot};
+use crate::instances::Snapshot;
+use crate::service::Name;
 
 /// Maximum number of ids in a message.
 const NAMED: usize = 5;

@@ -38,8 +38,9 @@ use super::{
     Backend, BackendFuture, Bounds, Candidacy, Election, Leader, Listed, Names, Source, TermRecord, Waits,
 };
 use crate::error::Error;
+use crate::instances::Snapshot;
 use crate::options::{ConsulCheck, Options};
-use crate::service::{Name, Scope, Service, Snapshot};
+use crate::service::{Name, Scope, Service};
 
 /// Maximum number of concurrent requests for records and elections. Consul allows 200 connections per
 /// address; together with the limits for lists, this leaves some for other programs.

@@ -7,7 +7,8 @@ use consul_client::agent::Status;
 use consul_client::health;
 
 use crate::backend::{Names, indexed_list};
-use crate::service::{Attributes, Instance, Name, Scope, Service, Snapshot};
+use crate::instances::Snapshot;
+use crate::service::{Attributes, Instance, Name, Scope, Service};
 use crate::{record, tags};
 
 /// Attribute that holds the Consul node of a service that another tool registered: by default, those use the

@@ -8,8 +8,8 @@ use super::id;
 use super::prefix_watch::Content;
 use crate::backend::unreadable::UnreadableRecords;
 use crate::backend::{Names, indexed_list};
-use crate::instances::Instances;
-use crate::service::{Instance, Name, Snapshot};
+use crate::instances::{Instances, Snapshot};
+use crate::service::{Instance, Name};
 
 /// The instances of one service.
 #[derive(Clone)]

@@ -31,9 +31,10 @@ use super::{
     Backend, BackendFuture, Bounds, Candidacy, Election, Leader, Listed, Names, Source, TermRecord, Waits,
 };
 use crate::error::Error;
+use crate::instances::Snapshot;
 use crate::options::Options;
 use crate::record;
-use crate::service::{Instance, Name, Scope, Service, Snapshot};
+use crate::service::{Instance, Name, Scope, Service};
 
 /// Maximum number of concurrent requests. An agent may hold a thousand records, and after an outage they all
 /// send requests.

@@ -19,8 +19,9 @@ use super::{
     candidate_queue,
 };
 use crate::error::Error;
+use crate::instances::Snapshot;
 use crate::options::Options;
-use crate::service::{Name, Scope, Service, Snapshot};
+use crate::service::{Name, Scope, Service};
 
 use presence::FilePresence;
 use tree::Tree;

@@ -18,8 +18,9 @@ use rustix::io::Errno;
 use crate::backend::candidate_queue::without_suffix;
 use crate::backend::{Names, indexed_list};
 use crate::error::Error;
+use crate::instances::Snapshot;
 use crate::record;
-use crate::service::{Instance, Name, Service, Snapshot};
+use crate::service::{Instance, Name, Service};
 
 /// Maximum number of bytes read from a record; far more than the largest attributes need.
 const LARGEST: u64 = 1 << 20;

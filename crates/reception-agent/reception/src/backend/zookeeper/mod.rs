@@ -34,8 +34,9 @@ use super::{
     Backend, BackendFuture, Bounds, Candidacy, Election, Leader, Listed, Names, Source, TermRecord, Waits,
 };
 use crate::error::Error;
+use crate::instances::Snapshot;
 use crate::options::Options;
-use crate::service::{Name, Scope, Service, Snapshot};
+use crate::service::{Name, Scope, Service};
 
 /// Servers check for expired sessions once per tick. Clients cannot see `tickTime`, so we assume the usual
 /// value.

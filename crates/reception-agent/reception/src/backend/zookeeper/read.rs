@@ -8,8 +8,9 @@ use super::node::{NodeName, unescaped};
 use super::session::Sessions;
 use crate::backend::indexed_list;
 use crate::error::Error;
+use crate::instances::Snapshot;
 use crate::record;
-use crate::service::{Instance, Name, Service, Snapshot};
+use crate::service::{Instance, Name, Service};
 
 /// Values per request. Each is at most 64 KiB, typically a few hundred bytes.
 const AT_ONCE: usize = 200;

@@ -12,7 +12,8 @@ use super::read::{DuplicateIds, Records, entries};
 use super::session::Sessions;
 use crate::backend::{BackendFuture, Names, Source, indexed_list};
 use crate::error::Error;
-use crate::service::{Name, Snapshot};
+use crate::instances::Snapshot;
+use crate::service::Name;
 
 /// Maximum number of unread events. An overflow ends the subscription and forces a full read.
 const UNREAD: usize = 1024;
