@@ -1,36 +1,43 @@
-//! Values of an [`IdList`] in their order, to search by prefix. Each costs only its number.
+//! Values of an [`IdList`] in their order, to search by prefix. Each costs 8 bytes.
 
 use crate::id_list::IdList;
 
-/// A chunk is split beyond this length, so that an insertion moves few numbers.
-const CHUNK: usize = 2048;
+/// A chunk is split beyond this length, so that an insertion moves few entries.
+const CHUNK: usize = 1024;
 
 pub(crate) struct SortedIds {
     /// Which value of each pair it has.
     position: usize,
     /// None is empty.
-    chunks: Vec<Vec<u32>>,
+    chunks: Vec<Vec<Entry>>,
     /// The length of the shortest value.
     shortest: usize,
     /// For each byte, whether any value has it. That spares most text a search.
     alphabet: [bool; 256],
 }
 
-/// A number that orders values like their first bytes. Comparing it spares a sort most reads of the values.
-fn beginning(value: &[u8]) -> u64 {
-    u64::from_be_bytes(std::array::from_fn(|at| value.get(at).copied().unwrap_or(0)))
+#[derive(Clone, Copy)]
+struct Entry {
+    /// Most comparisons end with this. The values lie all over the memory, so reading one is slow.
+    beginning: u32,
+    number: u32,
+}
+
+/// A number that orders values like their first bytes.
+fn beginning(value: &[u8]) -> u32 {
+    u32::from_be_bytes(std::array::from_fn(|at| value.get(at).copied().unwrap_or(0)))
 }
 
 impl SortedIds {
     pub(crate) fn new(list: &IdList, position: usize, numbers: &[u32]) -> Self {
         let value = |number: u32| list.value(number, position);
-        let mut keyed: Vec<(u64, u32)> =
-            numbers.iter().map(|number| (beginning(value(*number)), *number)).collect();
-        keyed.sort_unstable_by(|one, other| {
-            one.0.cmp(&other.0).then_with(|| value(one.1).cmp(value(other.1)))
+        let mut entries: Vec<Entry> =
+            numbers.iter().map(|&number| Entry { beginning: beginning(value(number)), number }).collect();
+        entries.sort_unstable_by(|one, other| {
+            one.beginning.cmp(&other.beginning).then_with(|| value(one.number).cmp(value(other.number)))
         });
 
-        let chunks = keyed.chunks(CHUNK).map(|chunk| chunk.iter().map(|(_, number)| *number).collect());
+        let chunks = entries.chunks(CHUNK).map(<[Entry]>::to_vec);
         let mut sorted =
             Self { position, chunks: chunks.collect(), shortest: usize::MAX, alphabet: [false; 256] };
         numbers.iter().for_each(|number| sorted.note_shape(value(*number)));
@@ -44,14 +51,15 @@ impl SortedIds {
 
     pub(crate) fn insert(&mut self, list: &IdList, number: u32) {
         let value = list.value(number, self.position);
+        let entry = Entry { beginning: beginning(value), number };
         self.note_shape(value);
 
         let Some((at, within)) = self.place_of(list, value) else {
-            return self.chunks.push(vec![number]);
+            return self.chunks.push(vec![entry]);
         };
 
         let chunk = &mut self.chunks[at];
-        chunk.insert(within, number);
+        chunk.insert(within, entry);
         if chunk.len() > CHUNK {
             let second_half = chunk.split_off(CHUNK / 2);
             chunk.shrink_to(CHUNK);
@@ -74,13 +82,17 @@ impl SortedIds {
         }
 
         let (at, within) = self.place_of(list, prefix)?;
-        let value = list.value(*self.chunks[at].get(within)?, self.position);
+        let value = list.value(self.chunks[at].get(within)?.number, self.position);
         value.starts_with(prefix).then_some(value)
     }
 
     /// The chunk, and the place in it, of the first value that is not less. Or else the end of the last chunk.
     fn place_of(&self, list: &IdList, value: &[u8]) -> Option<(usize, usize)> {
-        let is_less = |number: &u32| list.value(*number, self.position) < value;
+        let wanted = beginning(value);
+        let is_less = |entry: &Entry| {
+            let by_value = || list.value(entry.number, self.position).cmp(value);
+            entry.beginning.cmp(&wanted).then_with(by_value).is_lt()
+        };
 
         let (_, all_but_last) = self.chunks.split_last()?;
         let at = all_but_last.partition_point(|chunk| chunk.last().is_some_and(is_less));
@@ -97,7 +109,7 @@ mod tests {
 
     #[test]
     fn it_finds_what_a_sorted_set_finds_whether_ids_were_loaded_or_added() {
-        let values: Vec<String> = (0..5 * CHUNK).map(|n| format!("item/{}", n * 7919 % 100_003)).collect();
+        let values: Vec<String> = (0..10 * CHUNK).map(|n| format!("i/{}", n * 7919 % 100_003)).collect();
         let mut list = IdList::default();
         values.iter().for_each(|value| list.push([value.as_bytes(), b""]));
         let model: BTreeSet<&str> = values.iter().map(String::as_str).collect();
@@ -106,7 +118,7 @@ mod tests {
             let mut sorted = SortedIds::new(&list, PUBLIC, &Vec::from_iter(0..loaded));
             (loaded..list.len()).for_each(|number| sorted.insert(&list, number));
 
-            for prefix in (0..20_000).map(|n| format!("item/{n}")).chain(["", "a", "z"].map(String::from)) {
+            for prefix in (0..20_000).map(|n| format!("i/{n}")).chain(["", "a", "z"].map(String::from)) {
                 let expected =
                     model.range(prefix.as_str()..).next().filter(|value| value.starts_with(&prefix));
                 assert_eq!(
