@@ -2,10 +2,11 @@
 
 use std::collections::HashMap;
 use std::hash::Hash;
+use std::sync::Arc;
 use std::time::Duration;
 
 use reception::backend::{Leader, Names};
-use reception::{Differences, Instances, Name, Service, Snapshot, Tag, View};
+use reception::{Differences, Instance, Instances, Name, Service, Snapshot, Tag, View};
 use serde_json::{Value, json};
 
 /// `{"name","services":[..],"index","stale","age_ms"}`.
@@ -90,45 +91,51 @@ impl Changes {
         lines
     }
 
-    fn lines(&self, Differences { removed, added }: &Differences) -> Vec<String> {
-        let [mut gone, mut new]: [Vec<&Service>; 2] =
-            [removed, added].map(|instances| instances.iter().map(|instance| &instance.service).collect());
+    fn lines(&self, differences: &Differences) -> Vec<String> {
+        let removed = services(&differences.removed);
+        let added = services(&differences.added);
 
         // An instance that has only registered again is no change.
-        let registered_again = take_matches(&mut gone, &new, |service| service);
-        let mut is_same = registered_again.into_iter();
-        new.retain(|_| is_same.next() == Some(false));
+        let gone = unmatched(&removed, &added, |service| service);
+        let new = unmatched(&added, &removed, |service| service);
 
-        let have_changed = take_matches(&mut gone, &new, |service| &service.id);
-        let sign = |has_changed| if has_changed { '~' } else { '+' };
-        let arrivals = new
-            .iter()
-            .zip(have_changed)
-            .map(|(new, has_changed)| format!("{} {}", sign(has_changed), line(new)));
+        let departed = unmatched(&gone, &new, |service| &service.id);
+        let mut lines: Vec<String> = departed.into_iter().map(|old| self.departure(old)).collect();
 
-        let departures = gone.iter().map(|old| {
-            let is_duplicate = self.id_counts.get(&old.id).is_some_and(|count| *count > 1);
-            format!("- {}", if is_duplicate { line(old) } else { old.id.escape_debug().to_string() })
-        });
-        departures.chain(arrivals).collect()
+        let mut ids_gone = counts(&gone, |service| &service.id);
+        for service in new {
+            let sign = if take_one(&mut ids_gone, &&service.id) { '~' } else { '+' };
+            lines.push(format!("{sign} {}", line(service)));
+        }
+        lines
+    }
+
+    fn departure(&self, old: &Service) -> String {
+        let is_duplicate = self.id_counts.get(&old.id).is_some_and(|count| *count > 1);
+        if is_duplicate { format!("- {}", line(old)) } else { format!("- {}", old.id.escape_debug()) }
     }
 }
 
-/// For each of `new`, removes the first of `gone` that has its key. Returns for each whether there was one.
-fn take_matches<'a, K: Hash + Eq + 'a>(
-    gone: &mut Vec<&'a Service>,
-    new: &[&'a Service],
-    key: impl Fn(&'a Service) -> &'a K,
-) -> Vec<bool> {
-    let counts = |services: &[&'a Service]| {
-        let mut counts = HashMap::new();
-        services.iter().for_each(|service| *counts.entry(key(service)).or_default() += 1);
-        counts
-    };
-    let (mut of_gone, mut of_new) = (counts(gone), counts(new));
+fn services(instances: &[Arc<Instance>]) -> Vec<&Service> {
+    instances.iter().map(|instance| &instance.service).collect()
+}
 
-    gone.retain(|old| !take_one(&mut of_new, &key(old)));
-    new.iter().map(|new| take_one(&mut of_gone, &key(new))).collect()
+/// What is left of `services` when each of the `others` has taken away the first one with its key.
+fn unmatched<'a, K: Hash + Eq>(
+    services: &[&'a Service],
+    others: &[&'a Service],
+    key: fn(&'a Service) -> K,
+) -> Vec<&'a Service> {
+    let mut of_others = counts(others, key);
+    services.iter().copied().filter(|service| !take_one(&mut of_others, &key(service))).collect()
+}
+
+fn counts<'a, K: Hash + Eq>(services: &[&'a Service], key: fn(&'a Service) -> K) -> HashMap<K, usize> {
+    let mut counts = HashMap::new();
+    for service in services {
+        *counts.entry(key(service)).or_default() += 1;
+    }
+    counts
 }
 
 /// Counts a key down. Returns whether it was there.
@@ -148,7 +155,7 @@ pub fn millis(duration: Duration) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use reception::{Instance, ServiceList};
+    use reception::ServiceList;
 
     use super::*;
 
