@@ -61,11 +61,22 @@ impl Step<'_> {
         if has_begun { finished.max(1) } else { finished }
     }
 
+    /// Whether the node left while its first write was on the way, and that attempt has not even connected.
+    fn has_left_before_any_write(&self, node: usize) -> bool {
+        let replica = &self.group.replicas[node];
+        let counts_first_write = replica.is_returning() && replica.record.left_at == Some(1);
+
+        counts_first_write && replica.writes.doubts.is_empty() && self.last_write_at_risk(node) == 0
+    }
+
     /// Notes which nodes are back, or have got the writes that an operator sent again.
     pub(super) fn review_returns(&mut self) {
         for node in self.group.nodes() {
             if self.is_repaired(&self.group.replicas[node]) {
                 self.end_repair(node);
+            }
+            if self.has_left_before_any_write(node) {
+                self.group.replicas[node].record.left_at = Some(0);
             }
 
             let replica = &mut self.group.replicas[node];

@@ -154,6 +154,15 @@ impl Cluster {
         self.set_down_until(node, Duration::MAX);
     }
 
+    /// A health check finds the node down while an attempt at this write connects, which then fails too.
+    pub(crate) fn find_down_while_connecting(&mut self, node: usize, write: u64) {
+        self.world.log.queues[node].in_flight.insert(write);
+        self.world.went_away(node);
+        self.world.react();
+
+        self.world.log.queues[node].in_flight.remove(&write);
+    }
+
     pub(crate) fn start(&mut self, node: usize) {
         self.set_down_until(node, self.world.now);
     }

@@ -56,6 +56,20 @@ fn a_probe_is_kept_if_only_the_node_that_was_spared_can_have_its_resource() {
 }
 
 #[test]
+fn a_node_that_no_write_has_reached_has_nothing_to_show() {
+    let mut cluster = Cluster::new(2, primary_mode(), Weather::Returns);
+    [A, B].into_iter().for_each(|node| cluster.stop(node));
+    let write = cluster.write_without_waiting(Write::Claim(1));
+    cluster.settle();
+
+    cluster.find_down_while_connecting(B, write);
+    cluster.start(B);
+
+    cluster.settle();
+    assert_eq!(cluster.serving(), [B]);
+}
+
+#[test]
 fn without_either_it_waits_for_another_node() {
     let mut cluster = stopped_after(Write::Claim(1), primary_mode());
     cluster.start(B);
