@@ -25,8 +25,8 @@ impl Step<'_> {
         for (node, (_, observed)) in nodes.iter().enumerate() {
             let before = std::mem::replace(&mut self.group.replicas[node].observed, *observed);
 
-            // A node's progress alone changes no turn.
-            self.resumes |= *observed != Observation { applied_before: observed.applied_before, ..before };
+            // Progress counts too: a write that the primary has failed goes next to a node that does not lag.
+            self.resumes |= *observed != before;
             if observed.absences != before.absences || observed.in_maintenance != before.in_maintenance {
                 self.begin_probation(node);
             }

@@ -35,6 +35,11 @@ impl World {
             Some((&sequence, _)) => self.report_response(node, sequence),
             None => return self.send_next(node),
         }
+
+        // As in the proxy, a node asks for its next write before the state machine has seen its progress.
+        if self.proxy.last_log.is_none() {
+            self.send_next(node);
+        }
         true
     }
 
@@ -85,6 +90,20 @@ impl World {
 
     fn is_repeatable(&self, sequence: u64) -> bool {
         self.is_broadcast || self.writes[&sequence].0.is_idempotent()
+    }
+
+    /// These wait in vain, since their nodes do not ask again by themselves.
+    pub(crate) fn count_held_writes_that_may_go(&self) -> usize {
+        let may_go = |node: usize, sequence: u64| {
+            let delivery = self.delivery(node, sequence);
+            self.proxy.group.may_send(self.now, delivery, self.is_repeatable(sequence), &self.log)
+        };
+        let count_at = |node: usize| {
+            let held = &self.proxy.links[node].held;
+            held.iter().filter(|sequence| may_go(node, **sequence)).count()
+        };
+
+        (0..self.machines.len()).filter(|node| self.is_usable(*node)).map(count_at).sum()
     }
 
     /// Returns whether anything has changed.

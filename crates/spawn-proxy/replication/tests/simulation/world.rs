@@ -258,7 +258,9 @@ impl World {
         if self.proxy.observed.as_ref() != Some(&observed) {
             let named = |&(node, _, observation)| (self.log.id(node).clone(), observation);
             let nodes: Vec<_> = observed.iter().map(named).collect();
+            let overdue_before = self.count_held_writes_that_may_go();
             self.step(Event::Nodes(&nodes));
+            assert!(self.count_held_writes_that_may_go() <= overdue_before, "a delivery was not resumed");
             self.proxy.observed = Some(observed);
         }
     }
