@@ -19,9 +19,9 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
       # scripts/test --ci fetches Kubernetes' API server with it.
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
       - run: sudo modprobe --all fuse loop xfs btrfs
@@ -47,7 +47,7 @@ jobs:
     timeout-minutes: 30
     container: rust:1.100-bookworm
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
       - run: scripts/advisories
 
   manual:
@@ -56,9 +56,9 @@ jobs:
     timeout-minutes: 30
     container: rust:1.100-bookworm
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
       - run: scripts/manual
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: manual
           path: target/manual/site
@@ -75,7 +75,7 @@ jobs:
     # A package depends on the libraries of the Debian that builds it: bookworm is 12, and trixie is 13.
     container: rust:1.100-${{ matrix.suite }}
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
       - run: scripts/release "$GITHUB_REF_NAME"
       - name: The package installs, and its programs start
         run: |
@@ -88,7 +88,7 @@ jobs:
           mkdir unpacked
           tar -xf target/dist/muster_*.tar.gz -C unpacked --strip-components=1
           for program in unpacked/bin/*; do "$program" --version; done
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: release-${{ matrix.suite }}-${{ matrix.architecture }}
           path: target/dist
@@ -100,7 +100,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
         with:
           pattern: release-*
       - run: cat release-*/SHA256SUMS >SHA256SUMS
