@@ -3,7 +3,7 @@ openapi: 3.0.3
 info:
   title: cluster-node
   description: Members, quorum and messages. Every response is `{success, error, data}`. Local callers can read without logging in.
-  version: 0.6.0
+  version: 0.7.0
   license:
     name: MIT
 servers:

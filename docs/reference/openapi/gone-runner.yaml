@@ -3,7 +3,7 @@ openapi: 3.0.3
 info:
   title: gone-runner
   description: A runner's read-only status API (`gone-runner run --api`).
-  version: 0.6.0
+  version: 0.7.0
   license:
     name: MIT
 servers:

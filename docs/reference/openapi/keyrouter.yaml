@@ -3,7 +3,7 @@ openapi: 3.0.3
 info:
   title: keyrouter
   description: Looks up which nodes own a key. The `Keyrouter-Generation` response header changes when the service's nodes change.
-  version: 0.6.0
+  version: 0.7.0
   license:
     name: MIT
 servers:

@@ -3,7 +3,7 @@ openapi: 3.0.3
 info:
   title: reception-agent serve
   description: 'Service discovery and leader election. Lists are long-polled with `wait` and `index`, or streamed with `Accept: text/event-stream`.'
-  version: 0.6.0
+  version: 0.7.0
   license:
     name: MIT
 servers:

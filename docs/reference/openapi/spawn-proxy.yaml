@@ -5,7 +5,7 @@ info:
   description: Nodes, queues and writes. JSON is wrapped in the envelope `{duration, took, data}`; a trailing slash is ignored;
     `?pretty=true` indents. Among several proxies, the leader executes the requests about nodes and writes. Without one they get
     503, except that the lists of nodes and queues are the last known ones, with the header `Spawn-Stale`.
-  version: 0.6.0
+  version: 0.7.0
   license:
     name: MIT
 servers:

@@ -3,7 +3,7 @@ openapi: 3.0.3
 info:
   title: standby-runner
   description: A runner's read-only status API (`standby-runner run --api`).
-  version: 0.6.0
+  version: 0.7.0
   license:
     name: MIT
 servers:
