@@ -154,7 +154,7 @@ pub trait Presence: Send {
     /// Checks on the server that the record and its session exist, and renews them.
     fn renew(&mut self) -> BackendFuture<'_, Result<Renewal, Error>>;
 
-    /// Interval between renewals.
+    /// Interval between renewals. It is a fraction of the ttl, which leaves time to retry one that fails.
     fn renew_every(&self) -> Duration;
 
     /// Resolves when the store reports the loss of the record, session or connection. Check the record then.

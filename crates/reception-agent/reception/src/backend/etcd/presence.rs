@@ -25,6 +25,7 @@ pub(super) struct EtcdRecord {
     value: Vec<u8>,
     lease: Option<LeaseId>,
     /// Reports the loss of the key; `None` while the key does not exist.
+    /// If our user may not read the whole prefix, only the next renewal finds the loss.
     alarm: Option<Alarm>,
 }
 

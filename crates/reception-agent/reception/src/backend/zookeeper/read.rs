@@ -1,4 +1,6 @@
 //! Reads lists: the child nodes of a name, with a cache of their values.
+//!
+//! A list may lag by some ticks while a deposed leader of the servers still responds. Terms are not affected.
 
 use std::collections::{HashMap, HashSet};
 
