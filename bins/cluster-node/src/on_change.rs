@@ -97,6 +97,8 @@ async fn all_peers_tried(manager: &Manager) {
 impl OnChange {
     /// Follows the cluster until the shutdown begins. A run in progress counts as work in flight.
     /// `open_files` is the limit that the daemon was started with.
+    ///
+    /// The shutdown causes no run. A node that is killed could not start one either, so nobody could rely on it.
     pub async fn follow(
         self,
         manager: Arc<Manager>,

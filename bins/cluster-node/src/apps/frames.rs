@@ -209,6 +209,9 @@ pub fn membership(state: &(Vec<Arc<str>>, bool), at: SystemTime) -> Multipart {
 /// Combines messages from the start of `events`, whose first is `first`, and returns how many: up to `most`
 /// from one node, with consecutive numbers, no content type and no loss between them. The frames are kind,
 /// node, first sequence number, payloads.
+///
+/// With small messages, libzmq takes twice as much processor time as our own code, and its cost depends on the number
+/// of frames. A message by itself takes four frames, and each further one in a batch adds only one.
 pub fn combine(
     first: &Message,
     events: &[Event],

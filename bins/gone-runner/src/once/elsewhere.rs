@@ -23,6 +23,7 @@ pub(super) fn judge(job: &Job, called_at: Duration, overdue_after: Duration) -> 
     let host = if lease.address.is_empty() { "another host" } else { &lease.address };
 
     // A token is the store's time of the acquisition, unless an earlier one was ahead of that clock.
+    // So the age is off by any difference between the store's clock and this host's.
     let age = called_at.saturating_sub(Duration::from_millis(lease.token));
     let seconds = age.as_secs();
     let has_not_started = matches!(last_run, Ok(Some(run)) if run.has_not_started());

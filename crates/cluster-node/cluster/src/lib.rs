@@ -43,7 +43,7 @@
 //! | [`app::App`] | for programs that use a local cluster-node: events and messages through its `--app` |
 //! | [`probe`] | dials a peer once with each secret and says what is wrong |
 //!
-//! `docs/design/cluster.md` describes the invariants, frames and limits.
+//! `docs/design/cluster.md` describes the invariants and the frames.
 
 #![forbid(unsafe_code)]
 

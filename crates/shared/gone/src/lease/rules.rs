@@ -163,6 +163,9 @@ fn is_held_by_legacy_node(kept: &Kept) -> bool {
 
 /// Replaces the record with a quarantine. It keeps the highest known token, and the expiry of the old record, since
 /// the unknown holder probably uses that one.
+///
+/// A quarantine begins again whenever a contender names a newer token than the one in it, so a job can pause for
+/// longer than one expiry.
 fn write_quarantine(kept: &mut Kept, scene: &Scene<'_>, from: &Contender, floor: u64) {
     let expiry_ms = kept.record.as_ref().map_or(from.expiry_ms, |record| record.expiry_ms);
 

@@ -12,7 +12,10 @@
 //! Both files may be deleted while a job runs, and another runner can then lock a new file of the same name. The holder
 //! restores them at its next renewal. A runner that finds no files, but has seen the lease before or finds the
 //! [`holder_socket`], waits one expiry, as with any store that lost its record. So does one that finds a lease whose
-//! holder had locked another file.
+//! holder had locked another file. A guard that is already running does not share the restored lock.
+//!
+//! If the runner is stopped with SIGSTOP, its guard frees the lock at the deadline. If the child had already ended,
+//! there is no guard, and the lease stays held until the runner continues.
 
 mod acquire;
 mod files;
