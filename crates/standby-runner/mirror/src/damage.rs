@@ -95,6 +95,7 @@ struct DifferingFile {
     path: RelativePath,
     id: InodeId,
     /// Its attributes differ, such as size or mtime, so the target has missed a change to it.
+    /// Equal ones do not prove damage: before Linux 6.13, two writes within a few milliseconds get the same mtime.
     is_behind: bool,
     undecided: Vec<DifferingBlock>,
     to_keep: Ranges,

@@ -456,6 +456,8 @@ impl Filesystem for Calls {
         );
     }
 
+    // The kernel also calls this by itself, to clear file capabilities at a write. Declining it would save those
+    // calls, but the capabilities would stay.
     fn getxattr(&self, _: &Request, node: INodeNo, name: &OsStr, room: u32, reply: ReplyXattr) {
         xattr(reply, room, self.passthrough.xattr(node, name.as_bytes()));
     }

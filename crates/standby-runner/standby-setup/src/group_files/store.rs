@@ -218,6 +218,7 @@ impl<'a> Member<'a> {
             {
                 host.etcd.remove_seat(url, learner.id)?;
             }
+            // A learner does not count towards the quorum, so a `join` that fails cannot stop the store.
             host.etcd.add_learner(url, &peer_url(self.addresses))?;
             host.etcd.seats(url)
         };

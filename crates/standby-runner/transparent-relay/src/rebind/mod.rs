@@ -1,7 +1,8 @@
 //! Moves a service from its public TCP port to a private one, with BPF programs on its cgroup.
 //!
 //! The service binds its port as always, and gets a socket that only this machine can reach. When it asks for that
-//! socket's address, or connects to itself, the public number still holds.
+//! socket's address, or connects to itself, the public number still holds. Apache needs the first to find its
+//! virtual host. The second lets an `ExecStop=` call the service while the runner holds other clients back.
 
 mod assembler;
 #[expect(unsafe_code, reason = "bpf(2) has no safe wrapper that is smaller than a whole loader")]
