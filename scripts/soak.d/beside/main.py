@@ -1,6 +1,8 @@
 """Kills, broken links, full disks and power cuts among proxies and wrapped nodes under load. Called by scripts/soak --beside.
 
 After each fault, all nodes must return without a command. The clients then pause, and what they were told is compared with the copies.
+
+Only a node that has responded with 500 while its disk was full may need a command: the soak then runs `node replace`.
 """
 
 import argparse

@@ -1,4 +1,8 @@
-"""What the soak does on the machines' disks behind the runners' backs: it makes, copies, compares, damages, fills and freezes them."""
+"""What the soak does on the machines' disks behind the runners' backs: it makes, copies, compares, damages, fills and freezes them.
+
+An imitated power cut damages only the service's unsynced files, so it cannot reveal a sync that the runner leaves out.
+The tests `power_cuts::` of `mirror` do that.
+"""
 
 import errno
 import hashlib
