@@ -20,6 +20,8 @@ pub(crate) struct Listed {
 }
 
 /// Whether a name at the top of the directory belongs to the service.
+///
+/// A new volume may have a `lost+found`, and must still count as empty.
 pub(super) fn is_data(name: &OsStr) -> bool {
     name != OWN && name != "lost+found"
 }

@@ -74,6 +74,9 @@ impl Step<'_> {
 
     /// Stores new probes once in an interval, and the removal of a stored probe at once. So each probe causes at most one
     /// further save, however fast clients create and delete.
+    ///
+    /// After a crash, the sample may therefore lack the last PUTs. If one of those has restored an earlier version at
+    /// only one node, an audit can take that node for restored from a backup.
     pub(super) fn save_sample(&mut self) {
         let has_removal = std::mem::take(&mut self.group.sample.stored.has_removal);
 

@@ -216,6 +216,9 @@ impl Journal {
 
     /// After a failed writeback the kernel may mark the page clean, so a second sync would succeed and prove
     /// nothing. The file is therefore truncated to its durable length and never written again.
+    ///
+    /// If truncating fails too, and the process dies before the next file is begun, the refused write may reappear. The
+    /// kernel may never write that frame to the disk, so after a later power cut the log can be reported as damaged.
     fn abandon(&mut self, failed: Failed, error: io::Error) -> LogError {
         let number = self.current.as_ref().map_or(self.next, |current| current.number);
 
