@@ -1,6 +1,5 @@
 # Alerts for Muster, for Prometheus' rule_files. Each says what it means and where to look.
 # Scrape each daemon's /metrics with a job of the daemon's name: job "spawn-proxy", "keyrouter", and so on.
-# docs/operations/system.md lists them in a table, with what to do about each.
 groups:
   - name: muster
     rules:

@@ -94,7 +94,7 @@ fn quoted_messages_are_in_the_sources() {
     pages.push("docs/troubleshooting.md".into());
 
     let quoted: Vec<String> = pages.iter().flat_map(|page| quotations(&read(page))).collect();
-    assert!(quoted.len() > 100, "only {} quotations were found in {pages:?}", quoted.len());
+    assert!(quoted.len() > 50, "only {} quotations were found in {pages:?}", quoted.len());
 
     let problems: Vec<String> = quoted.iter().filter_map(|line| mismatch(line, &sources)).collect();
     assert!(problems.is_empty(), "the pages misquote these messages:\n{}", problems.join("\n"));

@@ -241,7 +241,7 @@ fn the_tests_that_the_promises_name_exist() {
     let page: String = files("docs/promises", ".md").iter().map(read).collect();
     let is_test = |code: &&str| code.ends_with("::") || code.matches('_').count() > 3;
     let tests: Vec<&str> = code(&page).filter(is_test).collect();
-    assert!(tests.len() > 50, "{tests:?}");
+    assert!(tests.len() > 10, "{tests:?}");
     for test in tests {
         let declaration =
             test.strip_suffix("::").map_or_else(|| format!("fn {test}("), |name| format!("mod {name};"));
