@@ -142,8 +142,7 @@ fn choose(is_online: bool, tags: Option<&Tags>, required: &Tags) -> Choice {
     match (is_online, tags) {
         (_, Some(tags)) if !tags.includes(required) => Choice::NotMeant,
         (true, Some(_)) => Choice::Ask,
-        (true, None) if required.is_empty() => Choice::CannotAsk("it has only just connected: try again"),
-        (true, None) => Choice::NotMeant,
+        (true, None) => Choice::CannotAsk("it has only just connected: try again"),
         (false, None) if !required.is_empty() => {
             Choice::CannotAsk("it is offline, and its tags are not known")
         }
@@ -161,12 +160,13 @@ mod tests {
 
         assert_eq!(choose(true, Some(&db), &db), Choice::Ask);
         assert_eq!(choose(true, Some(&none), &none), Choice::Ask);
-        for (is_online, tags) in [(true, Some(&web)), (false, Some(&web)), (true, None)] {
+        for (is_online, tags) in [(true, Some(&web)), (false, Some(&web))] {
             assert_eq!(choose(is_online, tags, &db), Choice::NotMeant);
         }
-        for (is_online, tags, required) in [(false, Some(&db), &db), (false, None, &db), (true, None, &none)]
-        {
-            assert!(matches!(choose(is_online, tags, required), Choice::CannotAsk(_)));
+        for (is_online, tags) in [(false, Some(&db)), (false, None), (true, None)] {
+            for required in [&db, &none] {
+                assert!(matches!(choose(is_online, tags, required), Choice::CannotAsk(_)));
+            }
         }
     }
 }
