@@ -69,8 +69,8 @@ pub(crate) async fn restore(config: &Config, dir: &Path) -> anyhow::Result<()> {
     )?)
 }
 
-/// Refuses to begin an empty log in Redis while one of the `earlier_logs` has translations. Clients would notice their
-/// loss only at the next change of primary.
+/// Refuses to begin an empty log in Redis while one of the `earlier_logs` has pending writes or translations.
+/// Clients would notice their loss only at the next change of primary.
 pub(crate) async fn check_nothing_is_left_behind(
     config: &Config,
     earlier_logs: &[PathBuf],
@@ -81,21 +81,24 @@ pub(crate) async fn check_nothing_is_left_behind(
     }
 
     for dir in earlier_logs {
-        check_has_no_translations(config, dir).await?;
+        check_is_dispensable(config, dir).await?;
     }
     Ok(())
 }
 
-async fn check_has_no_translations(config: &Config, dir: &Path) -> anyhow::Result<()> {
+async fn check_is_dispensable(config: &Config, dir: &Path) -> anyhow::Result<()> {
     let log = storage::open_log(dir, config)?;
+    let has_pending = log.nodes().iter().filter_map(|node| log.queue(node)).any(|queue| queue.pending > 0);
     let has_pairs = !dictionary::nodes_with_tables(&log).is_empty();
     log.close().await?;
+
+    let content = if has_pending { "pending writes" } else { "translations" };
     let advice = format!(
-        "{} has translations that the new log in Redis lacks: run `spawn-proxy restore {}` with these settings, or \
+        "{} has {content} that the new log in Redis lacks: run `spawn-proxy restore {}` with these settings, or \
          move that directory away if it is outdated",
         dir.display(),
         operand(dir)
     );
-    ensure!(!has_pairs, Failure::configuration(advice));
+    ensure!(!has_pending && !has_pairs, Failure::configuration(advice));
     Ok(())
 }

@@ -50,6 +50,20 @@ async fn a_log_moves_from_files_to_redis_with_its_translations_and_is_not_left_b
     has_all(&shared, &items).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pending_write_is_not_left_behind_in_files() {
+    let (server, copies) = (RedisServer::start().await, three(false));
+    let mut alone = primary_mode(&copies).spawn().await;
+    alone.all_serve().await;
+    copies[2].kill().await;
+    assert_eq!(alone.put("/items/a", "1").await.status, 200);
+    assert!(alone.process.stop().await.success());
+
+    let mut refused = primary_mode(&copies).and(&["--log", &server.log_url()]).program(&alone.dir).start();
+    assert_eq!(refused.ended(SOON).await.code(), Some(78));
+    assert!(refused.log().concat().contains("has pending writes"));
+}
+
 /// The steps of the operations guide, "Backup".
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_node_and_the_log_restore_the_service_in_redis_or_in_files() {
