@@ -19,6 +19,8 @@ const FORMAT: u64 = 1;
 const ATTEMPTS: usize = 3;
 /// How long a command waits for the store.
 pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long etcd takes at most to replace its leader, with its default settings.
+const ELECTION: Duration = Duration::from_secs(2);
 
 pub(crate) struct Store {
     register: Box<dyn Register>,
@@ -73,8 +75,16 @@ impl Store {
         stored.map(|stored| parse(&stored.text)).transpose()
     }
 
+    /// A store fails reads while it elects a leader, which is often just when an operator looks. So it is asked twice.
     pub(crate) async fn existing(&mut self) -> anyhow::Result<Record> {
-        self.read().await?.ok_or_else(|| self.missing())
+        let record = match self.read().await {
+            Err(error) if error.is::<Unreachable>() => {
+                tokio::time::sleep(ELECTION).await;
+                self.read().await?
+            }
+            read => read?,
+        };
+        record.ok_or_else(|| self.missing())
     }
 
     pub(crate) fn missing(&self) -> anyhow::Error {

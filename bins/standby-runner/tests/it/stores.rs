@@ -93,6 +93,23 @@ async fn a_group_starts_on_an_etcd_that_is_slower_than_the_first_timeouts() {
     assert_eq!(group.ask(0, "put a 1").await, "ok");
 }
 
+#[tokio::test]
+async fn a_command_outlasts_an_election_in_the_store() {
+    testkit::needs::root();
+    let store = Store::Etcd.share().await;
+    let link = FaultLink::to(store.addr());
+    let mut group = Group::new();
+    group.lock = store.url_at(link.addr());
+    let group = group.up().await;
+
+    link.cut();
+    let election = async {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        link.heal();
+    };
+    tokio::join!(group.done("switchover"), election);
+}
+
 /// Takes the store away until the lease has long run out, and brings it back.
 async fn rides_out_an_outage(store: Store) {
     let store = store.share().await;
