@@ -173,11 +173,11 @@ impl Plan {
                 Recognised::SystemctlStart { .. } => ("systemd", "unit"),
                 _ => ("Docker", "compose"),
             };
-            let warning = format!(
+            let hazard = format!(
                 "the runner can only ask {manager} to stop the service, so it may run twice if that is slow or fails. \
                  The setting `{setting}` rules that out, but here {reason:#}"
             );
-            Self { warnings: vec![warning], ..Self::of(Method::Direct(with_stop_command(&recognised))) }
+            Self::of(Method::Direct(with_stop_command(&recognised))).with_unfenced(vec![hazard])
         })
     }
 

@@ -49,13 +49,14 @@ async fn commands_that_call_docker_or_systemd_are_fenced() {
     machine.sh("test -e /run/systemd/system/beat.service.d && ! test -e /etc/systemd/system/beat.service.d");
 
     machine.sh("rm -r /run/locks && install -d -o nobody /run/locks");
-    let unprivileged = format!("setpriv --reuid nobody --regid docker --clear-groups {RUN} -- {DOCKER_RUN}");
-    let log = ends_with_its_runner(&lab, &unprivileged).await;
+    let unprivileged = format!("setpriv --reuid nobody --regid docker --clear-groups {RUN}");
+    machine.refuses(&format!("{unprivileged} -- {DOCKER_RUN}"), 78, "accept that with --ignore-fencing");
+    let log = ends_with_its_runner(&lab, &format!("{unprivileged} --ignore-fencing -- {DOCKER_RUN}")).await;
     assert!(log.contains("may run twice") && log.contains("`compose`") && log.contains("not root"), "{log}");
 
     // systemd kills the guard of a killed runner at once. Its unit then asks for the stop.
     machine.sh(&format!(
-        "cat >/etc/job.toml <<'END'\nid = 'job'\nlock = 'file:/var/lib/gone-runner/locks'\ncommand = {:?}\nEND
+        "cat >/etc/job.toml <<'END'\nid = 'job'\nlock = 'file:/var/lib/gone-runner/locks'\nignore-fencing = true\ncommand = {:?}\nEND
         gone-runner service install --config /etc/job.toml && mkdir /etc/systemd/system/gone-runner.service.d
         printf '[Service]\\nRestart=no\\nSupplementaryGroups=docker\\n' >/etc/systemd/system/gone-runner.service.d/docker.conf
         systemctl daemon-reload && systemctl start gone-runner",
