@@ -61,6 +61,28 @@ async fn application_gets_what_waited_for_it_and_the_sender_hears_of_what_it_lef
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn application_that_keeps_only_its_sender_takes_no_messages() {
+    let plan = Plan::of(2);
+    let nodes = start(&plan, 2).await;
+    let mut told = nodes[0].events(None).await;
+    let mut first = App::connect(&endpoint(&plan, 2), 100).await.unwrap();
+    send(&nodes[0], &["unfinished"]).await;
+    assert_eq!(next_message(&mut first).await, "unfinished");
+
+    let sender = first.sender();
+    drop(first);
+    assert_eq!(next_loss(&mut told).await, [1, 1, 1]);
+
+    send(&nodes[0], &["for the next"]).await;
+    acknowledged(&nodes[0]).await;
+    let mut second = App::connect(&endpoint(&plan, 2), 100).await.unwrap();
+    assert_eq!(next_message(&mut second).await, "for the next");
+
+    sender.send(cluster::Target::Cluster, "still here").await.unwrap().await.unwrap();
+    assert_eq!(told.next("message").await.data["payload"], "still here");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn new_event_stream_gets_what_waited_but_nothing_that_was_read() {
     let nodes = Plan::of(2).start().await;
     send(&nodes[0], &["one"]).await;

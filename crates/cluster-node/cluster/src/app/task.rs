@@ -43,7 +43,10 @@ pub(super) struct Task {
     link_events: broadcast::Receiver<zmq_link::Event>,
     /// Events for the program, each with the credit that it used: 0 if it was generated here.
     events: mpsc::UnboundedSender<(Event, u64)>,
+    /// 0 without a subscription.
     credit: u64,
+    /// The program has dropped its [`App`](super::App), and the subscription has yet to end.
+    is_unsubscribing: bool,
     /// Events that the program has not read.
     unread: u64,
     /// The cursor, and the number of events since.
@@ -93,6 +96,7 @@ impl Task {
             dealer,
             events,
             credit,
+            is_unsubscribing: false,
             unread: 0,
             position: (String::new(), 0),
             complete: true,
@@ -148,8 +152,11 @@ impl Task {
                     }
                     None => return drop(self.link.close(RETRY_REFUSED_AFTER).await),
                 },
-                Some(count) = read_events.recv() => {
-                    self.send_credit(count);
+                count = read_events.recv(), if self.credit > 0 && !self.is_unsubscribing => {
+                    match count {
+                        Some(count) => self.send_credit(count),
+                        None => self.is_unsubscribing = true,
+                    }
                     false
                 }
             };
@@ -186,12 +193,28 @@ impl Task {
                 }
                 self.say_hello();
             }
+            self.unsubscribe_if_due();
             self.send_next();
+        }
+    }
+
+    /// Ends the subscription while a `Sender` may go on. The node then reports what the program has left unread.
+    ///
+    /// That takes a new session, which would get the unanswered messages a second time. So it waits for their answers.
+    fn unsubscribe_if_due(&mut self) {
+        if self.is_unsubscribing && self.unanswered.is_empty() {
+            self.is_unsubscribing = false;
+            self.credit = 0;
+            self.say_hello();
         }
     }
 
     /// Sends the held message, if it fits now.
     fn send_next(&mut self) {
+        if self.is_unsubscribing {
+            return;
+        }
+
         let (count, bytes, (most, largest)) = (self.unanswered.len(), self.unanswered_bytes, self.bounds);
         let fits = |next: &mut Sending| {
             most > 0 && (count == 0 || count < most && bytes + next.1.bytes.len() <= largest)
@@ -201,8 +224,13 @@ impl Task {
         }
     }
 
-    /// Allows the node to send this many more events.
+    /// Confirms this many events, and allows the node to send as many more.
     fn send_credit(&mut self, count: u64) {
+        // Any credit would subscribe again.
+        if self.credit == 0 {
+            return;
+        }
+
         self.unread = self.unread.saturating_sub(count);
         self.transmit(["credit".to_owned(), count.to_string()].into_iter().collect());
     }
@@ -240,7 +268,7 @@ impl Task {
                 self.unread += count;
                 events.retain(|event| self.is_new(event));
                 // The program will not read these.
-                let unknown = if self.events.is_closed() { count } else { count - events.len() as u64 };
+                let unknown = count - events.len() as u64;
                 if unknown > 0 {
                     self.send_credit(unknown);
                 }
