@@ -178,6 +178,14 @@ impl DaemonConfig for Config {
             api: api?,
         })))
     }
+
+    fn check(values: &Values, problems: &mut Problems) {
+        let Some(Self::Node(node)) = Self::from_values(values, &mut Problems::default()) else { return };
+
+        if let Err(refusal) = data_dir::check_no_members_are_left_behind(values, &node.data_dir, &node.name) {
+            problems.report_combination(values, key!("data-dir"), refusal.to_string());
+        }
+    }
 }
 
 /// Combines the credentials; `None` if there is neither a secret nor a key.

@@ -226,7 +226,16 @@ impl DaemonConfig for Config {
         }
         if values.knows(key!("spawn")) {
             spawn::check(values, problems);
+            check_data_dir(values, problems);
         }
+    }
+}
+
+fn check_data_dir(values: &Values, problems: &mut Problems) {
+    if !values.tables(key!("spawn")).is_empty()
+        && let Err(refusal) = DataDir::choose(values).check_none_is_left_behind()
+    {
+        problems.report_combination(values, key!("data-dir"), refusal.to_string());
     }
 }
 

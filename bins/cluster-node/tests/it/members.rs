@@ -135,4 +135,5 @@ async fn default_directory_is_found_from_anywhere_and_an_older_one_is_not_overlo
     old.done("PUT", "/nodes/n3", body(&plan, 3)).await;
     drop(old);
     is_refused(node("other", "old", 1)).await;
+    is_refused(node("other", "old", 1).arg("--check-config")).await;
 }

@@ -49,9 +49,11 @@ async fn the_data_directory_does_not_follow_the_working_directory() {
 
     std::fs::create_dir(dir.join("reception-data")).unwrap();
     dir.write("reception-data/nodes.json", "{}");
-    let mut second = serve.start();
-    assert_eq!(second.ended(SOON).await.code(), Some(78));
-    assert!(second.log().concat().contains("pass --data-dir /"), "{:?}", second.log());
+    for program in [serve.clone(), serve.arg("--check-config")] {
+        let mut second = program.start();
+        assert_eq!(second.ended(SOON).await.code(), Some(78));
+        assert!(second.log().concat().contains("pass --data-dir /"), "{:?}", second.log());
+    }
 }
 
 #[tokio::test]

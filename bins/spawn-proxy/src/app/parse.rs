@@ -95,6 +95,15 @@ impl DaemonConfig for Config {
             reloadable: reloadable?,
         })
     }
+
+    fn check(values: &Values, problems: &mut Problems) {
+        let config = Self::from_values(values, &mut Problems::default());
+        let Some(config) = config.filter(|_| values.knows(key!("data-dir"))) else { return };
+
+        if let Err(refusal) = data_dir::check_no_log_is_left_behind(values, &config) {
+            problems.report_combination(values, key!("data-dir"), refusal.to_string());
+        }
+    }
 }
 
 /// Nodes [take turns](crate::sequencer::delivery) only while all writes have one order.

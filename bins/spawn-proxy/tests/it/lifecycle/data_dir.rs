@@ -105,6 +105,7 @@ async fn a_log_in_the_working_directory_is_not_overlooked() {
 
     let advice = format!("--data-dir {}", home.join("one/spawn-data").display());
     assert_refused(proxy(&home, "one", port, &node), &advice).await;
+    assert_refused(proxy(&home, "one", port, &node).arg("--check-config"), &advice).await;
 
     let file = home.write("proxy.toml", "data-dir = 'spawn-data'");
     assert_refused(proxy(&home, "one", port, &node).arg("--config").arg(file), &advice).await;
